@@ -8,10 +8,11 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::buffer::{self, BufferPool, BufferSize};
+use super::http::body::{DecodeStep, Decoder, Encoder};
 use super::http::compress::Codec;
-use super::http::h1::body::{DecodeStep, Decoder, Encoder};
+use super::http::fields::Fields;
 use super::http::h1::error::ProtocolError;
-use super::stream::BufferedStream;
+use super::stream::{BufferedStream, Framed};
 
 /// Maximum size of data that is copied behind other pending output. Larger data is written directly from the input
 /// buffer.
@@ -30,6 +31,10 @@ pub(crate) struct Pump {
     /// Output that is written first: heads, framing and small data.
     out: Vec<u8>,
     out_written: usize,
+    /// Length of the head at the front of `out`, until an HTTP/2 stream has got it.
+    head_length: usize,
+    /// The trailers of the body. They stay for the next attempt.
+    trailers: Fields,
     /// Output that is written after `out`: this many bytes at the front of the input buffer.
     direct: usize,
     /// A copy of the body so far, to send it again; `None`: the body is too long, or no copy is needed.
@@ -96,6 +101,8 @@ impl Pump {
             encoder,
             out: Vec::new(),
             out_written: 0,
+            head_length: 0,
+            trailers: Fields::default(),
             direct: 0,
             replay_copy: None,
             state: State::Moving,
@@ -125,15 +132,16 @@ impl Pump {
 
     /// Creates a pump that moves all bytes until the connection ends.
     pub(crate) fn until_close() -> Self {
-        Self::new(Decoder::UntilClose, Encoder::Plain)
+        Self::new(Decoder::UntilEnd(None), Encoder::Plain)
     }
 
-    /// Prepares the pump for another body, and keeps its memory. The function `head` writes the first output.
+    /// Prepares the pump for an attempt to move a message, and keeps its memory. The function `head` writes its head.
     pub(crate) fn restart(&mut self, decoder: Decoder, encoder: Encoder, head: impl FnOnce(&mut Vec<u8>)) {
         let mut out = std::mem::take(&mut self.out);
         out.clear();
         head(&mut out);
-        *self = Self { out, ..Self::new(decoder, encoder) };
+        let head_length = if encoder == Encoder::Frames { out.len() } else { 0 };
+        *self = Self { out, head_length, trailers: std::mem::take(&mut self.trailers), ..Self::new(decoder, encoder) };
     }
 
     /// Makes the pump keep a copy of the body from here on, up to the limit that [`Pump::poll`] gets. `expected` is the
@@ -145,6 +153,7 @@ impl Pump {
     /// Continues a body that was partly read before. `body` is the data so far, which is empty if only framing was
     /// read. If `keeps_copy` is true, the pump keeps a copy, as after [`Pump::start_replay_copy`].
     pub(crate) fn continue_body(&mut self, body: Vec<u8>, keeps_copy: bool) {
+        self.encoder.write_data(&body, &mut self.out);
         self.bytes_moved = body.len() as u64;
         self.has_read = true;
         self.replay_copy = keeps_copy.then_some(body);
@@ -152,9 +161,14 @@ impl Pump {
 
     /// Clears the state that the pump has of the last body, and frees memory that only a large one needed.
     pub(crate) fn reset(&mut self) {
-        let mut out = std::mem::take(&mut self.out);
-        buffer::clear_and_shrink(&mut out);
-        *self = Self { out, ..Self::new(Decoder::Ended, Encoder::Plain) };
+        buffer::clear_and_shrink(&mut self.out);
+        self.trailers.clear_and_shrink();
+        self.restart(Decoder::Ended, Encoder::Plain, |_| {});
+    }
+
+    /// Returns the trailers of the body that have arrived.
+    pub(crate) fn trailers(&self) -> &Fields {
+        &self.trailers
     }
 
     /// Returns true if the complete body so far was kept.
@@ -221,7 +235,8 @@ impl Pump {
         self.decoder.end_input()
     }
 
-    /// Moves the bytes that can be moved now. Ready once the body has ended and everything is written.
+    /// Moves the bytes that can be moved now. Ready once the body has ended and everything is written. With
+    /// [`Encoder::Keep`], it is also ready before the end, once it has more than `replay_bytes_max` bytes.
     pub(crate) fn poll<A, B>(
         &mut self,
         cx: &mut Context<'_>,
@@ -231,14 +246,13 @@ impl Pump {
         replay_bytes_max: usize,
     ) -> Poll<Result<(), PumpError>>
     where
-        A: AsyncRead + Unpin,
-        B: AsyncWrite + Unpin,
+        A: AsyncRead + Framed + Unpin,
+        B: AsyncWrite + Framed + Unpin,
     {
         loop {
             let mut wants_input = false;
             while self.state == State::Moving && self.direct == 0 && self.out.len() < OUT_BYTES_MAX {
-                let mut trailers = Vec::new();
-                match self.decoder.decode_next(from.input.filled(), &mut trailers)? {
+                match self.decoder.decode_next(from.input.filled(), &mut self.trailers)? {
                     DecodeStep::Data { skip, len } => {
                         from.input.consume(skip);
                         self.has_read = true;
@@ -254,15 +268,11 @@ impl Pump {
                         from.input.consume(skip);
                         self.has_read |= skip > 0;
                         if self.drops_trailers {
-                            trailers.clear();
-                        }
-                        if !trailers.is_empty() {
-                            // The copy has no trailers, so this body cannot be sent again.
-                            self.replay_copy = None;
+                            self.trailers.clear();
                         }
                         self.run_codec(Codec::finish).map_err(PumpError::Compress)?;
                         self.codec = None;
-                        self.encoder.write_end(&trailers, &mut self.out);
+                        self.encoder.write_end(&self.trailers, &mut self.out);
                         self.state = State::Flushing;
                     }
                 }
@@ -282,8 +292,14 @@ impl Pump {
                 State::Done => return Poll::Ready(Ok(())),
                 State::Flushing => {
                     self.waits_for = PumpSide::Sink;
+                    if self.encoder == Encoder::Frames {
+                        to.send_end(&self.trailers).map_err(PumpError::Write)?;
+                    }
                     ready!(Pin::new(&mut *to).poll_flush(cx)).map_err(PumpError::Write)?;
                     self.state = State::Done;
+                }
+                State::Moving if self.encoder == Encoder::Keep && self.bytes_moved > replay_bytes_max as u64 => {
+                    return Poll::Ready(Ok(()));
                 }
                 State::Moving if wants_input => {
                     // Written data must not stay in a TLS layer while the source is silent.
@@ -306,6 +322,8 @@ impl Pump {
                     };
                     if filled.map_err(PumpError::Read)? == 0 {
                         self.decoder.end_input()?;
+                        self.has_read = true;
+                        from.io.take_trailers(&mut self.trailers)?;
                     }
                     self.full_reads = if from.input.is_full() { self.full_reads.saturating_add(1) } else { 0 };
                 }
@@ -325,13 +343,13 @@ impl Pump {
         let data = &from.input.filled()[..len];
         self.bytes_moved += len as u64;
         if let Some(replay_copy) = &mut self.replay_copy {
-            if replay_copy.len() + len <= replay_bytes_max {
+            if replay_copy.len() + len <= replay_bytes_max || self.encoder == Encoder::Keep {
                 replay_copy.extend_from_slice(data);
             } else {
                 self.replay_copy = None;
             }
         }
-        if self.encoder == Encoder::Discard {
+        if self.encoder == Encoder::Keep {
             from.input.consume(len);
             return Ok(());
         }
@@ -357,9 +375,8 @@ impl Pump {
         work(codec, &mut self.packed)?;
         if !self.packed.is_empty() {
             *self.bytes_packed.get_or_insert(0) += self.packed.len() as u64;
-            self.encoder.write_prefix(self.packed.len(), &mut self.out);
-            self.out.append(&mut self.packed);
-            self.encoder.write_suffix(&mut self.out);
+            self.encoder.write_data(&self.packed, &mut self.out);
+            self.packed.clear();
         }
         Ok(())
     }
@@ -371,10 +388,13 @@ impl Pump {
         to: &mut B,
     ) -> Poll<io::Result<()>>
     where
-        B: AsyncWrite + Unpin,
+        B: AsyncWrite + Framed + Unpin,
     {
         let first = &self.out[self.out_written..];
-        let written = if self.direct == 0 {
+        let written = if self.head_length > 0 {
+            to.send_head(&first[..self.head_length])?;
+            std::mem::take(&mut self.head_length)
+        } else if self.direct == 0 {
             ready!(Pin::new(to).poll_write(cx, first))?
         } else {
             let second = &from.input.filled()[..self.direct];
@@ -419,6 +439,8 @@ mod tests {
 
     use super::*;
     use crate::http::message::Length;
+
+    impl Framed for DuplexStream {}
 
     /// Pumps `input`, which arrives over a connection that holds `width` bytes at a time, and returns what comes out.
     async fn pump(mut pump: Pump, input: Vec<u8>, width: usize) -> (Result<(), PumpError>, Vec<u8>) {
@@ -505,7 +527,7 @@ mod tests {
 
         assert!(Pin::new(&mut writer).poll_write(&mut cx, &input[first..]).is_ready());
         let mut second_pump = Pump::new(decoder, Encoder::Plain);
-        let mut out = replay_copy.clone();
+        let mut out = Vec::new();
         second_pump.continue_body(replay_copy, true);
         assert!(!second_pump.has_read_nothing(), "a resumed body must not count as unread");
         let (mut sink, mut reader) = duplex(1 << 20);

@@ -2,7 +2,8 @@
 
 use evenkeel_testing::Target;
 
-use super::http::h1::body::{DecodeStep, Decoder};
+use super::http::body::{DecodeStep, Decoder};
+use super::http::fields::Fields;
 use super::http::h1::error::{ProtocolError, Tolerance};
 use super::http::h1::head::{self, HeadScanner, ScanResult};
 use super::http::h1::response::ResponseReader;
@@ -80,7 +81,7 @@ fn sample_chunked_bodies() -> Vec<Vec<u8>> {
 /// invalid or incomplete.
 fn decode_chunked_body(bytes: &[u8], piece_length: usize, tolerance: Tolerance) -> Option<(Vec<u8>, Vec<u8>)> {
     let mut decoder = Decoder::for_response(Length::Chunked, tolerance);
-    let (mut data, mut trailers) = (Vec::new(), Vec::new());
+    let (mut data, mut trailers) = (Vec::new(), Fields::default());
     let (mut start, mut end) = (0, piece_length.min(bytes.len()));
     loop {
         match decoder.decode_next(&bytes[start..end], &mut trailers).ok()? {
@@ -89,7 +90,9 @@ fn decode_chunked_body(bytes: &[u8], piece_length: usize, tolerance: Tolerance) 
                 data.extend_from_slice(&bytes[start..start + len]);
                 start += len;
             }
-            DecodeStep::End { .. } => return Some((data, trailers)),
+            DecodeStep::End { .. } => {
+                return Some((data, trailers.iter().flat_map(|field| [field.name, field.value].concat()).collect()));
+            }
             DecodeStep::More { skip } => {
                 start += skip;
                 if end == bytes.len() {

@@ -8,13 +8,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::AsyncWrite;
 
 use super::buffer::BufferPool;
 use super::copy::{Pump, PumpError, PumpSide};
 use super::deadline_timer::DeadlineTimer;
 use super::listen::OpenListener;
-use super::stream::{AbortOnClose, BufferedStream};
+use super::stream::{AbortOnClose, BufferedStream, Stream};
 use crate::balance::NodeActivity;
 use crate::sys;
 
@@ -96,13 +96,13 @@ impl<'a> RelayedBytes<'a> {
 
 /// Two relayed connections. Dropping this resets both unless both sides have closed normally, so that neither side
 /// mistakes an error, the idle timeout or the end of the peer for a normal end.
-struct RelayedPair<'a, A: AbortOnClose, B: AbortOnClose> {
-    client: &'a mut BufferedStream<A>,
-    node: &'a mut BufferedStream<B>,
+struct RelayedPair<'a> {
+    client: &'a mut BufferedStream<Stream>,
+    node: &'a mut BufferedStream<Stream>,
     are_done: bool,
 }
 
-impl<A: AbortOnClose, B: AbortOnClose> Drop for RelayedPair<'_, A, B> {
+impl Drop for RelayedPair<'_> {
     fn drop(&mut self) {
         if !self.are_done {
             self.client.io.abort_on_close();
@@ -142,19 +142,15 @@ impl RelayDirection {
     }
 
     /// Moves the bytes that can be moved now. After the last byte, closes the output if `ends_normally` is true.
-    fn poll<A, B>(
+    fn poll(
         &mut self,
         cx: &mut Context<'_>,
-        from: &mut BufferedStream<A>,
-        to: &mut BufferedStream<B>,
+        from: &mut BufferedStream<Stream>,
+        to: &mut BufferedStream<Stream>,
         buffers: &BufferPool,
         count: &dyn Fn(u64),
         ends_normally: bool,
-    ) -> Result<(), PumpError>
-    where
-        A: AsyncRead + Unpin,
-        B: AsyncWrite + Unpin,
-    {
+    ) -> Result<(), PumpError> {
         if self.state == DirectionState::Moving {
             let polled = self.pump.poll(cx, from, &mut to.io, buffers, 0);
             if self.pump.bytes_moved() != self.counted {
@@ -190,19 +186,15 @@ impl RelayDirection {
 /// Relays bytes until both sides have ended, one of them fails, or a limit applies. Resets both connections unless they
 /// end normally or their first bytes are withheld. The functions `count_from_client` and `count_to_client` are called
 /// with the number of bytes from `client` to `node` and back.
-pub(crate) async fn relay<A, B>(
-    client: &mut BufferedStream<A>,
-    node: &mut BufferedStream<B>,
+pub(crate) async fn relay(
+    client: &mut BufferedStream<Stream>,
+    node: &mut BufferedStream<Stream>,
     timer: &mut DeadlineTimer,
     RelayLimits { idle, over, mut withholds }: RelayLimits<'_>,
     buffers: &BufferPool,
     count_from_client: &dyn Fn(u64),
     count_to_client: &dyn Fn(u64),
-) -> RelayEnd
-where
-    A: AsyncRead + AsyncWrite + AbortOnClose + Unpin,
-    B: AsyncRead + AsyncWrite + AbortOnClose + Unpin,
-{
+) -> RelayEnd {
     let mut joined = RelayedPair { client, node, are_done: false };
     let mut up = RelayDirection::new();
     let mut down = RelayDirection::new();

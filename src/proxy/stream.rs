@@ -11,7 +11,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
 use super::buffer::{BufferPool, InputBuffer};
-use super::http::h2::ClientStream;
+use super::http::fields::Fields;
+use super::http::h1::error::ProtocolError;
+use super::http::h2::H2Stream;
 use super::tls_stream::TlsStream;
 
 /// A connection to a client or to a node.
@@ -19,8 +21,8 @@ use super::tls_stream::TlsStream;
 pub(crate) enum Stream {
     Plain(TcpStream),
     Tls(Box<TlsStream>),
-    /// A stream of an HTTP/2 client connection. The task of that connection reads and writes it.
-    Http2(Box<ClientStream>),
+    /// A stream of an HTTP/2 connection. Its bytes are the data of the bodies; see [`Framed`] for the other parts.
+    Http2(H2Stream),
 }
 
 impl Stream {
@@ -46,6 +48,19 @@ impl Stream {
         }
     }
 
+    /// Returns true for a stream of an HTTP/2 connection.
+    pub(crate) fn is_http2(&self) -> bool {
+        matches!(self, Self::Http2(_))
+    }
+
+    /// Writes a head or its beginning, and returns the number of bytes that were written.
+    pub(crate) fn poll_write_head(&mut self, cx: &mut Context<'_>, head: &[u8]) -> Poll<io::Result<usize>> {
+        match self {
+            Self::Http2(stream) => Poll::Ready(stream.send_head(head).map(|()| head.len())),
+            Self::Plain(_) | Self::Tls(_) => Pin::new(self).poll_write(cx, head),
+        }
+    }
+
     /// Returns the TCP connection, if it carries only this stream.
     pub(crate) fn tcp(&self) -> Option<&TcpStream> {
         match self {
@@ -64,6 +79,41 @@ impl Stream {
         }
     }
 }
+
+/// The parts of a message that an HTTP/2 stream carries beside the data of its body. On other connections they are
+/// bytes like the data, and these functions do nothing.
+pub(crate) trait Framed {
+    /// Sends a head that a `HeadWriter` has written.
+    fn send_head(&mut self, _head: &[u8]) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Ends the message after its data.
+    fn send_end(&mut self, _trailers: &Fields) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Adds the trailers of the received message to `trailers`, after its data has ended.
+    fn take_trailers(&mut self, _trailers: &mut Fields) -> Result<(), ProtocolError> {
+        Ok(())
+    }
+}
+
+impl Framed for Stream {
+    fn send_head(&mut self, head: &[u8]) -> io::Result<()> {
+        if let Self::Http2(stream) = self { stream.send_head(head) } else { Ok(()) }
+    }
+
+    fn send_end(&mut self, trailers: &Fields) -> io::Result<()> {
+        if let Self::Http2(stream) = self { stream.send_end(trailers) } else { Ok(()) }
+    }
+
+    fn take_trailers(&mut self, trailers: &mut Fields) -> Result<(), ProtocolError> {
+        if let Self::Http2(stream) = self { stream.take_trailers(trailers) } else { Ok(()) }
+    }
+}
+
+impl Framed for tokio::io::Sink {}
 
 /// A connection that can be closed so that the other side does not mistake an abort for a normal end.
 pub(crate) trait AbortOnClose {

@@ -25,7 +25,6 @@ use tokio::time::{sleep, sleep_until};
 
 use super::buffer::BufferPool;
 use super::drains::DrainDeadlines;
-use super::http::client_connection::RequestMemory;
 use super::http::compress::CodecLimiter;
 use super::listen::OpenListener;
 use super::log_limit::LogThrottle;
@@ -53,8 +52,6 @@ pub(crate) struct Worker {
     pub(crate) scratch: ScratchBuffer,
     pub(crate) idle: RefCell<ConnectionPool>,
     pub(crate) codecs: CodecLimiter,
-    /// Memory of ended HTTP/2 requests.
-    pub(crate) request_memory: RefCell<Vec<RequestMemory>>,
     pub(crate) rng: RefCell<Rng>,
     /// Notified once the peer drains.
     pub(crate) drain: Notify,
@@ -103,7 +100,6 @@ impl Worker {
             scratch: ScratchBuffer::default(),
             idle: RefCell::default(),
             codecs: CodecLimiter::default(),
-            request_memory: RefCell::default(),
             rng: RefCell::new(Rng::new()),
             drain: Notify::new(),
             connects_failed: LogThrottle::default(),

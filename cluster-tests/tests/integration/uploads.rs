@@ -245,8 +245,9 @@ fn a_body_over_the_limit_of_its_pool_or_route_gets_413() {
                 response.await.expect("a response").status().as_u16()
             });
             assert_eq!(found, status, "HTTP/2: {path} with {size} bytes, has_length: {has_length}");
-            let requests = node.seen().requests.len();
-            assert_eq!(requests > 0, status == 200 || !has_length, "requests at the node");
+            // A node may get the beginning of a body without a length, if that arrives slowly.
+            let requests = node.seen().requests.iter().filter(|seen| has_length || seen.whole).count();
+            assert_eq!(requests > 0, status == 200, "requests at the node");
         }
     }
 }

@@ -36,16 +36,6 @@ impl Drop for AccessLogGuard<'_, '_> {
     }
 }
 
-/// Records the 502 that a client got over HTTP/2 because it requested a WebSocket and the response was none. The node
-/// is not to blame: it may not have a WebSocket there.
-pub(super) fn record_replaced_response(exchange: &mut Exchange) {
-    exchange.download.reset();
-    exchange.record(|note| {
-        (note.status, note.own) = (Some(502), Some("the response is not a WebSocket handshake"));
-        (note.bytes_out, note.end) = (0, ExchangeEnd::Whole);
-    });
-}
-
 /// Assigns the request to a trace, if traces are enabled.
 pub(super) fn begin_trace(context: &ConnectionContext<'_>, exchange: &mut Exchange) {
     let ConnectionContext { worker, origin, .. } = context;
@@ -152,11 +142,6 @@ pub(crate) fn tls_version(stream: &Stream) -> Option<TlsVersionName> {
         ProtocolVersion::TLSv1_3 => "TLSv1.3",
         _ => "TLS",
     }))
-}
-
-/// Returns the number of bytes after the head of a complete response.
-pub(super) fn body_length(response: &[u8]) -> u64 {
-    memchr::memmem::find(response, b"\r\n\r\n").map_or(0, |at| (response.len() - at - 4) as u64)
 }
 
 impl From<RelayEnd> for ExchangeEnd {

@@ -1,18 +1,21 @@
 //! Request bodies before a node is picked: their maximum size, and those that are read first, so that a slow client
-//! occupies no place at a node.
+//! occupies no place at a node, and the node is told their length.
 
 use std::future::poll_fn;
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::Poll;
+use std::time::Duration;
 
 use tokio::io::sink;
 
-use super::client_connection::{ClientConnection, ConnectionAction};
+use super::body::{Decoder, Encoder};
+use super::client_connection::ClientConnection;
 use super::exchange::{Exchange, Replay};
-use super::h1::body::{Decoder, Encoder};
 use super::local_reply::StatusReply;
 use super::message::Length;
-use super::upload::BodyDeadlines;
+use super::reply::Reply;
+use super::upload::{BodyDeadlines, reply_for_body_error};
 use crate::listener_counters::increment;
 use crate::model::bounds::BODY_BUFFERS_BYTES_MAX;
 use crate::request_limits::has_few_connections_left;
@@ -20,6 +23,9 @@ use crate::sys;
 use crate::upstream_target::UpstreamTarget;
 use crate::worker::Worker;
 
+/// Maximum time until the end of a body without a length. If it takes longer, it may belong to a stream whose client
+/// waits for a response.
+const UNKNOWN_LENGTH_WAIT: Duration = Duration::from_millis(50);
 /// Maximum number of bytes for which a buffer gets memory before they arrive.
 const EXPECTED_MAX: u64 = 256 * 1024;
 
@@ -59,77 +65,68 @@ pub(super) fn exceeds_max_body(worker: &Worker, exchange: &mut Exchange, target:
     matches!((request.length, routed.max_body), (Length::Counted(length), Some(max)) if length > max)
 }
 
-/// Reads the body of a request whose client is still sending it, if the pool permits that. Returns an error if the
-/// request is complete: the client has received the response or has disconnected.
-pub(super) async fn read_slow_body(
+/// Reads the body of a request before a node is picked, if the pool permits that.
+pub(super) async fn read_body_ahead(
     connection: &mut ClientConnection<'_>,
     target: &UpstreamTarget<'_>,
-) -> Result<Replay, ConnectionAction> {
-    if let Some(replay) = connection.exchange.read_ahead.take() {
-        return Ok(replay);
-    }
-    let is_buffered = connection.exchange.request.length != Length::None && {
-        let max = connection.context.worker.with_view(|view| Some(view.pool(&target.pool)?.pool.buffer));
-        must_buffer(connection, max.unwrap_or(0))
+) -> ControlFlow<Reply> {
+    let ClientConnection { context, client, exchange: Exchange { request, replay, .. }, .. } = &*connection;
+    let is_missing = match request.length {
+        Length::None | Length::UntilClose => false,
+        Length::Counted(length) => (client.input.len() as u64) < length,
+        Length::Chunked => true,
     };
-    if !is_buffered {
-        return Ok(Replay::Whole);
+    let waits_for_node = request.expects_continue || request.upgrade;
+    if !is_missing || waits_for_node || !matches!(replay, Replay::Whole) {
+        return Continue(());
+    }
+    let max = context.worker.with_view(|view| view.pool(&target.pool).map_or(0, |pool| pool.pool.buffer));
+    let is_too_long = matches!(request.length, Length::Counted(length) if length > max);
+    if is_too_long || BUFFERED.load(Relaxed) >= BODY_BUFFERS_BYTES_MAX {
+        return Continue(());
     }
     // On the heap, so that other requests do not need the memory.
-    match Box::pin(read_body(connection)).await {
-        Ok(replay) => Ok(replay),
-        Err(BodyError::ClientGone) => Err(connection.record_disconnect()),
-        Err(BodyError::TooSlow(reply)) => {
-            connection.send_last_reply(reply).await;
-            Err(ConnectionAction::Close)
-        }
+    Box::pin(read_body(connection, usize::try_from(max).unwrap_or(usize::MAX))).await?;
+    let ClientConnection { client, exchange, .. } = connection;
+    // Some applications know no chunks, and take a body without a length for an empty one.
+    if exchange.request.length == Length::Chunked && exchange.upload.is_done() && exchange.upload.trailers().is_empty()
+    {
+        exchange.request.set_length(exchange.upload.bytes_moved());
     }
+    exchange.stop_upload(client);
+    Continue(())
 }
 
-/// The reason why a request ends before a node was picked.
-enum BodyError {
-    ClientGone,
-    /// The body is too slow, as the reply says.
-    TooSlow(StatusReply),
-}
-
-/// Returns true if the body of the request is read before a node is picked. `max` is the maximum size of such a body.
-///
-/// A body without a length may belong to a stream whose client waits for a response, and so may a client that waits for
-/// 100 (Continue).
-fn must_buffer(connection: &ClientConnection<'_>, max: u64) -> bool {
-    let ClientConnection { client, exchange: Exchange { request, .. }, .. } = connection;
-    let Length::Counted(length) = request.length else { return false };
-    let is_incomplete = (client.input.len() as u64) < length;
-    let has_memory = || BUFFERED.load(Relaxed) < BODY_BUFFERS_BYTES_MAX;
-    length <= max && is_incomplete && !request.expects_continue && !request.upgrade && has_memory()
-}
-
-/// Reads the body of the request. If there is no memory left for it, the node gets the rest as it arrives.
-async fn read_body(connection: &mut ClientConnection<'_>) -> Result<Replay, BodyError> {
-    let ClientConnection { context, client, timer, exchange } = &mut *connection;
-    let (settings, length) = (context.settings, exchange.request.length);
-    exchange.upload.restart(Decoder::new(length), Encoder::Discard, |_| {});
+/// Reads the body of the request, until it ends or has more than `max` bytes, or there is no memory left for it. The
+/// node gets the rest as it arrives.
+async fn read_body(connection: &mut ClientConnection<'_>, max: usize) -> ControlFlow<Reply> {
+    let ClientConnection { context, client, timer, exchange } = connection;
+    let Exchange { request, routed, upload, body_memory, .. } = exchange;
+    let (settings, began) = (context.settings, sys::now());
+    upload.restart(Decoder::for_request(request, routed.max_body), Encoder::Keep, |_| {});
     // A copy that grows step by step would take up to twice the memory.
-    let expected = if let Length::Counted(length) = length { length.min(EXPECTED_MAX) } else { 0 };
-    exchange.upload.start_replay_copy(usize::try_from(expected).unwrap_or(0));
-    let copies = if exchange.routed.keeps_body_copy(&exchange.request) { 2 } else { 1 };
-    let mut deadlines = BodyDeadlines::new(sys::now(), None);
+    let (expected, until) = match request.length {
+        Length::Counted(length) => (length.min(EXPECTED_MAX), None),
+        _ => (0, Some(began + UNKNOWN_LENGTH_WAIT)),
+    };
+    upload.start_replay_copy(usize::try_from(expected).unwrap_or(0));
+    let copies = if routed.keeps_body_copy(request) { 2 } else { 1 };
+    let mut deadlines = BodyDeadlines::new(began, None);
     poll_fn(|cx| {
-        let Exchange { upload, body_memory, .. } = &mut *exchange;
         loop {
-            let polled = upload.poll(cx, client, &mut sink(), &context.worker.buffers, usize::MAX);
+            let polled = upload.poll(cx, client, &mut sink(), &context.worker.buffers, max);
             let has_memory = body_memory.grow_to(copies * upload.bytes_moved());
-            match polled {
-                Poll::Ready(Ok(())) => return Poll::Ready(Ok(())),
-                Poll::Ready(Err(_)) => return Poll::Ready(Err(BodyError::ClientGone)),
-                // The node gets the rest as it arrives.
-                Poll::Pending if !has_memory => return Poll::Ready(Ok(())),
-                Poll::Pending => {}
-            }
             let now = sys::now();
+            match polled {
+                Poll::Ready(Err(error)) => {
+                    let reply = reply_for_body_error(context, &error);
+                    return Poll::Ready(Break(reply.map_or(Reply::ClientGone, Reply::Last)));
+                }
+                Poll::Pending if has_memory && until.is_none_or(|until| now < until) => {}
+                Poll::Ready(Ok(())) | Poll::Pending => return Poll::Ready(Continue(())),
+            }
             deadlines.record_progress(upload.progress(), upload.waits_for(), now);
-            timer.set_deadline(deadlines.next_check(settings, upload, None));
+            timer.set_deadline(until.unwrap_or_else(|| deadlines.next_check(settings, upload, None)));
             if timer.poll(cx).is_pending() {
                 return Poll::Pending;
             }
@@ -137,17 +134,16 @@ async fn read_body(connection: &mut ClientConnection<'_>) -> Result<Replay, Body
             let is_slow = deadlines.rate_deadline(settings, upload).is_some_and(|deadline| now >= deadline);
             if now >= deadlines.idle_deadline(settings) {
                 increment(&counts.timeouts_stream_idle);
-                return Poll::Ready(Err(BodyError::TooSlow(StatusReply::BODY_TIMEOUT)));
+                return Poll::Ready(Break(Reply::Last(StatusReply::BODY_TIMEOUT)));
             }
             if is_slow
                 && (settings.body_rate_always || has_few_connections_left(context.listener, &context.worker.shared.cap))
             {
                 increment(&counts.timeouts_body_rate);
-                return Poll::Ready(Err(BodyError::TooSlow(StatusReply::BODY_TIMEOUT)));
+                return Poll::Ready(Break(Reply::Last(StatusReply::BODY_TIMEOUT)));
             }
             deadlines.tolerated = is_slow.then_some(now);
         }
     })
-    .await?;
-    Ok(Replay::take_from(exchange, client))
+    .await
 }

@@ -1,20 +1,16 @@
 //! The state of one request and its response, while they are in progress.
 
-use std::net::SocketAddr;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use rustls::ClientConfig;
-
+use super::body::{Decoder, Encoder};
 use super::body_buffer::BodyMemory;
-use super::h1::body::Decoder;
 use super::message::{Length, RequestHead, ResponseHead};
 use super::response::count_response;
 use super::routing::RoutingResult;
+use super::upstream_connection::UpstreamConnection;
 use crate::access_log::ExchangeNote;
 use crate::copy::{Pump, PumpSide};
 use crate::stream::{BufferedStream, Stream};
-use crate::upstream_pool::NodeConnection;
 use crate::view::PickedNode;
 
 /// One request and its response. The next request on the connection uses the same buffers.
@@ -24,9 +20,9 @@ pub(crate) struct Exchange {
     pub(crate) response: ResponseHead,
     /// The result of matching the request against the routes. Empty until then.
     pub(crate) routed: RoutingResult,
-    /// The request body, or its beginning, if it was read before a node was picked.
-    pub(crate) read_ahead: Option<Replay>,
-    /// The memory that this takes.
+    /// The part of the request that the next attempt can send. During an attempt, `upload` has it.
+    pub(crate) replay: Replay,
+    /// The memory of a body that was read before a node was picked.
     pub(crate) body_memory: BodyMemory,
     /// Moves the request from the client to the node.
     pub(crate) upload: Pump,
@@ -39,6 +35,37 @@ pub(crate) struct Exchange {
 }
 
 impl Exchange {
+    /// Creates the state before the first request. `is_recorded` is true if the access log or traces are enabled.
+    pub(super) fn new(now: Instant, is_recorded: bool) -> Self {
+        Self {
+            request: RequestHead::default(),
+            response: ResponseHead::default(),
+            routed: RoutingResult::default(),
+            replay: Replay::Whole,
+            body_memory: BodyMemory::default(),
+            upload: Pump::new(Decoder::Ended, Encoder::Plain),
+            download: Pump::new(Decoder::Ended, Encoder::Plain),
+            began: now,
+            note: is_recorded.then(Box::default),
+        }
+    }
+
+    /// Stops the upload of the request from this client, and keeps the part that can be sent again.
+    pub(super) fn stop_upload(&mut self, client: &mut BufferedStream<Stream>) {
+        self.replay = if self.request.length == Length::None || self.upload.has_read_nothing() {
+            Replay::Whole
+        } else {
+            let replay_copy = self.upload.take_replay_copy();
+            let decoder = self.upload.stop(client);
+            replay_copy.map_or(Replay::Lost, |replay_copy| Replay::Kept(replay_copy, decoder))
+        };
+    }
+
+    /// Returns true if [`Self::stop_upload`] would keep the whole request.
+    pub(super) fn is_upload_replayable(&self) -> bool {
+        self.request.length == Length::None || self.upload.has_read_nothing() || self.upload.has_replay_copy()
+    }
+
     /// Records data about the request for the access log and traces, if they are enabled.
     pub(crate) fn record(&mut self, update: impl FnOnce(&mut ExchangeNote)) {
         if let Some(note) = &mut self.note {
@@ -64,7 +91,7 @@ impl Exchange {
         self.request.clear_and_shrink();
         self.response.clear_and_shrink();
         self.routed = RoutingResult::default();
-        self.read_ahead = None;
+        self.replay = Replay::Whole;
         self.body_memory = BodyMemory::default();
         self.upload.reset();
         self.download.reset();
@@ -74,22 +101,9 @@ impl Exchange {
 /// A picked node and the connection to it, while one request uses them.
 pub(crate) struct UpstreamRequest {
     pub(crate) picked: PickedNode,
-    pub(crate) stream: BufferedStream<Stream>,
-    pub(crate) address: SocketAddr,
-    pub(crate) opened: Instant,
-    pub(crate) tls: Option<Arc<ClientConfig>>,
-    /// Time for which the connection was idle before; `None`: it is new. The node may have closed an idle one since.
-    pub(crate) idle_time: Option<Duration>,
+    pub(crate) connection: UpstreamConnection,
     /// True if the node no longer reads the request body.
     pub(crate) upload_broken: bool,
-}
-
-impl UpstreamRequest {
-    /// Creates the state of a request that uses this connection to the picked node.
-    pub(super) fn new(picked: PickedNode, connection: NodeConnection, idle_time: Option<Duration>) -> Self {
-        let NodeConnection { stream, address, opened, tls } = connection;
-        Self { picked, stream: BufferedStream::new(stream), address, opened, tls, idle_time, upload_broken: false }
-    }
 }
 
 /// The part of a request that can be sent again.
@@ -105,23 +119,6 @@ pub(crate) enum Replay {
 }
 
 impl Replay {
-    /// Stops the upload of a request from this client, and returns the part that can be sent again.
-    pub(super) fn take_from(exchange: &mut Exchange, client: &mut BufferedStream<Stream>) -> Self {
-        let Exchange { request, upload, .. } = exchange;
-        if request.length == Length::None || upload.has_read_nothing() {
-            return Self::Whole;
-        }
-        let replay_copy = upload.take_replay_copy();
-        let decoder = upload.stop(client);
-        replay_copy.map_or(Self::Lost, |replay_copy| Self::Kept(replay_copy, decoder))
-    }
-
-    /// Returns true if [`Replay::take_from`] would return the whole request.
-    pub(super) fn is_possible(exchange: &Exchange) -> bool {
-        let Exchange { request, upload, .. } = exchange;
-        request.length == Length::None || upload.has_read_nothing() || upload.has_replay_copy()
-    }
-
     pub(super) fn is_replayable(&self) -> bool {
         !matches!(self, Self::Lost)
     }

@@ -3,14 +3,16 @@
 
 mod request_head;
 
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 use std::time::Instant;
 
 use super::client_connection::{ClientConnection, ConnectionContext};
 use super::exchange::Exchange;
 use super::fields::Fields;
-use super::forward;
+use super::local_reply::{LocalReply, StatusReply};
 use super::pick_inputs::PickInputs;
+use super::reply::Reply;
 use super::retry::{self, AttemptError, RetryTarget};
 use super::subrequest::{self, BodyHandling, Subrequest, SubrequestResponse};
 use crate::attempts::{Attempts, RetryDecision};
@@ -35,16 +37,6 @@ const FOR_THE_CLIENT: [&[u8]; 8] = [
     b"www-authenticate",
 ];
 
-/// The reason why a request is not forwarded after external authorization.
-pub(super) enum AuthorizationError {
-    /// The authorization server rejected the request. The client gets this response.
-    Refused(AuthorizationResponse),
-    /// No authorization server gave a usable response.
-    Failed,
-    /// The client has disconnected.
-    ClientGone,
-}
-
 /// The response for a client whose request the authorization server rejected.
 pub(crate) struct AuthorizationResponse {
     pub(crate) status: u16,
@@ -54,7 +46,7 @@ pub(crate) struct AuthorizationResponse {
 
 /// Sends an authorization request for every matching route that requires one. If all are accepted, the request has the
 /// response fields that these routes copy.
-pub(super) async fn authorize(connection: &mut ClientConnection<'_>) -> Result<(), AuthorizationError> {
+pub(super) async fn authorize(connection: &mut ClientConnection<'_>) -> ControlFlow<Reply> {
     let routes = connection.exchange.routed.decision.entries();
     let routes: Vec<Arc<_>> = routes.filter(|entry| entry.route.then.check.is_some()).map(Arc::clone).collect();
     for entry in routes {
@@ -65,9 +57,9 @@ pub(super) async fn authorize(connection: &mut ClientConnection<'_>) -> Result<(
             Some(Err(failure)) => {
                 tracing::debug!(route = %entry.route.name, pool = %check.pool, ?failure, "An authorization failed.");
                 increment(&connection.context.listener.failures.checks_failed);
-                return Err(AuthorizationError::Failed);
+                return Break(StatusReply::NOT_CHECKED.into());
             }
-            None => return Err(AuthorizationError::ClientGone),
+            None => return Break(Reply::ClientGone),
         };
         if head.status < 300 {
             let Exchange { request, routed, .. } = &mut connection.exchange;
@@ -82,9 +74,9 @@ pub(super) async fn authorize(connection: &mut ClientConnection<'_>) -> Result<(
                 fields.push(field.name, field.value);
             }
         }
-        return Err(AuthorizationError::Refused(AuthorizationResponse { status: head.status, fields, body }));
+        return Break(Reply::Local(LocalReply::Checked(AuthorizationResponse { status: head.status, fields, body })));
     }
-    Ok(())
+    Continue(())
 }
 
 /// Replaces the named fields of the request by those of the response.
@@ -98,10 +90,10 @@ fn replace_fields(request: &mut Fields, names: &[FieldName], response: &Fields) 
     }
 }
 
-/// Writes the cookies that an authorization server sets, such as a renewed login, as complete fields for the client.
-fn copy_cookies(response: &Fields, out: &mut Vec<u8>) {
+/// Copies the cookies that an authorization server sets for the client, such as a renewed login.
+fn copy_cookies(response: &Fields, out: &mut Vec<Vec<u8>>) {
     for field in response.iter().filter(|field| !field.dropped && field.name.eq_ignore_ascii_case(b"set-cookie")) {
-        forward::write_field(field.name, field.value, out);
+        out.push(field.value.to_vec());
     }
 }
 
@@ -117,7 +109,6 @@ async fn send_with_retries(
     let pick_request = inputs.pick_request(&target);
     let Exchange { request, routed, .. } = &connection.exchange;
     let request = build_request_head(request, &check.path, routed.scheme(connection.context.listener));
-    let mut message = Subrequest { request, bytes: Vec::new() };
     let ClientConnection { context, client, timer, .. } = connection;
     let ConnectionContext { worker, listener, .. } = &*context;
     let response = async {
@@ -128,9 +119,7 @@ async fn send_with_retries(
         let Ok(Ok(mut picked)) = first else { return Err(AttemptError::Connect) };
         let mut fresh_only = false;
         loop {
-            message.bytes.clear();
-            let Subrequest { request, bytes } = &mut message;
-            forward::write_head_for_node(context, request, &picked, (&request.target, None), bytes);
+            let message = Subrequest::new(context, (&request, &[]), &picked, (&request.target, None));
             let now = sys::now();
             let attempt_until = now + attempts.attempt_timeout(&picked, until.saturating_duration_since(now));
             let response_limits = (BodyHandling::Bytes(EXTERNAL_CHECK_ANSWER_BYTES_MAX), attempt_until);
@@ -167,6 +156,8 @@ mod tests {
     use std::net::{Ipv4Addr, SocketAddr};
 
     use super::*;
+    use crate::http::forward::write_client_fields;
+    use crate::http::head_writer::HeadWriter;
     use crate::http::message::RequestHead;
     use crate::http::origin::RequestOrigin;
     use crate::settings::HttpSettings;
@@ -183,8 +174,8 @@ mod tests {
         let settings = HttpSettings::default();
         let origin = RequestOrigin::new(SocketAddr::new(Ipv4Addr::LOCALHOST.into(), 5_000), false, &settings);
         let mut out = Vec::new();
-        forward::write_request_head(&head, (origin, &settings, "evenkeel"), b"node:80", (b"/", None), &mut out);
+        write_client_fields(&head, origin, None, &mut HeadWriter::new(false, &mut out));
         let written = String::from_utf8(out).unwrap();
-        assert!(written.contains("\r\nX-Forwarded-User: ada\r\n") && !written.contains("forged"), "{written}");
+        assert!(written == "X-Forwarded-User: ada\r\n", "{written}");
     }
 }

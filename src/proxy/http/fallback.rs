@@ -1,49 +1,42 @@
 //! Forwards a request to its pool and, if that fails, to the fallback pool of its route.
 
-use super::body_buffer::read_slow_body;
-use super::client_connection::{ClientConnection, ConnectionAction};
-use super::local_reply::{LocalReply, StatusReply};
+use std::ops::ControlFlow::{self, Break, Continue};
+
+use super::client_connection::ClientConnection;
+use super::reply::Reply;
 use super::retry::{self, RetryTarget};
-use super::upstream::{ForwardOutcome, forward_with_retries};
+use super::upstream::{PoolOutcome, forward_with_retries};
 use crate::upstream_target::UpstreamTarget;
 
-/// Forwards a request to its pool and, if that fails, to the fallback pool. Returns `None` if nothing was sent and the
-/// pool no longer exists.
+/// Forwards a request to its pool and, if that fails, to the fallback pool. There is no reply if nothing was sent and
+/// the pool no longer exists.
 pub(super) async fn forward_with_fallback(
     connection: &mut ClientConnection<'_>,
     target: &UpstreamTarget<'_>,
-) -> Option<ConnectionAction> {
+) -> ControlFlow<Reply> {
+    connection.exchange.routed.is_forwarded = true;
     let fallback_target = target.fallback.map(|fallback| UpstreamTarget::new(&fallback.pool));
-    let replay = match read_slow_body(connection, target).await {
-        Ok(replay) => replay,
-        Err(next) => return Some(next),
-    };
-    let (first, replay) = match forward_with_retries(connection, target, None, replay).await {
-        ForwardOutcome::Done(next) => return Some(next),
-        ForwardOutcome::FallBack { next, replay } => (Some(next), replay),
-        ForwardOutcome::Failed { failure, reply, replay } => {
-            let ClientConnection { context, exchange, .. } = &mut *connection;
-            if failure.is_unsent()
-                && replay.is_replayable()
-                && context.worker.was_pool_replaced(context.listener, &target.pool)
-            {
-                exchange.read_ahead = Some(replay);
-                return None;
+    let (mut current, mut first) = (target, None);
+    loop {
+        match forward_with_retries(connection, current, first.take()).await {
+            PoolOutcome::Reply(reply) => return Break(reply),
+            PoolOutcome::FallBack(next) => first = Some(next),
+            PoolOutcome::Failed(failure, reply) => {
+                let ClientConnection { context, exchange, .. } = &*connection;
+                let is_replayable = exchange.replay.is_replayable();
+                let is_unsent = failure.is_unsent() && is_replayable && std::ptr::eq(current, target);
+                if is_unsent && context.worker.was_pool_replaced(context.listener, &target.pool) {
+                    return Continue(());
+                }
+                let is_for = current.fallback.is_some_and(|fallback| fallback.is_for(reply.status));
+                if !is_for
+                    || retry::permitted_retry(failure, &exchange.request.method, is_replayable) == RetryTarget::No
+                {
+                    return Break(reply.into());
+                }
             }
-            let is_for = target.fallback.is_some_and(|fallback| fallback.is_for(reply.status));
-            let permitted = retry::permitted_retry(failure, &exchange.request.method, replay.is_replayable());
-            if !is_for || permitted == RetryTarget::No {
-                return Some(connection.send_local_reply(&LocalReply::Reply(reply)).await);
-            }
-            (None, replay)
         }
-    };
-    let Some(fallback_target) = fallback_target else {
-        return Some(connection.send_local_reply(&LocalReply::Reply(StatusReply::NO_NODE)).await);
-    };
-    Some(match forward_with_retries(connection, &fallback_target, first, replay).await {
-        ForwardOutcome::Done(next) => next,
-        ForwardOutcome::Failed { reply, .. } => connection.send_local_reply(&LocalReply::Reply(reply)).await,
-        ForwardOutcome::FallBack { .. } => connection.send_local_reply(&LocalReply::Reply(StatusReply::NO_NODE)).await,
-    })
+        // The fallback pool has none of its own, so it is the last one.
+        current = fallback_target.as_ref().unwrap_or(current);
+    }
 }

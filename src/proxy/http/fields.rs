@@ -192,6 +192,11 @@ impl Fields {
         self.bytes.capacity() + self.places.capacity() * size_of::<FieldPosition>()
     }
 
+    /// Returns true if there is no field.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.places.is_empty()
+    }
+
     /// Appends a field to the message head.
     pub(crate) fn push(&mut self, name: &[u8], value: &[u8]) {
         let name_start = self.bytes.len();

@@ -1,14 +1,13 @@
 //! Converts the heads of messages on their way between client and node: removes, adds and changes fields.
 
-use std::io::Write;
-
+use super::body::Encoder;
 use super::client_connection::ConnectionContext;
 use super::fields::KnownField;
-use super::h1::body::Encoder;
+use super::head_writer::HeadWriter;
 use super::message::{Length, RequestHead, ResponseHead};
 use super::origin::RequestOrigin;
 use super::routing::FieldEdits;
-use crate::model::HostHeaderSource;
+use crate::model::{HostHeaderSource, Scheme, Transport};
 use crate::settings::HttpSettings;
 use crate::sticky::CookieKeysCell;
 use crate::view::PickedNode;
@@ -22,42 +21,44 @@ pub(crate) fn is_in_loop(head: &RequestHead, keys: &CookieKeysCell) -> bool {
     head.fields.values(KnownField::Via).map(passed).sum::<usize>() > RETURNS_MAX
 }
 
-/// Returns the encoding of a request body on its way to the node.
-pub(crate) fn request_encoder(head: &RequestHead) -> Encoder {
-    if head.length == Length::Chunked { Encoder::Chunked } else { Encoder::Plain }
-}
-
 /// Writes the head of a request for the picked node.
 pub(crate) fn write_head_for_node(
     context: &ConnectionContext<'_>,
     head: &RequestHead,
     picked: &PickedNode,
     (target, edits): (&[u8], Option<&FieldEdits<'_>>),
-    out: &mut Vec<u8>,
+    mut out: HeadWriter<'_>,
 ) {
-    let is_of_client = picked.pool().pool.host_sent == HostHeaderSource::Client && !head.authority.is_empty();
-    let of_node = (!is_of_client).then(|| picked.node().node.address.authority());
+    let (pool, node) = (&picked.pool().pool, &picked.node().node);
+    let is_of_client = pool.host_sent == HostHeaderSource::Client && !head.authority.is_empty();
+    let of_node = (!is_of_client).then(|| node.address.authority());
     let host = of_node.as_ref().map_or(&*head.authority, String::as_bytes);
-    let keys = context.worker.shared.cookie_keys.load();
-    let sender = (context.origin, context.settings, &*keys.pseudonym);
-    write_request_head(head, sender, host, (target, edits), out);
+    let scheme = if out.is_http2() && pool.transport(node) != Transport::Plain { Scheme::Https } else { Scheme::Http };
+    out.request_line(head.method.as_bytes(), scheme, host, target);
+    write_client_fields(head, context.origin, edits, &mut out);
+    write_upgrade_fields(head, &mut out);
+    write_forwarded_fields(head, (context.origin, &context.sender), context.settings, &mut out);
+    if context.settings.via {
+        let version = match (head.is_http10, head.is_http2) {
+            (true, _) => b"1.0 ",
+            (false, true) => b"2.0 ",
+            (false, false) => b"1.1 ",
+        };
+        out.field_with(b"Via", |out| {
+            out.extend_from_slice(version);
+            out.extend_from_slice(context.worker.shared.cookie_keys.load().pseudonym.as_bytes());
+        });
+    }
+    out.end();
 }
 
-/// Writes the head of a request for a node. `pseudonym` is the name of this peer in `Via`.
-pub(crate) fn write_request_head(
+/// Writes the fields of the client that the node gets, those that routes add, and those for the framing.
+pub(super) fn write_client_fields(
     head: &RequestHead,
-    (origin, settings, pseudonym): (RequestOrigin, &HttpSettings, &str),
-    host: &[u8],
-    (target, edits): (&[u8], Option<&FieldEdits<'_>>),
-    out: &mut Vec<u8>,
+    origin: RequestOrigin,
+    edits: Option<&FieldEdits<'_>>,
+    out: &mut HeadWriter<'_>,
 ) {
-    out.extend_from_slice(head.method.as_bytes());
-    out.push(b' ');
-    out.extend_from_slice(target);
-    out.extend_from_slice(b" HTTP/1.1\r\nHost: ");
-    out.extend_from_slice(host);
-    out.extend_from_slice(b"\r\n");
-
     let mut has_length = false;
     for field in head.fields.iter() {
         let passes = match field.known {
@@ -79,42 +80,26 @@ pub(crate) fn write_request_head(
             known => !known.is_hop_by_hop(),
         };
         if passes && !field.dropped && !edits.is_some_and(|edits| edits.removes(field.name)) {
-            write_field(field.name, field.value, out);
+            out.forwarded_field(field, head.is_http2);
         }
     }
     if let Some(edits) = edits {
         edits.write_added_fields(out);
     }
     if let Some(more) = head.max_forwards {
-        write_formatted(out, format_args!("Max-Forwards: {}\r\n", more.saturating_sub(1)));
+        out.field(b"Max-Forwards", more.saturating_sub(1).to_string().as_bytes());
     }
-    write_framing_fields(head, has_length, out);
-    write_upgrade_fields(head, out);
-    write_forwarded_fields(head, (origin, settings), out);
-    if settings.via {
-        let version = match (head.is_http10, head.is_http2) {
-            (true, _) => b"1.0 ",
-            (false, true) => b"2.0 ",
-            (false, false) => b"1.1 ",
-        };
-        out.extend_from_slice(b"Via: ");
-        out.extend_from_slice(version);
-        out.extend_from_slice(pseudonym.as_bytes());
-        out.extend_from_slice(b"\r\n");
+    match head.length {
+        Length::Chunked => out.connection_field(b"Transfer-Encoding", b"chunked"),
+        _ if has_length => {}
+        Length::Counted(length) => out.field(b"Content-Length", length.to_string().as_bytes()),
+        // Some servers respond 411 without a length (RFC 9110 section 8.6).
+        _ if matches!(head.method.as_bytes(), b"POST" | b"PUT" | b"PATCH") => out.field(b"Content-Length", b"0"),
+        Length::None | Length::UntilClose => {}
     }
-    out.extend_from_slice(b"\r\n");
-}
-
-fn write_framing_fields(head: &RequestHead, has_length: bool, out: &mut Vec<u8>) {
-    if head.length == Length::Chunked {
-        out.extend_from_slice(b"Transfer-Encoding: chunked\r\n");
-    }
-    debug_assert!(
-        has_length == matches!(head.length, Length::Counted(_)) || head.length == Length::None,
-        "the length that is passed on is the one that was read"
-    );
     if accepts_trailers(head) {
-        out.extend_from_slice(b"TE: trailers\r\nConnection: TE\r\n");
+        out.field(b"TE", b"trailers");
+        out.connection_field(b"Connection", b"TE");
     }
 }
 
@@ -127,39 +112,41 @@ fn accepts_trailers(head: &RequestHead) -> bool {
             .any(|item| item.eq_ignore_ascii_case(b"trailers"))
 }
 
-fn write_upgrade_fields(head: &RequestHead, out: &mut Vec<u8>) {
+fn write_upgrade_fields(head: &RequestHead, out: &mut HeadWriter<'_>) {
     if !head.upgrade {
         return;
     }
-    out.extend_from_slice(b"Connection: upgrade\r\n");
+    out.connection_field(b"Connection", b"upgrade");
     for value in head.fields.values(KnownField::Upgrade) {
-        write_field(b"Upgrade", value, out);
+        out.connection_field(b"Upgrade", value);
     }
 }
 
 /// Writes the usual `X-Forwarded-*` fields and `Forwarded` (RFC 7239), with the same information. Information from a
-/// sender that is not a trusted proxy is discarded.
-fn write_forwarded_fields(head: &RequestHead, (origin, settings): (RequestOrigin, &HttpSettings), out: &mut Vec<u8>) {
-    let client = origin.client.ip();
+/// sender that is not a trusted proxy is discarded. `sender` is its address as text.
+pub(super) fn write_forwarded_fields(
+    head: &RequestHead,
+    (origin, sender): (RequestOrigin, &str),
+    settings: &HttpSettings,
+    out: &mut HeadWriter<'_>,
+) {
     let is_forwarded = |known| origin.trusted && head.fields.values(known).next().is_some();
-
-    out.extend_from_slice(b"X-Forwarded-For: ");
-    if origin.trusted {
-        for value in head.fields.values(KnownField::XForwardedFor).filter(|value| !value.is_empty()) {
+    let write_chain = |known, out: &mut Vec<u8>| {
+        for value in head.fields.values(known).filter(|value| origin.trusted && !value.is_empty()) {
             out.extend_from_slice(value);
             out.extend_from_slice(b", ");
         }
-    }
-    let client_start = out.len();
-    write_formatted(out, format_args!("{client}"));
-    let client_text = client_start..out.len();
-    out.extend_from_slice(b"\r\n");
+    };
+    out.field_with(b"X-Forwarded-For", |out| {
+        write_chain(KnownField::XForwardedFor, out);
+        out.extend_from_slice(sender.as_bytes());
+    });
     if !is_forwarded(KnownField::XForwardedProto) {
         let (_, scheme) = origin.find_client(&head.fields, settings);
-        write_field(b"X-Forwarded-Proto", scheme.as_str().as_bytes(), out);
+        out.field(b"X-Forwarded-Proto", scheme.as_str().as_bytes());
     }
     if !is_forwarded(KnownField::XForwardedHost) && !head.authority.is_empty() {
-        write_field(b"X-Forwarded-Host", &head.authority, out);
+        out.field(b"X-Forwarded-Host", &head.authority);
     }
 
     // If a trusted proxy describes the client only in `X-Forwarded-*`, `Forwarded` would contain the address of the
@@ -170,27 +157,23 @@ fn write_forwarded_fields(head: &RequestHead, (origin, settings): (RequestOrigin
     {
         return;
     }
-    out.extend_from_slice(b"Forwarded: ");
-    if origin.trusted {
-        for value in head.fields.values(KnownField::Forwarded).filter(|value| !value.is_empty()) {
-            out.extend_from_slice(value);
-            out.extend_from_slice(b", ");
+    out.field_with(b"Forwarded", |out| {
+        write_chain(KnownField::Forwarded, out);
+        let (before, after): (&[u8], &[u8]) =
+            if origin.client.is_ipv4() { (b"for=", b"") } else { (b"for=\"[", b"]\"") };
+        out.extend_from_slice(before);
+        out.extend_from_slice(sender.as_bytes());
+        out.extend_from_slice(after);
+        if !head.authority.is_empty() {
+            // A value with a colon or bracket must be a quoted string. An authority contains no quotation mark or
+            // backslash.
+            out.extend_from_slice(b";host=\"");
+            out.extend_from_slice(&head.authority);
+            out.push(b'"');
         }
-    }
-    let (before, after): (&[u8], &[u8]) = if client.is_ipv4() { (b"for=", b"") } else { (b"for=\"[", b"]\"") };
-    out.extend_from_slice(before);
-    out.extend_from_within(client_text);
-    out.extend_from_slice(after);
-    if !head.authority.is_empty() {
-        // A value with a colon or bracket must be a quoted string. An authority contains no quotation mark or
-        // backslash.
-        out.extend_from_slice(b";host=\"");
-        out.extend_from_slice(&head.authority);
-        out.push(b'"');
-    }
-    out.extend_from_slice(b";proto=");
-    out.extend_from_slice(origin.scheme().as_str().as_bytes());
-    out.extend_from_slice(b"\r\n");
+        out.extend_from_slice(b";proto=");
+        out.extend_from_slice(origin.scheme().as_str().as_bytes());
+    });
 }
 
 /// The encoding of a response body for the client, and the use of the connection after it.
@@ -204,13 +187,10 @@ impl ResponsePlan {
     /// Creates the plan for forwarding a response. `may_persist` is true if client and peer both want to keep the
     /// connection open.
     pub(crate) fn new(request: &RequestHead, response: &ResponseHead, may_persist: bool) -> Self {
-        match response.length {
-            Length::None | Length::Counted(_) => Self { encoder: Encoder::Plain, persistent: may_persist },
-            Length::Chunked | Length::UntilClose if !request.is_http10 => {
-                Self { encoder: Encoder::Chunked, persistent: may_persist }
-            }
+        match Encoder::new(response.length, request.is_http2) {
             // HTTP/1.0 has no chunks: the body ends when the connection closes.
-            Length::Chunked | Length::UntilClose => Self { encoder: Encoder::Plain, persistent: false },
+            Encoder::Chunked if request.is_http10 => Self { encoder: Encoder::Plain, persistent: false },
+            encoder => Self { encoder, persistent: may_persist },
         }
     }
 }
@@ -223,91 +203,67 @@ pub(crate) fn write_response_head(
     (date, edits): (&str, Option<&FieldEdits<'_>>),
     out: &mut Vec<u8>,
 ) {
-    write_status_line(response, out);
-    let mut has_date = false;
-    for field in response.fields.iter() {
-        let passes = match field.known {
-            KnownField::ContentLength => response.declared_length.is_some() && !field.dropped,
-            KnownField::Date => {
-                has_date = true;
-                true
-            }
-            // A 426 response names the required protocol in this field (RFC 9110 section 15.5.22).
-            KnownField::Upgrade => response.status == 426,
-            known => !known.is_hop_by_hop() && !field.dropped,
-        };
-        if passes && !edits.is_some_and(|edits| edits.removes(field.name)) {
-            write_field(field.name, field.value, out);
-        }
-    }
-    if let Some(edits) = edits {
-        edits.write_added_fields(out);
-    }
-    if !has_date {
-        write_field(b"Date", date.as_bytes(), out);
+    let mut out = HeadWriter::new(request.is_http2, out);
+    out.status_line(response.status, &response.reason);
+    // A 426 response names the required protocol in `Upgrade` (RFC 9110 section 15.5.22).
+    write_node_fields(response, response.status == 426, edits, &mut out);
+    if response.fields.values(KnownField::Date).next().is_none() {
+        out.field(b"Date", date.as_bytes());
     }
     if plan.encoder == Encoder::Chunked {
-        out.extend_from_slice(b"Transfer-Encoding: chunked\r\n");
+        out.connection_field(b"Transfer-Encoding", b"chunked");
     }
     match (plan.persistent, response.status == 426) {
-        (false, _) => out.extend_from_slice(b"Connection: close\r\n"),
-        (true, true) => out.extend_from_slice(b"Connection: upgrade\r\n"),
-        (true, false) if request.is_http10 => out.extend_from_slice(b"Connection: keep-alive\r\n"),
+        (false, _) => out.connection_field(b"Connection", b"close"),
+        (true, true) => out.connection_field(b"Connection", b"upgrade"),
+        (true, false) if request.is_http10 => out.connection_field(b"Connection", b"keep-alive"),
         (true, false) => {}
     }
-    out.extend_from_slice(b"\r\n");
+    out.end();
 }
 
 /// Writes the head of an interim response (RFC 9110 section 15.2) for the client.
-pub(crate) fn write_interim_head(response: &ResponseHead, out: &mut Vec<u8>) {
-    write_status_line(response, out);
-    for field in response.fields.iter() {
-        if !field.known.is_hop_by_hop() && field.known != KnownField::ContentLength && !field.dropped {
-            write_field(field.name, field.value, out);
-        }
-    }
-    out.extend_from_slice(b"\r\n");
+pub(crate) fn write_interim_head(request: &RequestHead, response: &ResponseHead, out: &mut Vec<u8>) {
+    let mut out = HeadWriter::new(request.is_http2, out);
+    out.status_line(response.status, &response.reason);
+    write_node_fields(response, false, None, &mut out);
+    out.end();
 }
 
-/// Writes the head of a 101 response for the client.
-pub(crate) fn write_upgrade_head(response: &ResponseHead, edits: Option<&FieldEdits<'_>>, out: &mut Vec<u8>) {
-    write_status_line(response, out);
+/// Writes the head of the response that changes the protocol: 101, or 200 in HTTP/2 (RFC 8441 section 5).
+pub(crate) fn write_upgrade_head(
+    request: &RequestHead,
+    response: &ResponseHead,
+    edits: Option<&FieldEdits<'_>>,
+    out: &mut Vec<u8>,
+) {
+    let mut out = HeadWriter::new(request.is_http2, out);
+    out.status_line(if request.is_http2 { 200 } else { response.status }, &response.reason);
+    write_node_fields(response, true, edits, &mut out);
+    out.connection_field(b"Connection", b"upgrade");
+    out.end();
+}
+
+/// Writes the fields of a response that the client gets, and those that routes add.
+fn write_node_fields(
+    response: &ResponseHead,
+    with_upgrade: bool,
+    edits: Option<&FieldEdits<'_>>,
+    out: &mut HeadWriter<'_>,
+) {
     for field in response.fields.iter() {
         let passes = match field.known {
-            KnownField::Upgrade => true,
-            KnownField::ContentLength => false,
+            KnownField::ContentLength => response.declared_length.is_some() && !field.dropped,
+            KnownField::Upgrade => with_upgrade && !out.is_http2(),
             known => !known.is_hop_by_hop() && !field.dropped,
         };
         if passes && !edits.is_some_and(|edits| edits.removes(field.name)) {
-            write_field(field.name, field.value, out);
+            out.forwarded_field(field, false);
         }
     }
     if let Some(edits) = edits {
         edits.write_added_fields(out);
     }
-    out.extend_from_slice(b"Connection: upgrade\r\n\r\n");
-}
-
-fn write_status_line(response: &ResponseHead, out: &mut Vec<u8>) {
-    // Formatting a number takes longer than the rest of the line. A status has three digits.
-    let digits = [100, 10, 1].map(|place| b"0123456789"[usize::from(response.status / place % 10)]);
-    out.extend_from_slice(b"HTTP/1.1 ");
-    out.extend_from_slice(&digits);
-    out.push(b' ');
-    out.extend_from_slice(&response.reason);
-    out.extend_from_slice(b"\r\n");
-}
-
-pub(super) fn write_field(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
-    out.extend_from_slice(name);
-    out.extend_from_slice(b": ");
-    out.extend_from_slice(value);
-    out.extend_from_slice(b"\r\n");
-}
-
-fn write_formatted(out: &mut Vec<u8>, text: std::fmt::Arguments<'_>) {
-    let written = out.write_fmt(text);
-    debug_assert!(written.is_ok(), "a Vec takes everything");
 }
 
 #[cfg(test)]
@@ -355,7 +311,7 @@ mod tests {
             fields.iter().for_each(|(name, value)| head.fields.push(name.as_bytes(), value.as_bytes()));
             let origin = RequestOrigin::new(SocketAddr::new(sender.parse().unwrap(), 5_000), false, &settings);
             let mut out = Vec::new();
-            write_request_head(&head, (origin, &settings, "evenkeel"), b"node:80", (b"/", None), &mut out);
+            write_forwarded_fields(&head, (origin, sender), &settings, &mut HeadWriter::new(false, &mut out));
             let written = String::from_utf8(out).unwrap();
             let line = written.lines().find_map(|line| line.strip_prefix("Forwarded: "));
             assert_eq!(line, forwarded, "{sender} {fields:?}");

@@ -10,8 +10,7 @@ use tokio::task::spawn_local;
 
 use super::client_connection::ConnectionContext;
 use super::exchange::Exchange;
-use super::forward;
-use super::message::{Length, Method, RequestHead};
+use super::message::{Length, Method};
 use super::subrequest::{self, BodyHandling, Subrequest};
 use crate::sys;
 use crate::view::{PickRequest, PickedNode};
@@ -35,12 +34,8 @@ pub(super) fn probe_hanging_node(
     }
     let now = sys::now();
     let Some(hanging) = picked.pick_hanging_node(pick_request, now) else { return };
-    let mut bytes = Vec::with_capacity(1_024);
     let edits = routed.request_edits(listener, request);
-    let target = routed.target_for_node(request);
-    forward::write_head_for_node(context, request, &hanging, (target, edits.as_ref()), &mut bytes);
-    let request = RequestHead { method: request.method.clone(), ..RequestHead::default() };
-    let message = Subrequest { request, bytes };
+    let message = Subrequest::new(context, (request, &[]), &hanging, (routed.target_for_node(request), edits.as_ref()));
     let (worker, other) = (Rc::clone(worker), Arc::clone(&picked.node().live));
     spawn_local(async move {
         // The head of the response is sufficient. It ends the hang.

@@ -5,11 +5,10 @@
 //! A request only stays open if it was sent completely and its body was kept in memory. So nothing remains to be sent,
 //! whichever node responds.
 
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
-use super::exchange::{Exchange, Replay, UpstreamRequest};
-use super::h1::response::ResponseReader;
+use super::exchange::{Exchange, UpstreamRequest};
 use super::invalid_responses::log_tolerated_response;
 use super::message::{RequestHead, ResponseHead};
 use super::retry::{self, AttemptError, RetryTarget};
@@ -24,7 +23,6 @@ use crate::worker::Worker;
 /// A request that is kept open at a silent node, while another node has it too.
 pub(super) struct HedgedRequest {
     upstream: UpstreamRequest,
-    heads: ResponseReader,
     /// Time at which the request was sent completely.
     sent_at: Instant,
 }
@@ -38,8 +36,7 @@ impl HedgedRequests {
     /// nothing of the body, so it cannot respond, and the connection is closed.
     pub(super) fn add(&mut self, upstream: UpstreamRequest, sent_at: Option<Instant>) {
         let Some(sent_at) = sent_at else { return };
-        let heads = ResponseReader::for_pool(&upstream.picked.pool().pool);
-        self.0.push(HedgedRequest { upstream, heads, sent_at });
+        self.0.push(HedgedRequest { upstream, sent_at });
     }
 
     /// Cancels the request at all silent nodes by closing the connections to them.
@@ -94,34 +91,22 @@ impl HedgedRequest {
         request: &RequestHead,
         response: &mut ResponseHead,
     ) -> Poll<bool> {
-        let UpstreamRequest { stream, picked, .. } = &mut self.upstream;
+        let UpstreamRequest { connection, picked, .. } = &mut self.upstream;
         if worker.is_drain_expired(&picked.node().live) {
             return Poll::Ready(false);
         }
-        loop {
-            match self.heads.read_head(stream.input.filled(), request, response) {
-                Ok(Some(length)) => {
-                    stream.input.consume(length);
-                    match response.status {
-                        101 | 500.. => return Poll::Ready(false),
-                        // The client may have received interim responses from the other node.
-                        100..=199 => {}
-                        _ => return Poll::Ready(true),
-                    }
-                }
-                Ok(None) => match stream.poll_fill(cx, &worker.buffers) {
-                    Poll::Ready(Ok(1..)) => {}
-                    Poll::Ready(_) => return Poll::Ready(false),
-                    Poll::Pending => return Poll::Pending,
-                },
-                Err(_) => return Poll::Ready(false),
+        while ready!(connection.poll_head(cx, (picked, &worker.buffers), request, response)).is_ok() {
+            // The client may have received interim responses from the other node.
+            if !matches!(response.status, 100 | 102..=199) {
+                return Poll::Ready((200..500).contains(&response.status));
             }
         }
+        Poll::Ready(false)
     }
 
     /// Continues with the response of this node, and abandons the request at the other node.
     pub(super) fn resume(self, exchange: &mut Exchange, client: &mut BufferedStream<Stream>) -> UpstreamRequest {
-        let Self { upstream, heads, sent_at } = self;
+        let Self { upstream, sent_at } = self;
         // This node has the whole request, but the upload to the other one may still be in progress.
         exchange.upload.stop(client);
         let picked = &upstream.picked;
@@ -130,7 +115,7 @@ impl HedgedRequest {
         picked.node().live.note_response_time(time);
         picked.node().live.note_response(sent_at, now);
         picked.pool().live.times.note(time);
-        if let Some(error) = heads.tolerated_error() {
+        if let Some(error) = upstream.connection.tolerated_error() {
             log_tolerated_response(picked, error);
         }
         exchange.record(|note| note.record_switch_back_to_node(picked, sent_at));
@@ -167,7 +152,7 @@ impl<'r> AlternativeFinder<'r> {
     /// the whole request, so it may still carry it out.
     pub(super) fn may_use_other_node(&self, exchange: &Exchange, silent: &PickedNode, was_fully_sent: bool) -> bool {
         let again = || {
-            retry::permitted_retry(AttemptError::Timeout, &exchange.request.method, Replay::is_possible(exchange))
+            retry::permitted_retry(AttemptError::Timeout, &exchange.request.method, exchange.is_upload_replayable())
                 == RetryTarget::OtherNode
         };
         (!was_fully_sent || again()) && self.attempts.has_retry_left(silent.pool())

@@ -1,10 +1,13 @@
 //! Local replies, which are the responses of this peer itself. They reveal no internals to clients.
 
-use std::io::Write;
+use std::borrow::Cow;
 
-use super::error_pages::{self, ErrorPage, ErrorPages};
+use super::body::Encoder;
+use super::encoded_message::EncodedMessage;
+use super::error_pages::{self, ErrorPages};
 use super::external_auth::AuthorizationResponse;
 use super::fields::Fields;
+use super::head_writer::HeadWriter;
 use super::message::{Method, RequestError, RequestHead};
 use super::routing::FieldEdits;
 use crate::model::FixedResponse;
@@ -48,6 +51,8 @@ impl StatusReply {
         reason: "the upstream server was taken out of service before it responded",
         retry_after_s: None,
     };
+    pub(crate) const NOT_WEBSOCKET: Self =
+        Self { status: 502, reason: "the response is not a WebSocket handshake", retry_after_s: None };
     pub(crate) const HEAD_TIMEOUT: Self =
         Self { status: 408, reason: "the request did not arrive in time", retry_after_s: None };
     pub(crate) const BODY_TIMEOUT: Self =
@@ -75,142 +80,124 @@ impl StatusReply {
     }
 }
 
-/// A local reply, with content from this program, a route, an error page or an authorization server.
-pub(crate) enum LocalReply<'a> {
-    /// A status with a text of this program.
-    Reply(StatusReply),
+/// A local reply, with content from this program, a route or an authorization server.
+pub(crate) enum LocalReply {
+    /// A status with a text of this program, or with the error page of the listener.
+    Status(StatusReply),
     /// A redirect with this status and location.
-    Redirect(u16, &'a [u8]),
+    Redirect(u16, Vec<u8>),
     /// The fixed response of a route.
-    Fixed(&'a FixedResponse),
+    Fixed(FixedResponse),
     /// The response of an authorization server that rejected the request.
-    Checked(&'a AuthorizationResponse),
-    /// A reply that replaces the response of a node, with the fields to keep from that response.
-    Instead(StatusReply, &'a Fields),
-    /// An error page of the listener. If it replaces the response of a node, it has the fields to keep from that
-    /// response.
-    Page(StatusReply, &'a ErrorPage, Option<&'a Fields>),
+    Checked(AuthorizationResponse),
+    /// An error page that replaces the response of a node, with the fields to keep from that response.
+    Instead(StatusReply, Fields),
 }
 
-impl LocalReply<'_> {
+impl LocalReply {
     pub(crate) fn status(&self) -> u16 {
         match self {
-            Self::Reply(reply) | Self::Instead(reply, _) | Self::Page(reply, ..) => reply.status,
+            Self::Status(reply) | Self::Instead(reply, _) => reply.status,
             Self::Redirect(status, _) => *status,
             Self::Fixed(response) => response.status,
             Self::Checked(refused) => refused.status,
         }
     }
 
-    /// Returns the reply with the error page for its status, if there is one.
-    pub(crate) fn with_error_page<'p>(&self, pages: &'p ErrorPages) -> Option<LocalReply<'p>>
-    where
-        Self: 'p,
-    {
-        let (reply, fields) = match self {
-            Self::Reply(reply) => (reply, None),
-            Self::Instead(reply, fields) => (reply, Some(*fields)),
-            _ => return None,
-        };
-        pages.find_page(reply.status).map(|page| LocalReply::Page(*reply, page, fields))
-    }
-
     /// Returns the reason for the reply, for the access log.
     pub(crate) fn reason(&self) -> &'static str {
         match self {
-            Self::Reply(reply) | Self::Instead(reply, _) | Self::Page(reply, ..) => reply.reason,
+            Self::Status(reply) | Self::Instead(reply, _) => reply.reason,
             Self::Redirect(..) => "redirected by a routing rule",
             Self::Fixed(_) => "fixed response of a routing rule",
             Self::Checked(_) => "rejected by the authorization server",
         }
     }
 
-    /// Writes the local reply as a complete response.
-    pub(crate) fn write(
+    /// Returns the media type and the bytes of the body.
+    fn content<'a>(&'a self, request: &RequestHead, pages: &'a ErrorPages) -> (&'a str, Cow<'a, [u8]>) {
+        match self {
+            Self::Status(reply) | Self::Instead(reply, _) => {
+                let phrase = reason_phrase(reply.status);
+                if error_pages::wants_json(&request.fields) {
+                    ("application/problem+json", error_pages::problem_details(reply, phrase).into())
+                } else if let Some(page) = pages.find_page(reply.status) {
+                    (&page.content_type, Cow::Borrowed(&page.body))
+                } else {
+                    let text = format!("{} {phrase}: {}\n", reply.status, reply.reason);
+                    (FixedResponse::CONTENT_TYPE_DEFAULT, text.into_bytes().into())
+                }
+            }
+            Self::Redirect(..) => ("", Cow::Borrowed(&[])),
+            Self::Fixed(response) => (&response.content_type, response.body.as_bytes().into()),
+            Self::Checked(refused) => ("", Cow::Borrowed(&refused.body)),
+        }
+    }
+
+    /// Calls the function `field` with the fields that belong to this kind of reply.
+    fn for_each_field(&self, mut field: impl FnMut(&[u8], &[u8])) {
+        // Caches must know that the `Accept` field of the request selects the content (RFC 9110 section 12.5.5).
+        if matches!(self, Self::Status(_) | Self::Instead(..)) {
+            field(b"Vary", b"Accept");
+        }
+        match self {
+            Self::Status(reply) => {
+                if let Some(seconds) = reply.retry_after_s {
+                    field(b"Retry-After", seconds.to_string().as_bytes());
+                }
+                if *reply == StatusReply::NOT_OF_FILES {
+                    field(b"Allow", b"GET, HEAD");
+                } else if matches!(reply.status, 200 | 405) {
+                    field(b"Allow", b"GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS");
+                }
+            }
+            Self::Instead(_, fields) | Self::Checked(AuthorizationResponse { fields, .. }) => {
+                fields.iter().for_each(|kept| field(kept.name, kept.value));
+            }
+            Self::Redirect(..) | Self::Fixed(_) => {}
+        }
+    }
+
+    /// Returns the local reply as a complete response to this request.
+    pub(crate) fn encode(
         &self,
         request: &RequestHead,
         persistent: bool,
+        pages: &ErrorPages,
         (date, edits): (&str, Option<&FieldEdits<'_>>),
-        out: &mut Vec<u8>,
-    ) {
-        let text: Vec<u8>;
-        let (status, content_type, body): (u16, &str, &[u8]) = match self {
-            Self::Reply(reply) | Self::Instead(reply, _) | Self::Page(reply, ..)
-                if error_pages::wants_json(&request.fields) =>
-            {
-                text = error_pages::problem_details(reply, reason_phrase(reply.status));
-                (reply.status, "application/problem+json", &text)
-            }
-            Self::Page(reply, page, _) => (reply.status, &page.content_type, &page.body),
-            Self::Reply(reply) | Self::Instead(reply, _) => {
-                text = format!("{} {}: {}\n", reply.status, reason_phrase(reply.status), reply.reason).into_bytes();
-                (reply.status, FixedResponse::CONTENT_TYPE_DEFAULT, &text)
-            }
-            Self::Redirect(status, _) => (*status, "", &[]),
-            Self::Fixed(response) => (response.status, &response.content_type, response.body.as_bytes()),
-            Self::Checked(refused) => (refused.status, "", &refused.body),
-        };
-        let drops = |name: &[u8]| edits.is_some_and(|edits| edits.removes(name));
-        let mut head = || -> std::io::Result<()> {
-            write!(out, "HTTP/1.1 {status} {}\r\nDate: {date}\r\n", reason_phrase(status))?;
-            if !content_type.is_empty() && FixedResponse::may_have_body(status) && !drops(b"content-type") {
-                write!(out, "Content-Type: {content_type}\r\n")?;
-            }
+    ) -> EncodedMessage {
+        let (status, (content_type, body)) = (self.status(), self.content(request, pages));
+        let stays = |name: &[u8]| !edits.is_some_and(|edits| edits.removes(name));
+        let head = |out: &mut Vec<u8>| {
+            let mut out = HeadWriter::new(request.is_http2, out);
+            out.status_line(status, reason_phrase(status).as_bytes());
+            out.field(b"Date", date.as_bytes());
             if FixedResponse::may_have_body(status) {
-                write!(out, "Content-Length: {}\r\n", body.len())?;
-            }
-            // Caches must know that the `Accept` field of the request selects the content (RFC 9110 section 12.5.5).
-            if matches!(self, Self::Reply(_) | Self::Instead(..) | Self::Page(..)) && !drops(b"vary") {
-                out.extend_from_slice(b"Vary: Accept\r\n");
-            }
-            match self {
-                Self::Instead(_, fields) | Self::Page(_, _, Some(fields)) => write_fields(fields, drops, out),
-                Self::Reply(reply) | Self::Page(reply, _, None) => {
-                    if let Some(seconds) = reply.retry_after_s.filter(|_| !drops(b"retry-after")) {
-                        write!(out, "Retry-After: {seconds}\r\n")?;
-                    }
-                    if matches!(status, 200 | 405) && !drops(b"allow") {
-                        let methods = if *reply == StatusReply::NOT_OF_FILES {
-                            "GET, HEAD"
-                        } else {
-                            "GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS"
-                        };
-                        write!(out, "Allow: {methods}\r\n")?;
-                    }
+                if !content_type.is_empty() && stays(b"content-type") {
+                    out.field(b"Content-Type", content_type.as_bytes());
                 }
-                Self::Redirect(_, location) => {
-                    out.extend_from_slice(b"Location: ");
-                    out.extend_from_slice(location);
-                    out.extend_from_slice(b"\r\n");
-                }
-                Self::Fixed(_) => {}
-                Self::Checked(refused) => write_fields(&refused.fields, drops, out),
+                out.field(b"Content-Length", body.len().to_string().as_bytes());
             }
+            if let Self::Redirect(_, location) = self {
+                out.field(b"Location", location);
+            }
+            self.for_each_field(|name, value| {
+                if stays(name) {
+                    out.field(name, value);
+                }
+            });
             if let Some(edits) = edits {
-                edits.write_added_fields(out);
+                edits.write_added_fields(&mut out);
             }
             if !persistent {
-                out.extend_from_slice(b"Connection: close\r\n");
+                out.connection_field(b"Connection", b"close");
             } else if request.is_http10 {
-                out.extend_from_slice(b"Connection: keep-alive\r\n");
+                out.connection_field(b"Connection", b"keep-alive");
             }
-            out.extend_from_slice(b"\r\n");
-            Ok(())
+            out.end();
         };
-        let written = head();
-        debug_assert!(written.is_ok(), "a Vec takes everything");
-        if request.method != Method::Head {
-            out.extend_from_slice(body);
-        }
-    }
-}
-
-fn write_fields(fields: &Fields, drops: impl Fn(&[u8]) -> bool, out: &mut Vec<u8>) {
-    for field in fields.iter().filter(|field| !drops(field.name)) {
-        out.extend_from_slice(field.name);
-        out.extend_from_slice(b": ");
-        out.extend_from_slice(field.value);
-        out.extend_from_slice(b"\r\n");
+        let has_body = request.method != Method::Head && FixedResponse::may_have_body(status);
+        EncodedMessage::new(head, if has_body { &body } else { &[] }, Encoder::Plain)
     }
 }
 
@@ -284,23 +271,18 @@ mod tests {
     #[test]
     fn replies_that_depend_on_the_accept_field_tell_caches_so() {
         let fixed = FixedResponse { status: 404, body: "none".into(), content_type: "text/plain".into() };
-        let body = b"<h1>none</h1>".as_slice().into();
-        let page = ErrorPage { statuses: Vec::new(), body, content_type: "text/html".into() };
-        let (missing, fields) = (StatusReply::NO_FILE, Fields::default());
+        let missing = StatusReply::NO_FILE;
         for (reply, expected) in [
-            (LocalReply::Reply(missing), Some("Vary: Accept")),
-            (LocalReply::Instead(missing, &fields), Some("Vary: Accept")),
-            (LocalReply::Page(missing, &page, None), Some("Vary: Accept")),
-            (LocalReply::Page(missing, &page, Some(&fields)), Some("Vary: Accept")),
-            (LocalReply::Fixed(&fixed), None),
-            (LocalReply::Redirect(308, b"/new"), None),
+            (LocalReply::Status(missing), Some("Vary: Accept")),
+            (LocalReply::Instead(missing, Fields::default()), Some("Vary: Accept")),
+            (LocalReply::Fixed(fixed), None),
+            (LocalReply::Redirect(308, b"/new".into()), None),
         ] {
             for accept in ["application/json", "text/html"] {
                 let mut request = RequestHead::default();
                 request.fields.push(b"Accept", accept.as_bytes());
-                let mut out = Vec::new();
-                reply.write(&request, true, ("", None), &mut out);
-                let written = String::from_utf8(out).unwrap();
+                let message = reply.encode(&request, true, &ErrorPages::default(), ("", None));
+                let written = String::from_utf8_lossy(message.head());
                 let vary = written.lines().find(|line| line.starts_with("Vary: "));
                 assert_eq!(vary, expected, "{accept}: {written}");
             }

@@ -64,7 +64,7 @@ pub(crate) enum Length {
     None,
     /// The body has this many bytes.
     Counted(u64),
-    /// The body consists of chunks, which mark its end.
+    /// The length is unknown, and the last chunk or the end of the HTTP/2 stream marks the end of the body.
     Chunked,
     /// The body ends when the connection closes. Only responses can have such a body.
     UntilClose,
@@ -101,6 +101,11 @@ impl RequestHead {
         buffer::clear_and_shrink(&mut self.target);
         buffer::clear_and_shrink(&mut self.authority);
         self.fields.clear_and_shrink();
+    }
+
+    /// Sets the length of a body for which the client has announced none.
+    pub(crate) fn set_length(&mut self, bytes: u64) {
+        self.length = if bytes == 0 { Length::None } else { Length::Counted(bytes) };
     }
 
     /// Returns true if the request can be sent again whenever an attempt fails: its method permits that, and its whole

@@ -8,8 +8,7 @@ use tokio::task::spawn_local;
 use super::access_log_record::add_trace_context_for_copies;
 use super::client_connection::ConnectionContext;
 use super::exchange::Exchange;
-use super::forward;
-use super::message::{Length, RequestHead};
+use super::message::Length;
 use super::pick_inputs::PickInputs;
 use super::retry::{self, RetryTarget};
 use super::subrequest::{self, BodyHandling, Subrequest};
@@ -42,12 +41,15 @@ impl Drop for MirrorPermit {
 }
 
 /// Sends copies of a completed request to the pools that its routes name. There is no copy of a request whose body was
-/// not kept completely, or that asked for a change of protocol.
+/// not kept completely or has trailers, or that asked for a change of protocol.
 pub(super) fn send_copies(context: &ConnectionContext<'_>, exchange: &mut Exchange) {
+    if !exchange.routed.is_mirrored || !exchange.routed.is_forwarded {
+        return;
+    }
     add_trace_context_for_copies(exchange);
     let body = match exchange.request.length {
         Length::None => Vec::new(),
-        _ if !exchange.upload.is_done() => return,
+        _ if !exchange.upload.is_done() || !exchange.upload.trailers().is_empty() => return,
         _ => match exchange.upload.take_replay_copy() {
             Some(body) if body.len() <= REPLAY_BYTES_MAX => body,
             _ => return,
@@ -72,19 +74,8 @@ fn try_start_copy(context: &ConnectionContext<'_>, exchange: &Exchange, mirror: 
     let target = UpstreamTarget::new(&mirror.pool);
     let inputs = PickInputs::from_request(context, exchange, &target);
     let picked = pick_now(worker, &inputs.pick_request(&target), &AttemptedNodes::default()).ok()?;
-    let mut bytes = Vec::with_capacity(1_024 + body.len());
     let edits = routed.request_edits(listener, request);
-    let target = routed.target_for_node(request);
-    forward::write_head_for_node(context, request, &picked, (target, edits.as_ref()), &mut bytes);
-    let encoder = forward::request_encoder(request);
-    if !body.is_empty() {
-        encoder.write_prefix(body.len(), &mut bytes);
-        bytes.extend_from_slice(body);
-        encoder.write_suffix(&mut bytes);
-    }
-    encoder.write_end(&[], &mut bytes);
-    let request = RequestHead { method: request.method.clone(), ..RequestHead::default() };
-    let message = Subrequest { request, bytes };
+    let message = Subrequest::new(context, (request, body), &picked, (routed.target_for_node(request), edits.as_ref()));
     let listener = Arc::clone(listener);
     increment(&listener.counts.mirrors_total);
     spawn_local(async move {

@@ -4,29 +4,30 @@
 //! The path of a request:
 //!
 //! 1. `h1/` or `h2/` reads its head into the common model in `message.rs`.
-//! 2. `handle_request.rs` does what the routes define (`routing.rs`): it applies limits (`rate_limit.rs`), asks for
-//!    external authorization (`external_auth.rs`), and then forwards the request, serves a file (`static_files.rs`) or
-//!    responds itself.
-//!    `fallback.rs` forwards it, if necessary to another pool. If the client is still sending a short body,
-//!    `body_buffer.rs` reads that first.
-//! 3. `upstream.rs` picks a node. It sends the request again if an attempt fails and `retry.rs` permits it.
-//! 4. `send.rs` sends the request (`upload.rs`) and waits for the head of the response. `silent_nodes.rs` detects nodes
-//!    that respond to no request, and `hedging.rs` keeps the request open there while another node has it too.
-//!    `hang_probe.rs` finds out when a node that hangs responds again.
-//! 5. `response.rs` forwards the response, while the rest of the request may still be on its way to the node.
-//!    `forward.rs` writes the heads for both sides. After a change of protocol, `tunnel.rs` relays the bytes.
-//! 6. `access_log_record.rs` records the request in the access log and in traces.
+//! 2. `handle_request.rs` has the list of its steps. Each step lets the request go on, or returns its reply.
+//! 3. The last step is `fallback.rs`. With `upstream.rs` it picks nodes until one responds or `retry.rs` permits no more
+//!    attempts. `send.rs` sends the request (`upload.rs`) and waits for the head of the response. `silent_nodes.rs`
+//!    detects nodes that respond to no request, and `hedging.rs` keeps the request open there while another node has it
+//!    too. `hang_probe.rs` finds out when a node that hangs responds again.
+//! 4. `reply.rs` sends the reply: one of `local_reply.rs`, a static file, or with `response.rs` the response of the
+//!    node, while the rest of the request may still be on its way there. After a change of protocol, `tunnel.rs` relays
+//!    the bytes.
+//! 5. `access_log_record.rs` records the request in the access log and in traces.
+//!
+//! Only `head_writer.rs`, `body.rs` and the codecs know how a version of HTTP frames a message. `forward.rs` decides
+//! which fields the other side gets.
 //!
 //! `client_connection.rs` has the state of the connection, and `exchange.rs` that of the current request. A step that
-//! needs only parts of them gets these parts.
-//!
-//! All responses of the peer itself are written by `local_reply.rs`, with the pages in `error_pages.rs`. Requests that
-//! the peer sends by itself, for external authorization, `mirror.rs` and `hang_probe.rs`, are sent by `subrequest.rs`.
+//! needs only parts of them gets these parts. Requests that the peer sends by itself, for external authorization,
+//! `mirror.rs` and `hang_probe.rs`, are sent by `subrequest.rs`.
 
 pub(crate) mod access_log_record;
+pub(crate) mod body;
 mod body_buffer;
+mod body_reader;
 pub(crate) mod client_connection;
 pub(crate) mod compress;
+mod encoded_message;
 pub(crate) mod error_pages;
 pub(crate) mod exchange;
 pub(crate) mod external_auth;
@@ -37,6 +38,7 @@ pub(crate) mod h1;
 pub(crate) mod h2;
 pub(crate) mod handle_request;
 mod hang_probe;
+pub(crate) mod head_writer;
 pub(crate) mod health_endpoint;
 mod hedging;
 mod invalid_responses;
@@ -46,6 +48,7 @@ pub(crate) mod mirror;
 pub(crate) mod origin;
 mod pick_inputs;
 pub(crate) mod rate_limit;
+mod reply;
 pub(crate) mod response;
 pub(crate) mod retry;
 pub(crate) mod routing;
@@ -56,3 +59,4 @@ pub(crate) mod subrequest;
 mod tunnel;
 mod upload;
 pub(crate) mod upstream;
+mod upstream_connection;

@@ -6,15 +6,17 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 use std::time::Instant;
 
+use super::body::{Decoder, Encoder};
+use super::body_reader::drain_body;
 use super::client_connection::{ClientConnection, ConnectionAction, ConnectionContext};
 use super::compress::{self, Codec};
 use super::exchange::{Exchange, UpstreamRequest};
 use super::forward::{self, ResponsePlan};
-use super::h1::body::{Decoder, Encoder};
-use super::h1::error::{ProtocolError, Tolerance};
+use super::h1::error::ProtocolError;
 use super::invalid_responses::{log_rejected_response, log_tolerated_response};
 use super::local_reply::StatusReply;
 use super::message::Length;
+use super::reply::record_disconnect;
 use crate::access_log::ExchangeEnd;
 use crate::client_disconnect::{ClientPresence, HALF_CLOSED_TIMEOUT, LOOK_INTERVAL};
 use crate::copy::{PumpError, PumpSide};
@@ -22,7 +24,6 @@ use crate::drains::count_closed_by_drain;
 use crate::listener_counters::increment;
 use crate::stream::AbortOnClose;
 use crate::sys;
-use crate::upstream_pool::NodeConnection;
 use crate::view::PickedNode;
 
 /// The result of forwarding a response.
@@ -51,23 +52,23 @@ impl ForwardingResult {
     }
 }
 
-/// Forwards the response whose head was received.
-pub(crate) async fn forward_response(
+/// Forwards the response whose head was received. Returns the error for the client if the response fails before the
+/// client has got any of it.
+pub(super) async fn forward_response(
     connection: &mut ClientConnection<'_>,
     mut upstream: UpstreamRequest,
-) -> ConnectionAction {
+) -> Result<ConnectionAction, StatusReply> {
     let ClientConnection { context, exchange, .. } = &mut *connection;
     let upload_open = !exchange.upload.is_done();
     // A client that waits for 100 (Continue) and gets a final response may send its body or not.
     let may_persist = exchange.request.persistent
         && context.keeps_connection()
         && !(upload_open && exchange.request.expects_continue);
-    let tolerance = Tolerance::for_pool(&upstream.picked.pool().pool);
-    let decoder = Decoder::for_response(exchange.response.length, tolerance);
+    let decoder = upstream.connection.body_decoder(&upstream.picked, &exchange.response);
     let now = sys::now();
     let plan = start_response(context, exchange, decoder, may_persist, now);
-    // With a `Content-Length` or chunks, the client detects by itself that a response is incomplete.
-    let cut_shows = plan.encoder == Encoder::Chunked || matches!(exchange.response.length, Length::Counted(_));
+    // With a `Content-Length`, chunks or frames, the client detects by itself that a response is incomplete.
+    let cut_shows = plan.encoder != Encoder::Plain || matches!(exchange.response.length, Length::Counted(_));
     let (result, ended, client_ended) = {
         let mut forwarder = ResponseForwarder {
             connection,
@@ -86,7 +87,7 @@ pub(crate) async fn forward_response(
         connection.end_after_pipelined_requests();
     }
     connection.exchange.record(|note| note.end = result.exchange_end());
-    match result {
+    let error = match result {
         ForwardingResult::Whole => {
             if let Some(error) = connection.exchange.download.tolerated_error() {
                 log_tolerated_response(&upstream.picked, error);
@@ -94,7 +95,7 @@ pub(crate) async fn forward_response(
                 // connection.
                 connection.exchange.response.persistent = false;
             }
-            finish_request(connection, upstream, plan, ended).await
+            return Ok(finish_request(connection, upstream, plan, ended).await);
         }
         ForwardingResult::Cut(error) => {
             let is_malformed = matches!(error, PumpError::Body(fault) if fault != ProtocolError::Incomplete);
@@ -107,24 +108,12 @@ pub(crate) async fn forward_response(
                 PumpError::Read(_) => log_rejected_response(&upstream.picked, ProtocolError::Incomplete),
                 PumpError::Write(_) | PumpError::Compress(_) => {}
             }
-            if connection.exchange.download.bytes_written() == 0 {
-                let reply = if is_malformed { StatusReply::MALFORMED } else { StatusReply::BROKEN };
-                connection.send_last_reply(reply).await;
-                return ConnectionAction::Close;
-            }
-            if cut_shows { ConnectionAction::Close } else { ConnectionAction::Abort }
+            if is_malformed { StatusReply::MALFORMED } else { StatusReply::BROKEN }
         }
-        ForwardingResult::ClientGone => {
-            connection.count_disconnect();
-            ConnectionAction::Abort
-        }
+        ForwardingResult::ClientGone => return Ok(record_disconnect(connection)),
         ForwardingResult::Drained => {
             count_closed_by_drain(connection.context.listener, &upstream.picked.node().live);
-            if connection.exchange.download.bytes_written() == 0 {
-                connection.send_last_reply(StatusReply::DRAINED).await;
-                return ConnectionAction::Close;
-            }
-            if cut_shows { ConnectionAction::Close } else { ConnectionAction::Abort }
+            StatusReply::DRAINED
         }
         ForwardingResult::Idle => {
             increment(&connection.context.listener.failures.timeouts_stream_idle);
@@ -135,9 +124,13 @@ pub(crate) async fn forward_response(
                 increment(&counts.timeouts);
                 counts.count_incomplete_response(exchange.response.status);
             }
-            ConnectionAction::Abort
+            return Ok(ConnectionAction::Abort);
         }
+    };
+    if connection.exchange.download.bytes_written() == 0 {
+        return Err(error);
     }
+    Ok(if cut_shows { ConnectionAction::Close } else { ConnectionAction::Abort })
 }
 
 /// Writes the head of a response for the client, and prepares the download of its body, which `decoder` reads.
@@ -187,13 +180,11 @@ async fn finish_request(
 ) -> ConnectionAction {
     let ClientConnection { context, client, exchange, .. } = &mut *connection;
     let upload_done = exchange.upload.is_done();
-    let UpstreamRequest { mut stream, address, opened, picked, tls, .. } = upstream;
-    stream.input.release_if_empty(&context.worker.buffers);
-    // Bytes after a response belong to no request. No other client may get them.
-    if upload_done && exchange.response.persistent && stream.input.is_empty() {
-        let node_connection = NodeConnection { stream: stream.io, address, opened, tls };
-        let may_send_body = exchange.response.may_precede_stray_body(&exchange.request);
-        context.worker.keep_idle_connection(&picked.node().live, node_connection, ended, may_send_body);
+    let UpstreamRequest { picked, connection: node, .. } = upstream;
+    if upload_done && exchange.response.persistent {
+        node.keep(context.worker, &picked, ended, exchange.response.may_precede_stray_body(&exchange.request));
+    } else {
+        drop(node);
     }
     drop(picked);
     if !plan.persistent || !exchange.request.persistent {
@@ -204,26 +195,8 @@ async fn finish_request(
     }
     // The response is complete before the whole request body was sent, so the rest of the body is not needed.
     let decoder = exchange.upload.stop(client);
-    if connection.drain_body(decoder).await { ConnectionAction::Request } else { ConnectionAction::Close }
-}
-
-/// Sends the 101 response to the client, which changes the protocol.
-pub(crate) async fn switch_protocols(
-    connection: &mut ClientConnection<'_>,
-    upstream: UpstreamRequest,
-) -> ConnectionAction {
-    let mut out = Vec::with_capacity(256);
-    let Exchange { request, response, routed, .. } = &connection.exchange;
-    let edits = routed.response_edits(connection.context.listener, request);
-    forward::write_upgrade_head(response, edits.as_ref(), &mut out);
-    count_response(response.status, &upstream.picked);
-    connection.exchange.record(|note| note.record_response(101));
-    if !connection.write_to_client(&out).await {
-        connection.count_disconnect();
-        connection.exchange.record(|note| note.end = ExchangeEnd::ClientGone);
-        return ConnectionAction::Abort;
-    }
-    ConnectionAction::Tunnel(Box::new(upstream.stream), upstream.picked)
+    let is_drained = Box::pin(drain_body(client, &context.worker.buffers, decoder)).await;
+    if is_drained { ConnectionAction::Request } else { ConnectionAction::Close }
 }
 
 /// Counts a response by its status class, and status 501 separately.
@@ -286,7 +259,7 @@ impl ResponseForwarder<'_, '_> {
         let ClientConnection { context, client, exchange, .. } = &mut *self.connection;
         let Exchange { request, upload, download, .. } = exchange;
         let buffers = &context.worker.buffers;
-        let stream = &mut self.upstream.stream;
+        let stream = &mut self.upstream.connection.stream;
         if !upload.is_done() && !self.upstream.upload_broken {
             match upload.poll(cx, client, &mut stream.io, buffers, 0) {
                 // A node that has responded may stop reading the request. Its response is still valid.
@@ -301,6 +274,7 @@ impl ResponseForwarder<'_, '_> {
         if let Poll::Ready(Err(PumpError::Read(error))) = &downloaded
             && matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe)
             && request.length != Length::None
+            && !stream.io.is_http2()
             && download.end_input().is_ok()
         {
             downloaded = download.poll(cx, stream, &mut client.io, buffers, 0);

@@ -10,6 +10,7 @@ use jiff::Timestamp;
 use super::client_connection::ConnectionContext;
 use super::exchange::Exchange;
 use super::fields::eq_ignore_case_and_separator;
+use super::head_writer::HeadWriter;
 use super::message::{Length, RequestHead};
 use super::origin::RequestOrigin;
 use crate::geo::GeoCell;
@@ -38,12 +39,14 @@ pub(crate) struct RoutingResult {
     pub(crate) requires_authorization: bool,
     /// True if a route sends copies of the request to another pool.
     pub(crate) is_mirrored: bool,
+    /// True once the request has passed all steps before the nodes of its pool.
+    pub(crate) is_forwarded: bool,
     /// Maximum size of the request body in bytes, of the routes or the pool; `None`: any size.
     pub(crate) max_body: Option<u64>,
-    /// Complete `Set-Cookie` field that tells the client the node of its session.
+    /// Value of the `Set-Cookie` field that tells the client the node of its session.
     pub(crate) cookie: Option<Vec<u8>>,
-    /// Complete `Set-Cookie` fields of the authorization servers that have accepted the request.
-    pub(crate) authorization_cookies: Vec<u8>,
+    /// Values of the `Set-Cookie` fields of the authorization servers that have accepted the request.
+    pub(crate) authorization_cookies: Vec<Vec<u8>>,
     /// Region of the client, determined on first use. `None` if it is unknown.
     region: OnceCell<Option<RegionName>>,
     /// Concurrency permits, which are held while the request is active.
@@ -61,6 +64,7 @@ impl Default for RoutingResult {
             edits_response: false,
             requires_authorization: false,
             is_mirrored: false,
+            is_forwarded: false,
             max_body: None,
             cookie: None,
             authorization_cookies: Vec::new(),
@@ -73,7 +77,7 @@ impl Default for RoutingResult {
 impl RoutingResult {
     /// Matches a request against the current routes.
     fn from_request(context: &ConnectionContext<'_>, request: &RequestHead) -> Self {
-        let ConnectionContext { worker, listener, settings, origin } = *context;
+        let ConnectionContext { worker, listener, settings, origin, .. } = *context;
         worker.with_view(|view| {
             let of = (settings, origin, &worker.shared.geo);
             Self::match_routes(view, listener, of, request, &mut worker.rng.borrow_mut())
@@ -121,6 +125,7 @@ impl RoutingResult {
             edits_response,
             requires_authorization,
             is_mirrored,
+            is_forwarded: false,
             max_body,
             cookie: None,
             authorization_cookies: Vec::new(),
@@ -218,9 +223,9 @@ impl RoutingResult {
         })
     }
 
-    /// Returns the complete fields that set cookies of this peer and of authorization servers.
-    fn cookies(&self) -> [&[u8]; 2] {
-        [&self.authorization_cookies, self.cookie.as_deref().unwrap_or_default()]
+    /// Returns the cookies that authorization servers and this peer set.
+    fn cookies(&self) -> [&[Vec<u8>]; 2] {
+        [&self.authorization_cookies, self.cookie.as_slice()]
     }
 }
 
@@ -399,13 +404,13 @@ pub(crate) struct FieldEdits<'a> {
     decision: &'a RouteDecision,
     of: fn(&Actions) -> &FieldChanges,
     facts: HttpRequestFacts<'a>,
-    /// Complete `Set-Cookie` fields that are always added.
-    cookies: [&'a [u8]; 2],
+    /// Values of `Set-Cookie` fields that are always added.
+    cookies: [&'a [Vec<u8>]; 2],
     /// Security headers to add unless a route changes them, and true if the client uses TLS.
     more: (SecurityHeaders, bool),
 }
 
-const NO_COOKIES: [&[u8]; 2] = [&[], &[]];
+const NO_COOKIES: [&[Vec<u8>]; 2] = [&[], &[]];
 const NO_MORE: (SecurityHeaders, bool) = (SecurityHeaders::Off, false);
 
 impl FieldEdits<'_> {
@@ -415,18 +420,15 @@ impl FieldEdits<'_> {
     }
 
     /// Writes the fields that routes add to a message head.
-    pub(crate) fn write_added_fields(&self, out: &mut Vec<u8>) {
+    pub(crate) fn write_added_fields(&self, out: &mut HeadWriter<'_>) {
         if self.cookies != NO_COOKIES {
-            self.cookies.iter().for_each(|fields| out.extend_from_slice(fields));
+            self.cookies.into_iter().flatten().for_each(|cookie| out.field(b"Set-Cookie", cookie));
             // A shared cache could send the cookies of this response to every client.
-            out.extend_from_slice(b"Cache-Control: private\r\n");
+            out.field(b"Cache-Control", b"private");
         }
         let (more, over_tls) = self.more;
         for (name, value) in more.fields(over_tls).filter(|(name, _)| !self.removes(name.as_bytes())) {
-            out.extend_from_slice(name.as_bytes());
-            out.extend_from_slice(b": ");
-            out.extend_from_slice(value.as_bytes());
-            out.extend_from_slice(b"\r\n");
+            out.field(name.as_bytes(), value.as_bytes());
         }
         for route in self.decision.routes() {
             let changes = (self.of)(&route.then);
@@ -435,10 +437,7 @@ impl FieldEdits<'_> {
                 !later.any(|other| removes_field((self.of)(&other.then), field.name.as_bytes()))
             };
             for FieldValue { name, value } in changes.set.iter().chain(&changes.add).filter(stays) {
-                out.extend_from_slice(name.as_bytes());
-                out.extend_from_slice(b": ");
-                render(value, &self.facts, &route.name, out);
-                out.extend_from_slice(b"\r\n");
+                out.field_with(name.as_bytes(), |out| render(value, &self.facts, &route.name, out));
             }
         }
     }
@@ -494,10 +493,9 @@ mod tests {
         for (edits, allowed) in
             [(None, "Allow: GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS"), (Some(&edits), "Allow: GET")]
         {
-            let mut out = Vec::new();
-            let reply = LocalReply::Reply(StatusReply::for_blocked_request(405));
-            reply.write(&request, true, ("", edits), &mut out);
-            let written = String::from_utf8(out).unwrap();
+            let reply = LocalReply::Status(StatusReply::for_blocked_request(405));
+            let message = reply.encode(&request, true, &crate::ErrorPages::default(), ("", edits));
+            let written = String::from_utf8_lossy(message.head());
             let lines: Vec<&str> = written.lines().filter(|line| line.starts_with("Allow: ")).collect();
             assert_eq!(lines, [allowed]);
         }

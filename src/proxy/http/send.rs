@@ -4,24 +4,21 @@
 mod node_statistics;
 
 use std::future::poll_fn;
-use std::pin::Pin;
+use std::ops::ControlFlow;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use tokio::io::AsyncWrite;
-
 use super::body_buffer::BodyMemory;
 use super::client_connection::ClientConnection;
-use super::exchange::{Exchange, Replay, UpstreamRequest};
+use super::exchange::{Exchange, UpstreamRequest};
 use super::forward;
 use super::h1::error::ProtocolError;
-use super::h1::response::ResponseReader;
 use super::hedging::{AlternativeFinder, HedgedRequest, HedgedRequests};
-use super::invalid_responses::log_rejected_response;
 use super::local_reply::StatusReply;
 use super::retry::AttemptError;
 use super::silent_nodes::{SilenceAction, SilenceMonitor};
-use super::upload::{BodyDeadlines, prepare_upload};
+use super::upload::{BodyDeadlines, prepare_upload, reply_for_body_error};
+use super::upstream_connection::reject_response;
 use crate::balance::RetryPermit;
 use crate::client_disconnect::{ClientPresence, HALF_CLOSED_TIMEOUT};
 use crate::copy::{PumpError, PumpSide};
@@ -56,11 +53,10 @@ pub(crate) enum SendResult {
 pub(super) async fn send_request(
     connection: &mut ClientConnection<'_>,
     upstream: &mut UpstreamRequest,
-    replay: Replay,
     elsewhere: &AlternativeFinder<'_>,
     hedged: &mut HedgedRequests,
 ) -> SendResult {
-    prepare_upload(&connection.context, &mut connection.exchange, &upstream.picked, replay);
+    prepare_upload(&connection.context, &mut connection.exchange, upstream);
     upstream.picked.count_request();
     let started = sys::now();
     let response_timeout = upstream.picked.pool().pool.response_timeout;
@@ -73,8 +69,6 @@ pub(super) async fn send_request(
         elsewhere,
         hedged,
         first: None,
-        heads: ResponseReader::for_pool(&upstream.picked.pool().pool),
-        has_received: false,
         interim: Vec::new(),
         interim_count: 0,
         client_ended: false,
@@ -109,9 +103,6 @@ struct RequestSender<'s, 'a> {
     response_timeout: Duration,
     clock: BodyDeadlines,
     upload: UploadState,
-    heads: ResponseReader,
-    /// True if the node has sent any bytes.
-    has_received: bool,
     /// Interim responses that the client has not received yet.
     interim: Vec<u8>,
     interim_count: usize,
@@ -153,7 +144,13 @@ impl RequestSender<'_, '_> {
         }
         let ClientConnection { context, client, timer, exchange } = &mut *self.connection;
         let upload = &mut exchange.upload;
-        match upload.poll(cx, client, &mut self.upstream.stream.io, &context.worker.buffers, REPLAY_BYTES_MAX) {
+        match upload.poll(
+            cx,
+            client,
+            &mut self.upstream.connection.stream.io,
+            &context.worker.buffers,
+            REPLAY_BYTES_MAX,
+        ) {
             Poll::Ready(Ok(())) => {
                 let now = sys::now();
                 let is_watched = self.elsewhere.checks_for_silence() && self.interim_count == 0;
@@ -174,18 +171,9 @@ impl RequestSender<'_, '_> {
                 self.upload = UploadState::Broken;
                 self.upstream.upload_broken = true;
             }
-            Poll::Ready(Err(
-                PumpError::Read(_) | PumpError::Compress(_) | PumpError::Body(ProtocolError::Incomplete),
-            )) => {
-                return Some(SendResult::ClientGone);
-            }
-            Poll::Ready(Err(PumpError::Body(fault))) => {
-                tracing::debug!(client = %context.origin.client, %fault, "A malformed request body was rejected.");
-                increment(&context.listener.counts.requests_refused);
-                return Some(SendResult::ClientFault(match fault {
-                    ProtocolError::BodyTooLarge => StatusReply::BODY_TOO_LARGE,
-                    _ => StatusReply::BODY_MALFORMED,
-                }));
+            Poll::Ready(Err(error)) => {
+                let reply = reply_for_body_error(context, &error);
+                return Some(reply.map_or(SendResult::ClientGone, SendResult::ClientFault));
             }
             Poll::Pending => {
                 let waits_for = upload.waits_for();
@@ -212,38 +200,32 @@ impl RequestSender<'_, '_> {
     fn poll_response(&mut self, cx: &mut Context<'_>) -> Option<SendResult> {
         loop {
             while !self.interim.is_empty() {
-                match Pin::new(&mut self.connection.client.io).poll_write(cx, &self.interim) {
+                match self.connection.client.io.poll_write_head(cx, &self.interim) {
                     Poll::Ready(Ok(count)) => drop(self.interim.drain(..count)),
                     Poll::Ready(Err(_)) => return Some(SendResult::ClientGone),
                     // The next response of the node is read only after the client has received the previous one.
                     Poll::Pending => return None,
                 }
             }
-            let stream = &mut self.upstream.stream;
+            let UpstreamRequest { connection, picked, .. } = &mut *self.upstream;
             let Exchange { request, response, .. } = &mut self.connection.exchange;
-            match self.heads.read_head(stream.input.filled(), request, response) {
-                Ok(Some(length)) => {
-                    stream.input.consume(length);
-                    match response.status {
-                        101 => return Some(self.check_upgrade()),
-                        100..=199 => {
-                            self.interim_count += 1;
-                            if self.interim_count > INTERIM_ANSWERS_MAX {
-                                return Some(self.reject_response(ProtocolError::TooManyInterimResponses));
-                            }
-                            // An interim response shows that the node is alive.
-                            self.stop_silence_check();
-                            self.forward_interim_response();
-                        }
-                        _ => return Some(SendResult::Answered),
+            match connection.poll_head(cx, (picked, &self.connection.context.worker.buffers), request, response) {
+                Poll::Ready(Ok(())) => {}
+                Poll::Ready(Err(failure)) => return Some(self.handle_failure(failure)),
+                Poll::Pending => return None,
+            }
+            match response.status {
+                101 => return Some(self.check_upgrade()),
+                100..=199 => {
+                    self.interim_count += 1;
+                    if self.interim_count > INTERIM_ANSWERS_MAX {
+                        return Some(self.reject_response(ProtocolError::TooManyInterimResponses));
                     }
+                    // An interim response shows that the node is alive.
+                    self.stop_silence_check();
+                    self.forward_interim_response();
                 }
-                Ok(None) => match stream.poll_fill(cx, &self.connection.context.worker.buffers) {
-                    Poll::Ready(Ok(count)) if count > 0 => self.has_received = true,
-                    Poll::Ready(Ok(_) | Err(_)) => return Some(self.handle_lost_connection()),
-                    Poll::Pending => return None,
-                },
-                Err(error) => return Some(self.reject_response(error)),
+                _ => return Some(SendResult::Answered),
             }
         }
     }
@@ -261,7 +243,7 @@ impl RequestSender<'_, '_> {
             }
         }
         if !exchange.request.is_http10 {
-            forward::write_interim_head(&exchange.response, &mut self.interim);
+            forward::write_interim_head(&exchange.request, &exchange.response, &mut self.interim);
         }
     }
 
@@ -335,7 +317,7 @@ impl RequestSender<'_, '_> {
         if self.client_ended || is_client_blocking && !is_uploading {
             return Some(SendResult::ClientGone);
         }
-        if let Some(sent) = self.check_silence() {
+        if let ControlFlow::Break(sent) = self.check_silence() {
             return sent;
         }
         let settings = self.connection.context.settings;
@@ -419,18 +401,17 @@ impl RequestSender<'_, '_> {
     }
 
     /// Checks whether the node responds to any request, while it owes the response to this one or 100 (Continue).
-    /// Returns `None` if the node is not checked or the request has timed out, and `Some(None)` if the request
-    /// continues to wait.
-    fn check_silence(&mut self) -> Option<Option<SendResult>> {
-        let (sent, timeout) = match self.upload {
-            UploadState::Ended(sent) => (Some(sent), sent + self.response_timeout),
-            UploadState::Running if self.connection.exchange.upload.waits_for() == PumpSide::Source => {
-                (None, self.clock.continue_by?)
-            }
-            UploadState::Running | UploadState::Broken => return None,
+    /// Continues with the other timeouts if the node is not checked or the request has timed out. Otherwise it breaks
+    /// with the result of [`Self::handle_timeout`].
+    fn check_silence(&mut self) -> ControlFlow<Option<SendResult>> {
+        let waits_for_client = self.connection.exchange.upload.waits_for() == PumpSide::Source;
+        let (sent, timeout) = match (&self.upload, self.clock.continue_by) {
+            (UploadState::Ended(sent), _) => (Some(*sent), *sent + self.response_timeout),
+            (UploadState::Running, Some(continue_by)) if waits_for_client => (None, continue_by),
+            _ => return ControlFlow::Continue(()),
         };
         let now = sys::now();
-        let silence = self.silence.as_mut().filter(|_| now < timeout)?;
+        let Some(silence) = self.silence.as_mut().filter(|_| now < timeout) else { return ControlFlow::Continue(()) };
         let node = self.upstream.picked.node();
         let action = silence.check_node(now, &node.live, node.connect_time(), &self.upstream.picked.pool().live.times);
         let (worker, exchange) = (self.connection.context.worker, &self.connection.exchange);
@@ -446,33 +427,31 @@ impl RequestSender<'_, '_> {
             // The request waits for this node without further checks.
             self.silence = None;
             self.connection.timer.set_deadline(timeout);
-            return Some(None);
+            return ControlFlow::Break(None);
         }
         if action == SilenceAction::Repeat
             && let Some((next, permit)) = self.elsewhere.pick_other_node(worker, &self.upstream.picked)
         {
-            return Some(Some(SendResult::Silent(sent, next, permit)));
+            return ControlFlow::Break(Some(SendResult::Silent(sent, next, permit)));
         }
         self.connection.timer.set_deadline(silence.next_check().min(timeout));
-        Some(None)
+        ControlFlow::Break(None)
     }
 
-    fn handle_lost_connection(&self) -> SendResult {
-        if let Some(idle_time) = self.upstream.idle_time
-            && !self.has_received
-        {
-            let live = &self.upstream.picked.node().live;
-            self.connection.context.worker.idle.borrow_mut().record_unexpected_close(live, idle_time);
-            SendResult::Failed(AttemptError::StaleConnection, StatusReply::BROKEN)
-        } else {
-            log_rejected_response(&self.upstream.picked, ProtocolError::Incomplete);
-            SendResult::Failed(AttemptError::Broken, StatusReply::BROKEN)
+    /// Ends the attempt because the node gives no usable response.
+    fn handle_failure(&self, failure: AttemptError) -> SendResult {
+        let context = &self.connection.context;
+        if failure == AttemptError::Malformed {
+            increment(&context.listener.failures.answers_malformed);
+            return SendResult::Failed(failure, StatusReply::MALFORMED);
         }
+        if let (AttemptError::StaleConnection, Some(idle_time)) = (failure, self.upstream.connection.idle_time) {
+            context.worker.idle.borrow_mut().record_unexpected_close(&self.upstream.picked.node().live, idle_time);
+        }
+        SendResult::Failed(failure, StatusReply::BROKEN)
     }
 
     fn reject_response(&self, error: ProtocolError) -> SendResult {
-        increment(&self.connection.context.listener.failures.answers_malformed);
-        log_rejected_response(&self.upstream.picked, error);
-        SendResult::Failed(AttemptError::Malformed, StatusReply::MALFORMED)
+        self.handle_failure(reject_response(&self.upstream.picked, error))
     }
 }

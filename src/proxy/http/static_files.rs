@@ -17,11 +17,13 @@ use tokio::io::{AsyncRead, ReadBuf};
 use tower_http::services::ServeDir;
 use tower_http::services::fs::ServeFileSystemResponseBody as FileBody;
 
+use super::body::Decoder;
 use super::client_connection::{ClientConnection, ConnectionAction, ConnectionContext};
 use super::exchange::Exchange;
-use super::h1::body::Decoder;
-use super::local_reply::{LocalReply, StatusReply};
+use super::head_writer::capitalize;
+use super::local_reply::StatusReply;
 use super::message::{Length, Method, RequestHead};
+use super::reply::record_disconnect;
 use super::response::start_response;
 use crate::access_log::ExchangeEnd;
 use crate::client_disconnect::ClientPresence;
@@ -29,7 +31,7 @@ use crate::copy::PumpError;
 use crate::listener_counters::increment;
 use crate::model::{FolderName, StaticFiles};
 use crate::route::path;
-use crate::stream::BufferedStream;
+use crate::stream::{BufferedStream, Framed};
 use crate::sys;
 use crate::worker::Worker;
 use folder::FolderBackend;
@@ -43,21 +45,26 @@ pub struct StaticFolder {
     pub root: PathBuf,
 }
 
-/// Responds to a request with a static file.
-pub(super) async fn serve(connection: &mut ClientConnection<'_>, files: &StaticFiles) -> ConnectionAction {
-    match find_file(&connection.context, &connection.exchange, files).await {
-        Ok((found, is_fallback)) => send_file(connection, files, found, is_fallback).await,
-        Err(reply) => connection.send_local_reply(&LocalReply::Reply(reply)).await,
+/// The response with a static file.
+pub(crate) struct FoundFile {
+    response: http::Response<FileBody>,
+    /// Value of `Cache-Control`, if the route sets one.
+    cache_control: Option<String>,
+}
+
+impl FoundFile {
+    /// Returns the status of the response.
+    pub(super) fn status(&self) -> u16 {
+        self.response.status().as_u16()
     }
 }
 
-/// Finds the file for a request, and returns true with it if it is the fallback. Returns the reply for the client if
-/// there is no file to send.
-async fn find_file(
+/// Finds the file for a request. Returns the reply for the client if there is no file to send.
+pub(super) async fn find_file(
     context: &ConnectionContext<'_>,
     exchange: &Exchange,
     files: &StaticFiles,
-) -> Result<(http::Response<FileBody>, bool), StatusReply> {
+) -> Result<FoundFile, StatusReply> {
     let ConnectionContext { worker, settings, .. } = context;
     let Exchange { request, routed, .. } = exchange;
     let Some(folder) = settings.folders.iter().find(|folder| folder.name == files.folder) else {
@@ -92,7 +99,7 @@ async fn find_file(
     match response.status().as_u16() {
         404 => Err(StatusReply::NO_FILE),
         500 => Err(StatusReply::FILE_BROKEN),
-        _ => Ok((response, is_fallback)),
+        _ => Ok(FoundFile { response, cache_control: cache_control(files, is_fallback) }),
     }
 }
 
@@ -195,17 +202,12 @@ fn has_correct_status(request: &RequestHead, response: &http::Response<FileBody>
 }
 
 /// Sends the file that was found, like the response of a node.
-async fn send_file(
-    connection: &mut ClientConnection<'_>,
-    files: &StaticFiles,
-    found: http::Response<FileBody>,
-    is_fallback: bool,
-) -> ConnectionAction {
+pub(super) async fn send_file(connection: &mut ClientConnection<'_>, found: FoundFile) -> ConnectionAction {
     let ClientConnection { context, exchange, .. } = &mut *connection;
     let has_body = exchange.request.length != Length::None;
     let may_persist = exchange.request.persistent && context.keeps_connection() && !has_body;
-    let (head, body) = found.into_parts();
-    set_response_head(exchange, files, &head, is_fallback);
+    let (head, body) = found.response.into_parts();
+    set_response_head(exchange, &head, found.cache_control);
     let decoder = Decoder::new(exchange.response.length);
     let plan = start_response(context, exchange, decoder, may_persist, sys::now());
     increment(&context.listener.counts.answers_own);
@@ -222,10 +224,7 @@ async fn send_file(
             increment(&connection.context.listener.failures.timeouts_stream_idle);
             ExchangeEnd::Idle
         }
-        FileSendResult::ClientGone => {
-            connection.count_disconnect();
-            ExchangeEnd::ClientGone
-        }
+        FileSendResult::ClientGone => return record_disconnect(connection),
     };
     connection.exchange.record(|note| note.end = end);
     ConnectionAction::Abort
@@ -245,7 +244,7 @@ fn folder_redirect_target(target: &[u8]) -> Vec<u8> {
 }
 
 /// Converts the response head of tower-http to that of `exchange`.
-fn set_response_head(exchange: &mut Exchange, files: &StaticFiles, head: &http::response::Parts, is_fallback: bool) {
+fn set_response_head(exchange: &mut Exchange, head: &http::response::Parts, cache_control: Option<String>) {
     let Exchange { request, response, .. } = exchange;
     response.fields.clear();
     response.status = head.status.as_u16();
@@ -268,11 +267,11 @@ fn set_response_head(exchange: &mut Exchange, files: &StaticFiles, head: &http::
             {
                 response.fields.push(b"Content-Type", &[value.as_bytes(), b"; charset=utf-8"].concat());
             }
-            _ => response.fields.push(canonical_field_name(name.as_str()).as_bytes(), value.as_bytes()),
+            _ => response.fields.push(&canonical_field_name(name.as_str()), value.as_bytes()),
         }
     }
     if matches!(response.status, 200 | 206 | 304)
-        && let Some(value) = cache_control(files, is_fallback)
+        && let Some(value) = cache_control
     {
         response.fields.push(b"Cache-Control", value.as_bytes());
     }
@@ -297,14 +296,10 @@ fn cache_control(files: &StaticFiles, is_fallback: bool) -> Option<String> {
 }
 
 /// Returns a field name in its usual spelling, such as `Last-Modified` for `last-modified`.
-fn canonical_field_name(name: &str) -> String {
-    let mut begins = true;
-    let upper = name.chars().map(|character| {
-        let shown = if begins { character.to_ascii_uppercase() } else { character };
-        begins = character == '-';
-        shown
-    });
-    if name == "etag" { "ETag".to_owned() } else { upper.collect() }
+fn canonical_field_name(name: &str) -> Vec<u8> {
+    let mut name = Vec::from(if name == "etag" { "ETag" } else { name });
+    capitalize(&mut name);
+    name
 }
 
 enum FileSendResult {
@@ -362,6 +357,8 @@ impl BodyReader {
         Self { body: Box::pin(body), chunk: Bytes::new() }
     }
 }
+
+impl Framed for BodyReader {}
 
 impl AsyncRead for BodyReader {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {

@@ -4,22 +4,26 @@
 use std::future::poll_fn;
 use std::time::Instant;
 
-use tokio::io::AsyncWriteExt;
 use tokio::time::timeout_at;
 
-use super::h1::body::{DecodeStep, Decoder};
-use super::h1::error::{ProtocolError, Tolerance};
-use super::h1::response::ResponseReader;
-use super::invalid_responses::{log_rejected_response, log_tolerated_response};
+use super::body::Encoder;
+use super::body_reader::read_body;
+use super::client_connection::ConnectionContext;
+use super::encoded_message::EncodedMessage;
+use super::forward;
+use super::h1::error::ProtocolError;
+use super::head_writer::HeadWriter;
+use super::invalid_responses::log_tolerated_response;
 use super::message::{RequestHead, ResponseHead};
+use super::response::count_response;
 use super::retry::AttemptError;
+use super::routing::FieldEdits;
+use super::upstream_connection::{UpstreamConnection, reject_response};
 use crate::attempts::Attempts;
 use crate::connect::{report_node_connect_failure, reuse_or_connect};
 use crate::listener_counters::increment;
 use crate::model::bounds::INTERIM_ANSWERS_MAX;
-use crate::stream::{BufferedStream, Stream};
 use crate::sys;
-use crate::upstream_pool::NodeConnection;
 use crate::view::{PickRequest, PickedNode};
 use crate::worker::Worker;
 
@@ -27,8 +31,24 @@ use crate::worker::Worker;
 pub(super) struct Subrequest {
     /// The properties of the request that determine how its response is read.
     pub(super) request: RequestHead,
-    /// Head and body of the request as they are sent.
-    pub(super) bytes: Vec<u8>,
+    encoded: EncodedMessage,
+}
+
+impl Subrequest {
+    /// Creates a request for the picked node, with this target and these changes to its fields.
+    pub(super) fn new(
+        context: &ConnectionContext<'_>,
+        (request, body): (&RequestHead, &[u8]),
+        picked: &PickedNode,
+        target: (&[u8], Option<&FieldEdits<'_>>),
+    ) -> Self {
+        let is_http2 = false;
+        let head = |out: &mut Vec<u8>| {
+            forward::write_head_for_node(context, request, picked, target, HeadWriter::new(is_http2, out));
+        };
+        let encoded = EncodedMessage::new(head, body, Encoder::new(request.length, is_http2));
+        Self { request: RequestHead { method: request.method.clone(), ..RequestHead::default() }, encoded }
+    }
 }
 
 /// The treatment of the response body of a subrequest.
@@ -63,41 +83,29 @@ pub(super) async fn send(
     let live = &picked.node().live;
     let options = (message.request.method.is_idempotent(), fresh_only);
     let opened = timeout_at(until.into(), reuse_or_connect(worker, picked, options, alternatives)).await;
-    let (connection, idle_time) = match opened {
-        Ok(Ok(opened)) => opened,
+    let mut connection = match opened {
+        Ok(Ok((opened, idle_time))) => UpstreamConnection::new(picked, opened, idle_time),
         Ok(Err(error)) => {
             report_node_connect_failure(worker, picked, &error);
             return Err(AttemptError::from(&error));
         }
         Err(_) => return Err(AttemptError::Connect),
     };
-    let NodeConnection { stream, address, opened, tls } = connection;
-    let mut subrequest =
-        SubrequestConnection { worker, picked, stream: BufferedStream::new(stream), has_received: false };
     picked.count_request();
     let began = sys::now();
-    let answered = timeout_at(until.into(), subrequest.run(message, body_handling)).await;
+    let answered = timeout_at(until.into(), exchange(worker, picked, &mut connection, message, body_handling)).await;
     let now = sys::now();
-    let SubrequestConnection { mut stream, has_received, .. } = subrequest;
+    let UpstreamConnection { has_received, idle_time, .. } = connection;
     let failure = match answered {
         Ok(Ok((response, is_whole))) => {
             live.record_response_time(response.head.status, now.saturating_duration_since(began));
             live.note_response(began, now);
-            increment(&live.counts.answers[usize::from(response.head.status / 100).clamp(1, 5) - 1]);
-            stream.input.release_if_empty(&worker.buffers);
-            // Bytes after a response belong to no request.
-            if is_whole && response.head.persistent && stream.input.is_empty() {
-                let connection = NodeConnection { stream: stream.io, address, opened, tls };
-                worker.keep_idle_connection(
-                    live,
-                    connection,
-                    now,
-                    response.head.may_precede_stray_body(&message.request),
-                );
+            count_response(response.head.status, picked);
+            if is_whole && response.head.persistent {
+                connection.keep(worker, picked, now, response.head.may_precede_stray_body(&message.request));
             }
             return Ok(response);
         }
-        Ok(Err(AttemptError::Broken)) if idle_time.is_some() && !has_received => AttemptError::StaleConnection,
         Ok(Err(failure)) => failure,
         Err(_) => {
             increment(&live.counts.timeouts);
@@ -113,124 +121,56 @@ pub(super) async fn send(
     if failure.is_node_failure(&message.request.method, true, idle_time) {
         increment(&live.counts.exchange_failures);
     }
-    if failure == AttemptError::Broken {
-        log_rejected_response(picked, ProtocolError::Incomplete);
-        if !has_received {
-            worker.request_health_check(picked.node());
-        }
+    if failure == AttemptError::Broken && !has_received {
+        worker.request_health_check(picked.node());
     }
     Err(failure)
 }
 
-struct SubrequestConnection<'w> {
-    worker: &'w Worker,
-    picked: &'w PickedNode,
-    stream: BufferedStream<Stream>,
-    /// True if the node has sent any bytes.
-    has_received: bool,
-}
-
-impl SubrequestConnection<'_> {
-    /// Sends the subrequest. Returns the response, and true if it was read to its end.
-    async fn run(
-        &mut self,
-        message: &Subrequest,
-        body_handling: BodyHandling,
-    ) -> Result<(SubrequestResponse, bool), AttemptError> {
-        self.stream.io.write_all(&message.bytes).await.map_err(|_| AttemptError::Broken)?;
-        self.stream.io.flush().await.map_err(|_| AttemptError::Broken)?;
-        let mut response = SubrequestResponse::default();
-        let tolerance = Tolerance::for_pool(&self.picked.pool().pool);
-        let mut heads = ResponseReader::new(tolerance);
-        for _ in 0..=INTERIM_ANSWERS_MAX {
-            self.read_head(&mut heads, &message.request, &mut response.head).await?;
-            match response.head.status {
-                // The request did not ask for a change of protocol.
-                101 => return Err(self.reject_response(ProtocolError::UnexpectedUpgrade)),
-                100..=199 => {}
-                _ => {
-                    if let Some(error) = heads.tolerated_error() {
-                        log_tolerated_response(self.picked, error);
-                    }
-                    let is_whole = !matches!(body_handling, BodyHandling::Unread)
-                        && self.read_body(body_handling, tolerance, &mut response).await?;
-                    return Ok((response, is_whole));
-                }
-            }
-        }
-        Err(self.reject_response(ProtocolError::TooManyInterimResponses))
-    }
-
-    async fn read_head(
-        &mut self,
-        heads: &mut ResponseReader,
-        request: &RequestHead,
-        head: &mut ResponseHead,
-    ) -> Result<(), AttemptError> {
-        loop {
-            match heads.read_head(self.stream.input.filled(), request, head) {
-                Ok(Some(length)) => {
-                    self.stream.input.consume(length);
-                    return Ok(());
-                }
-                Ok(None) if self.read_more().await? => self.has_received = true,
-                Ok(None) => return Err(AttemptError::Broken),
-                Err(error) => return Err(self.reject_response(error)),
-            }
+/// Sends a subrequest over this connection. Returns the response, and true if it was read to its end.
+async fn exchange(
+    worker: &Worker,
+    picked: &PickedNode,
+    connection: &mut UpstreamConnection,
+    message: &Subrequest,
+    body_handling: BodyHandling,
+) -> Result<(SubrequestResponse, bool), AttemptError> {
+    // If this fails, reading the response tells why.
+    let is_sent = message.encoded.send(&mut connection.stream.io).await;
+    let SubrequestResponse { mut head, mut body } = SubrequestResponse::default();
+    for interim_count in 0.. {
+        poll_fn(|cx| connection.poll_head(cx, (picked, &worker.buffers), &message.request, &mut head)).await?;
+        match head.status {
+            // The request did not ask for a change of protocol.
+            101 => return Err(reject_response(picked, ProtocolError::UnexpectedUpgrade)),
+            200.. => break,
+            _ if interim_count < INTERIM_ANSWERS_MAX => {}
+            _ => return Err(reject_response(picked, ProtocolError::TooManyInterimResponses)),
         }
     }
-
-    fn reject_response(&self, error: ProtocolError) -> AttemptError {
-        log_rejected_response(self.picked, error);
-        AttemptError::Malformed
-    }
-
-    /// Reads the body of the response. Returns false if it is too long; the rest remains unread then.
-    async fn read_body(
-        &mut self,
-        body_handling: BodyHandling,
-        tolerance: Tolerance,
-        response: &mut SubrequestResponse,
-    ) -> Result<bool, AttemptError> {
-        let mut decoder = Decoder::for_response(response.head.length, tolerance);
-        let mut trailers = Vec::new();
-        loop {
-            let step = decoder
-                .decode_next(self.stream.input.filled(), &mut trailers)
-                .map_err(|error| self.reject_response(error))?;
-            match step {
-                DecodeStep::Data { skip, len } => {
-                    if let BodyHandling::Bytes(max) = body_handling {
-                        if response.body.len() + len > max {
-                            response.body.clear();
-                            return Ok(false);
-                        }
-                        response.body.extend_from_slice(&self.stream.input.filled()[skip..skip + len]);
-                    }
-                    self.stream.input.consume(skip + len);
-                }
-                DecodeStep::End { skip } => {
-                    self.stream.input.consume(skip);
-                    if let Some(error) = decoder.tolerated_error() {
-                        log_tolerated_response(self.picked, error);
-                        response.head.persistent = false;
-                    }
-                    return Ok(true);
-                }
-                DecodeStep::More { skip } => {
-                    self.stream.input.consume(skip);
-                    if !self.read_more().await? {
-                        return decoder.end_input().map(|()| true).map_err(|_| AttemptError::Broken);
-                    }
-                }
-            }
+    let mut decoder = connection.body_decoder(picked, &head);
+    let take = |data: &[u8]| match body_handling {
+        BodyHandling::Bytes(max) if body.len() + data.len() > max => {
+            body.clear();
+            false
         }
+        BodyHandling::Bytes(_) => {
+            body.extend_from_slice(data);
+            true
+        }
+        BodyHandling::Nothing | BodyHandling::Unread => true,
+    };
+    let is_whole = match body_handling {
+        BodyHandling::Unread => false,
+        _ => match read_body(&mut connection.stream, &worker.buffers, &mut decoder, take).await {
+            Ok(is_whole) => is_whole,
+            Err(ProtocolError::Incomplete) => return Err(connection.report_loss(picked)),
+            Err(error) => return Err(reject_response(picked, error)),
+        },
+    };
+    if let Some(error) = connection.tolerated_error().or(decoder.tolerated_error()) {
+        log_tolerated_response(picked, error);
+        head.persistent = false;
     }
-
-    /// Reads more bytes of the response. Returns false at the end of the connection.
-    async fn read_more(&mut self) -> Result<bool, AttemptError> {
-        let Self { worker, stream, .. } = self;
-        let count = poll_fn(|cx| stream.poll_fill(cx, &worker.buffers)).await.map_err(|_| AttemptError::Broken)?;
-        Ok(count > 0)
-    }
+    Ok((SubrequestResponse { head, body }, is_sent && is_whole))
 }

@@ -2,38 +2,31 @@
 
 use std::time::{Duration, Instant};
 
+use super::body::{Decoder, Encoder};
 use super::client_connection::ConnectionContext;
-use super::exchange::{Exchange, Replay};
+use super::exchange::{Exchange, Replay, UpstreamRequest};
 use super::forward;
-use super::h1::body::Decoder;
+use super::h1::error::ProtocolError;
+use super::head_writer::HeadWriter;
+use super::local_reply::StatusReply;
 use super::silent_nodes::SilenceMonitor;
 use crate::client_disconnect::LOOK_INTERVAL;
-use crate::copy::{Pump, PumpSide};
+use crate::copy::{Pump, PumpError, PumpSide};
+use crate::listener_counters::increment;
 use crate::settings::HttpSettings;
-use crate::view::PickedNode;
 
 /// Prepares the upload of a request to a node: writes the head for this node and the part of the body that was kept.
-pub(super) fn prepare_upload(
-    context: &ConnectionContext<'_>,
-    exchange: &mut Exchange,
-    picked: &PickedNode,
-    replay: Replay,
-) {
-    let Exchange { request, routed, upload, .. } = exchange;
-    let encoder = forward::request_encoder(request);
+pub(super) fn prepare_upload(context: &ConnectionContext<'_>, exchange: &mut Exchange, upstream: &UpstreamRequest) {
+    let Exchange { request, routed, upload, replay, .. } = exchange;
+    let is_http2 = upstream.connection.stream.io.is_http2();
     let edits = routed.request_edits(context.listener, request);
-    let target = routed.target_for_node(request);
-    let (replay_copy, decoder) = match replay {
-        Replay::Whole | Replay::Lost => (None, Decoder::for_request(request.length, routed.max_body)),
+    let target = (routed.target_for_node(request), edits.as_ref());
+    let (replay_copy, decoder) = match std::mem::replace(replay, Replay::Lost) {
+        Replay::Whole | Replay::Lost => (None, Decoder::for_request(request, routed.max_body)),
         Replay::Kept(replay_copy, decoder) => (Some(replay_copy), decoder),
     };
-    upload.restart(decoder, encoder, |out| {
-        forward::write_head_for_node(context, request, picked, (target, edits.as_ref()), out);
-        if let Some(replay_copy) = replay_copy.as_deref().filter(|replay_copy| !replay_copy.is_empty()) {
-            encoder.write_prefix(replay_copy.len(), out);
-            out.extend_from_slice(replay_copy);
-            encoder.write_suffix(out);
-        }
+    upload.restart(decoder, Encoder::new(request.length, is_http2), |out| {
+        forward::write_head_for_node(context, request, &upstream.picked, target, HeadWriter::new(is_http2, out));
     });
     if edits.is_some() || routed.requires_authorization {
         upload.drop_trailers();
@@ -44,6 +37,19 @@ pub(super) fn prepare_upload(
         None if keeps_copy => upload.start_replay_copy(0),
         None => {}
     }
+}
+
+/// Counts a request whose body could not be read, and returns its reply; `None`: the client has disconnected.
+pub(super) fn reply_for_body_error(context: &ConnectionContext<'_>, error: &PumpError) -> Option<StatusReply> {
+    let reply = match error {
+        PumpError::Body(ProtocolError::Incomplete) => return None,
+        PumpError::Body(ProtocolError::BodyTooLarge) => StatusReply::BODY_TOO_LARGE,
+        PumpError::Body(_) => StatusReply::BODY_MALFORMED,
+        PumpError::Read(_) | PumpError::Write(_) | PumpError::Compress(_) => return None,
+    };
+    tracing::debug!(client = %context.origin.client, %error, "A malformed request body was rejected.");
+    increment(&context.listener.counts.requests_refused);
+    Some(reply)
 }
 
 /// The deadlines for a request body.

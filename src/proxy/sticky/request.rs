@@ -100,7 +100,7 @@ fn format_set_cookie(cookie: &StickyCookie, value: &str, is_secure: bool) -> Vec
         let written = out.write_fmt(text);
         debug_assert!(written.is_ok(), "a Vec takes everything");
     };
-    write(format_args!("Set-Cookie: {name}={value}; Path={path}; Max-Age={}; HttpOnly", cookie.max_age().as_secs()));
+    write(format_args!("{name}={value}; Path={path}; Max-Age={}; HttpOnly", cookie.max_age().as_secs()));
     write(format_args!("; SameSite={}", same_site.as_attribute()));
     if let Some(domain) = domain {
         write(format_args!("; Domain={domain}"));
@@ -108,7 +108,6 @@ fn format_set_cookie(cookie: &StickyCookie, value: &str, is_secure: bool) -> Vec
     if is_secure || *same_site == SameSite::None {
         write(format_args!("; Secure"));
     }
-    write(format_args!("\r\n"));
     out
 }
 

@@ -73,7 +73,8 @@ mod tests {
     use std::net::SocketAddr;
 
     use super::*;
-    use crate::http::forward::write_request_head;
+    use crate::http::forward::{write_client_fields, write_forwarded_fields};
+    use crate::http::head_writer::HeadWriter;
     use crate::http::origin::RequestOrigin;
     use crate::settings::HttpSettings;
 
@@ -95,9 +96,14 @@ mod tests {
         let (_, scheme) = origin.find_client(&request.fields, &settings);
         let head = build_request_head(&request, "/verify", scheme);
         let mut out = Vec::new();
-        write_request_head(&head, (origin, &settings, "evenkeel"), &head.authority, (&head.target, None), &mut out);
+        let mut writer = HeadWriter::new(false, &mut out);
+        write_client_fields(&head, origin, None, &mut writer);
+        write_forwarded_fields(&head, (origin, sender), &settings, &mut writer);
         let written = String::from_utf8(out).unwrap();
-        assert!(written.starts_with("GET /verify HTTP/1.1\r\nHost: shop.example\r\n"), "{written}");
+        assert_eq!(
+            (head.method, &*head.target, &*head.authority),
+            (Method::Get, &b"/verify"[..], &b"shop.example"[..])
+        );
         let mut fields: Vec<String> =
             written.lines().filter(|line| line.starts_with(['X', 'x'])).map(str::to_owned).collect();
         fields.sort_unstable();

@@ -17,6 +17,7 @@ use crate::http::handle_request::handle_request;
 use crate::http::local_reply::StatusReply;
 use crate::http::message::{Method, RequestError};
 use crate::http::origin::RequestOrigin;
+use crate::http::reply::{Reply, send_reply};
 use crate::http::tunnel::relay_tunnel;
 use crate::listen::OpenListener;
 use crate::listener_counters::increment;
@@ -50,7 +51,7 @@ pub(crate) async fn serve(
     if matches!(&stream, Stream::Tls(tls) if tls.has_negotiated(b"h2")) {
         return Box::pin(h2::serve(worker, listener, settings, (BufferedStream::new(stream), origin))).await;
     }
-    let context = ConnectionContext { worker, listener, settings, origin };
+    let context = ConnectionContext::new(worker, listener, settings, origin);
     let mut connection = ClientConnection::new(context, BufferedStream::new(stream));
     let mut is_first = true;
     loop {
@@ -173,7 +174,7 @@ impl ClientConnection<'_> {
     async fn reject_unreadable_request(&mut self, reply: StatusReply) {
         // A reply to HEAD would have no body, and the rest of the head may be invalid too.
         self.exchange.request.method = Method::Get;
-        self.send_last_reply(reply).await;
+        Box::pin(send_reply(self, Reply::Last(reply))).await;
         access_log_record::record_unreadable_request(&self.context, &mut self.exchange);
         self.close().await;
     }

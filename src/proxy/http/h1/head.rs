@@ -14,9 +14,8 @@ use crate::model::bounds::{HEAD_BYTES_MAX, HEAD_FIELDS_MAX, HOST_BYTES_MAX, TARG
 const LEADING_EMPTY_LINES_MAX: usize = 4;
 
 /// Finds the end of a message head that arrives in pieces. Each byte is scanned only once.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct HeadScanner {
-    bytes_max: usize,
     /// Number of bytes of the head that were already scanned.
     seen: usize,
     /// Position in the head at which the current line begins.
@@ -42,27 +41,7 @@ pub(crate) enum ScanResult {
     TooLong,
 }
 
-/// Creates a scanner for the head of a received message. The maximum size of the head is [`HEAD_BYTES_MAX`].
-impl Default for HeadScanner {
-    fn default() -> Self {
-        Self {
-            bytes_max: HEAD_BYTES_MAX,
-            seen: 0,
-            line_start: 0,
-            tolerance: Tolerance::Strict,
-            has_line_feeds: false,
-            is_mixed: false,
-        }
-    }
-}
-
 impl HeadScanner {
-    /// Creates a scanner for a head that this peer wrote. There is no maximum size, because routes may have added
-    /// fields to a large head.
-    pub(crate) fn without_limit() -> Self {
-        Self { bytes_max: usize::MAX, ..Self::default() }
-    }
-
     /// Creates a scanner for the head of a node's response.
     pub(super) fn for_response(tolerance: Tolerance) -> Self {
         Self { tolerance, ..Self::default() }
@@ -88,7 +67,7 @@ impl HeadScanner {
             self.seen = line_feed + 1;
             let is_empty = line_feed - usize::from(!is_bare) == self.line_start;
             self.line_start = line_feed + 1;
-            if line_feed >= self.bytes_max {
+            if line_feed >= HEAD_BYTES_MAX {
                 return ScanResult::TooLong;
             }
             if is_empty {
@@ -96,7 +75,7 @@ impl HeadScanner {
             }
         }
         self.seen = input.len();
-        if input.len() >= self.bytes_max { ScanResult::TooLong } else { ScanResult::More }
+        if input.len() >= HEAD_BYTES_MAX { ScanResult::TooLong } else { ScanResult::More }
     }
 
     /// Records that the first line of the head ends with LF, or that a later one ends differently. Returns true if that
@@ -229,7 +208,7 @@ pub(super) fn copy_fields(parsed: &[Header<'_>], fields: &mut Fields) -> Result<
 }
 
 /// Returns true if every byte is allowed in the value of a header field (RFC 9110 section 5.5).
-pub(super) fn is_field_value(value: &[u8]) -> bool {
+pub(crate) fn is_field_value(value: &[u8]) -> bool {
     value.iter().all(|&byte| (byte >= 0x20 && byte != 0x7f) || byte == b'\t')
 }
 

@@ -9,32 +9,24 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use ::http::request::Parts;
-use ::http::{Method, Request};
 use bytes::Bytes;
-use h2::server::{Builder, Connection, SendResponse};
-use h2::{Reason, RecvStream};
+use h2::Reason;
+use h2::server::{Builder, Connection};
 use tokio::sync::futures::Notified;
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::head;
-use super::stream::ClientStream;
-use super::websocket::WebSocketHandshake;
+use super::handlers::Handlers;
+use super::stream::H2Stream;
 use super::wire::{ConnectionStats, H2Transport};
 use crate::deadline_timer::DeadlineTimer;
-use crate::http::access_log_record;
-use crate::http::client_connection::{ClientConnection, ConnectionAction, ConnectionContext, RequestMemory};
-use crate::http::handle_request::handle_request;
 use crate::http::origin::RequestOrigin;
-use crate::http::tunnel::relay_tunnel;
 use crate::listen::OpenListener;
 use crate::listener_counters::increment;
 use crate::model::bounds::{
     H2_CONNECTION_WINDOW_BYTES, H2_RESETS_PENDING_MAX, H2_SEND_BUFFER_BYTES, H2_STREAM_WINDOW_BYTES, H2_STREAMS_MAX,
     HEAD_BYTES_MAX,
 };
-use crate::settings::{HttpSettings, Protocol};
+use crate::settings::HttpSettings;
 use crate::stream::{BufferedStream, Stream};
 use crate::sys;
 use crate::worker::Worker;
@@ -44,8 +36,8 @@ pub(crate) const PREFACE_HEAD: &[u8] = b"PRI * HTTP/2.0\r\n\r\n";
 
 /// Maximum time until a client without streams closes its connection after GOAWAY.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum time between the head of a request without a body and the frame that ends it.
-const LATE_END_MAX: Duration = Duration::from_millis(20);
+/// Time without requests after which a connection frees the memory that only requests need.
+const SHRINK_AFTER: Duration = Duration::from_secs(1);
 /// Maximum time until the requests of a closed connection end.
 const WIND_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -69,10 +61,10 @@ pub(crate) async fn serve(
         worker,
         listener,
         settings,
-        origin,
         stats,
         connection,
-        exchanges: JoinSet::new(),
+        handlers: Handlers::new(worker, listener, origin),
+        was_busy: false,
         had_request: false,
         shutdown: None,
         quiet_since: sys::now(),
@@ -81,14 +73,14 @@ pub(crate) async fn serve(
     };
     let drained = pin!(worker.drain.notified());
     let ended = serving.run(drained).await;
-    let H2Connection { connection, mut exchanges, .. } = serving;
+    let H2Connection { connection, handlers, .. } = serving;
     if let Err(error) = ended {
         count_connection_error(listener, origin.client, &error);
     }
     // This ends all streams. Requests notice it the next time that they use their stream.
     drop(connection);
-    let requests_ended = async { while exchanges.join_next().await.is_some() {} };
-    // Requests that do not use it, because they wait for a node, are dropped with the set.
+    let requests_ended = poll_fn(|cx| handlers.poll_idle(cx));
+    // Requests that do not use it, because they wait for a node, are dropped with their handlers.
     let _ = timeout(WIND_UP_TIMEOUT, requests_ended).await;
 }
 
@@ -122,10 +114,11 @@ struct H2Connection<'a> {
     worker: &'a Rc<Worker>,
     listener: &'a Arc<OpenListener>,
     settings: &'a HttpSettings,
-    origin: RequestOrigin,
     stats: Rc<ConnectionStats>,
     connection: Connection<H2Transport, Bytes>,
-    exchanges: JoinSet<()>,
+    handlers: Handlers,
+    /// True if requests were in progress when the task last ran.
+    was_busy: bool,
     /// True if the client has opened a stream.
     had_request: bool,
     shutdown: Option<ShutdownProgress>,
@@ -161,21 +154,11 @@ impl H2Connection<'_> {
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), h2::Error>> {
         loop {
-            let had_exchanges = !self.exchanges.is_empty();
             while let Poll::Ready(accepted) = self.connection.poll_accept(cx) {
                 match accepted {
-                    Some(Ok((request, respond))) => self.start_request(request, respond),
+                    Some(Ok((request, respond))) => self.start_request(H2Stream::new(request, respond)),
                     Some(Err(error)) => return Poll::Ready(Err(error)),
                     None => return Poll::Ready(Ok(())),
-                }
-            }
-            // After new streams were accepted, because an empty set never wakes the task.
-            while let Poll::Ready(Some(ended)) = self.exchanges.poll_join_next(cx) {
-                // Aborted requests are expected here.
-                if let Err(error) = ended
-                    && error.is_panic()
-                {
-                    tracing::error!(%error, "The handling of a request panicked.");
                 }
             }
             if self.stats.is_flooding() && self.shutdown != Some(ShutdownProgress::Cut) {
@@ -183,21 +166,36 @@ impl H2Connection<'_> {
                 self.shut_down_abruptly(Reason::ENHANCE_YOUR_CALM);
                 continue;
             }
-            if !self.exchanges.is_empty() && self.shutdown != Some(ShutdownProgress::Cut) {
+            if self.handlers.poll_idle(cx).is_pending() && self.shutdown != Some(ShutdownProgress::Cut) {
+                self.was_busy = true;
                 return Poll::Pending;
             }
-            if had_exchanges || self.bytes_written != self.stats.bytes_written() {
+            if std::mem::take(&mut self.was_busy) || self.bytes_written != self.stats.bytes_written() {
                 self.bytes_written = self.stats.bytes_written();
                 self.quiet_since = sys::now();
             }
-            self.timer.set_deadline(self.idle_deadline());
+            let (deadline, shrink_at) = (self.idle_deadline(), self.quiet_since + SHRINK_AFTER);
+            let shrinks = !self.handlers.is_empty() && shrink_at < deadline;
+            self.timer.set_deadline(if shrinks { shrink_at } else { deadline });
             if self.timer.poll(cx).is_pending() {
                 return Poll::Pending;
+            }
+            if shrinks {
+                self.handlers.clear();
+                continue;
             }
             if self.advance_shutdown() {
                 return Poll::Ready(Ok(()));
             }
         }
+    }
+
+    fn start_request(&mut self, stream: H2Stream) {
+        self.had_request = true;
+        if self.shutdown.is_none() && !self.worker.keeps_connections() {
+            self.send_goaway();
+        }
+        self.handlers.start_request(stream);
     }
 
     /// Returns the time at which the connection times out if it has no request and no other activity.
@@ -242,79 +240,8 @@ impl H2Connection<'_> {
     /// Aborts all streams and ends the connection once the remaining output is written.
     fn shut_down_abruptly(&mut self, reason: Reason) {
         self.connection.abrupt_shutdown(reason);
-        self.exchanges.abort_all();
+        self.handlers.clear();
         self.shutdown = Some(ShutdownProgress::Cut);
         self.quiet_since = sys::now();
-    }
-
-    fn start_request(&mut self, request: Request<RecvStream>, respond: SendResponse<Bytes>) {
-        self.had_request = true;
-        if self.shutdown.is_none() && !self.worker.keeps_connections() {
-            self.send_goaway();
-        }
-        let (worker, listener, origin) = (Rc::clone(self.worker), Arc::clone(self.listener), self.origin);
-        // Boxed here, because a future is moved several times on its way into a task, and this one has several KiB.
-        self.exchanges.spawn_local(Box::pin(handle_stream(worker, listener, origin, request, respond)));
-    }
-}
-
-/// Handles the request of one HTTP/2 stream.
-async fn handle_stream(
-    worker: Rc<Worker>,
-    listener: Arc<OpenListener>,
-    origin: RequestOrigin,
-    request: Request<RecvStream>,
-    respond: SendResponse<Bytes>,
-) {
-    let Protocol::Http(settings) = &listener.settings().protocol else { return };
-    let _registration = worker.register_task().await;
-    let (parts, body) = request.into_parts();
-    let mut stream = ClientStream::new(body, respond, parts.method == Method::HEAD);
-    let has_ended = has_no_body(&mut stream, &parts).await;
-    let now = sys::now();
-    let mut memory = RequestMemory::reuse_or_create(&worker, now + settings.head_timeout);
-    let handshake = || WebSocketHandshake::new(&mut worker.rng.borrow_mut());
-    let parsed = head::parse_head(&parts, has_ended, handshake, &mut memory.request);
-    drop(parts);
-    let parsed = parsed.map(|handshake| stream.set_request_framing(memory.request.length, handshake));
-    let client = BufferedStream::new(Stream::Http2(Box::new(stream)));
-    let context = ConnectionContext { worker: &worker, listener: &listener, settings, origin };
-    let mut connection = ClientConnection::with_memory(context, client, memory, now);
-    if let Err(refusal) = parsed {
-        increment(&listener.counts.requests_refused);
-        connection.send_last_reply(refusal.into()).await;
-        access_log_record::record_unreadable_request(&connection.context, &mut connection.exchange);
-        discard_rest_of_request(&mut connection).await;
-        return connection.end_and_keep_memory();
-    }
-    increment(&listener.counts.requests_total);
-    match handle_request(&mut connection).await {
-        ConnectionAction::Request | ConnectionAction::Close | ConnectionAction::Abort => {
-            discard_rest_of_request(&mut connection).await;
-            connection.end_and_keep_memory();
-        }
-        ConnectionAction::Tunnel(node, picked) => relay_tunnel(connection, *node, picked).await,
-    }
-}
-
-/// Returns true if a request has no body. Without this, the node would get an empty body in chunks, which some servers
-/// reject.
-async fn has_no_body(stream: &mut ClientStream, parts: &Parts) -> bool {
-    let polled = poll_fn(|cx| Poll::Ready(stream.poll_has_no_body(cx))).await;
-    match polled {
-        Poll::Ready(is_empty) => is_empty,
-        Poll::Pending if head::may_have_no_body(parts) => {
-            timeout(LATE_END_MAX, poll_fn(|cx| stream.poll_has_no_body(cx))).await.unwrap_or(false)
-        }
-        Poll::Pending => false,
-    }
-}
-
-/// Reads and discards the rest of a request that got an early response, with the time limits of a closing HTTP/1.1
-/// connection. Dropping the stream resets it, and some common clients lose a response whose stream is reset while they
-/// are still sending.
-async fn discard_rest_of_request(connection: &mut ClientConnection<'_>) {
-    if matches!(&connection.client.io, Stream::Http2(stream) if stream.is_answered_early()) {
-        connection.close().await;
     }
 }

@@ -7,20 +7,20 @@ use ::http::Method as WireMethod;
 use ::http::request::Parts;
 use h2::ext::Protocol;
 
-use super::websocket::WebSocketHandshake;
+use super::websocket;
 use crate::http::fields::KnownField;
 use crate::http::h1::{framing, head as h1};
 use crate::http::message::{Length, Method, RequestError, RequestHead};
 use crate::model::bounds::{HEAD_FIELDS_MAX, TARGET_BYTES_MAX};
+use crate::sys::Rng;
 
-/// Parses the head of an HTTP/2 request. `has_ended` is true if no body follows. If the client requests a WebSocket,
-/// the function `handshake` creates the handshake, which is returned.
+/// Parses the head of an HTTP/2 request. `has_ended` is true if no body follows.
 pub(super) fn parse_head(
     parts: &Parts,
     has_ended: bool,
-    handshake: impl FnOnce() -> WebSocketHandshake,
+    rng: &mut Rng,
     head: &mut RequestHead,
-) -> Result<Option<WebSocketHandshake>, RequestError> {
+) -> Result<(), RequestError> {
     // The memory may come from another request.
     let RequestHead { mut target, mut authority, mut fields, .. } = std::mem::take(head);
     target.clear();
@@ -28,7 +28,7 @@ pub(super) fn parse_head(
     fields.clear();
     let method = Method::from_token(parts.method.as_str().as_bytes());
     *head = RequestHead { is_http2: true, method, target, authority, fields, ..RequestHead::default() };
-    let handshake = match parts.method {
+    let is_websocket = match parts.method {
         WireMethod::TRACE => return Err(RequestError::new(405, "TRACE is not allowed")),
         WireMethod::CONNECT => {
             // The node gets a GET request. The client reads an error response like one to GET.
@@ -42,25 +42,18 @@ pub(super) fn parse_head(
             if has_ended {
                 return Err(RequestError::bad_request("the stream of a WebSocket request must stay open"));
             }
-            Some(handshake())
+            true
         }
-        _ => None,
+        _ => false,
     };
     parse_target(parts, head)?;
-    parse_fields(parts, handshake.as_ref(), head)?;
-    set_body_length(has_ended, handshake.is_some(), head)?;
-    head.upgrade = handshake.is_some();
+    parse_fields(parts, head)?;
+    set_body_length(has_ended, is_websocket, head)?;
+    if is_websocket {
+        websocket::add_handshake(head, rng);
+    }
     h1::parse_max_forwards(head)?;
-    h1::parse_expect(head)?;
-    Ok(handshake)
-}
-
-/// Returns true if a request whose end has not arrived may still have no body. Requests with a length have one, and
-/// clients with trailers or `Expect` may wait for a response before they send data.
-pub(super) fn may_have_no_body(parts: &Parts) -> bool {
-    use ::http::header::{CONTENT_LENGTH, EXPECT, TE};
-    parts.method != WireMethod::CONNECT
-        && ![CONTENT_LENGTH, EXPECT, TE].iter().any(|name| parts.headers.contains_key(name))
+    h1::parse_expect(head)
 }
 
 /// Parses the target and the host of an HTTP/2 request (RFC 9113 section 8.3.1).
@@ -104,11 +97,7 @@ fn parse_target(parts: &Parts, head: &mut RequestHead) -> Result<(), RequestErro
     Ok(())
 }
 
-fn parse_fields(
-    parts: &Parts,
-    handshake: Option<&WebSocketHandshake>,
-    head: &mut RequestHead,
-) -> Result<(), RequestError> {
+fn parse_fields(parts: &Parts, head: &mut RequestHead) -> Result<(), RequestError> {
     // All `cookie` fields count as one. The maximum size of a head limits them.
     let crumbs = parts.headers.get_all(::http::header::COOKIE).iter().count();
     if parts.headers.len() - crumbs.saturating_sub(1) > HEAD_FIELDS_MAX {
@@ -132,16 +121,11 @@ fn parse_fields(
                 }
                 cookies.extend_from_slice(value);
             }
-            b"sec-websocket-key" if handshake.is_some() => {}
             _ => head.fields.push(name, value),
         }
     }
     if !cookies.is_empty() {
         head.fields.push(b"cookie", &cookies);
-    }
-    if let Some(handshake) = handshake {
-        head.fields.push(b"upgrade", b"websocket");
-        head.fields.push(b"sec-websocket-key", handshake.key.as_bytes());
     }
     Ok(())
 }
@@ -160,16 +144,7 @@ fn set_body_length(has_ended: bool, is_tunnel: bool, head: &mut RequestHead) -> 
         (false, Length::None) if !is_declared && !is_tunnel => Length::Chunked,
         (false, declared) => declared,
     };
-    // HTTP/1.1 has no flag for the end of a request, and some servers respond 411 without a length (RFC 9110 section
-    // 8.6).
-    if has_ended && !is_declared && usually_has_body(&head.method) {
-        head.fields.push(b"content-length", b"0");
-    }
     Ok(())
-}
-
-fn usually_has_body(method: &Method) -> bool {
-    matches!(method.as_bytes(), b"POST" | b"PUT" | b"PATCH")
 }
 
 #[cfg(test)]

@@ -1,223 +1,188 @@
-//! One HTTP/2 stream of a client, which is read and written like an HTTP/1.1 connection.
+//! One HTTP/2 stream of a client.
 
 use std::io;
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 
-use ::http::Response;
-use bytes::Bytes;
+use ::http::request::Parts;
+use ::http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode};
+use bytes::{Buf, Bytes};
 use h2::server::SendResponse;
 use h2::{Reason, RecvStream, SendStream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::response::{H2ResponseHead, ResponseConverter, ResponsePart};
-use super::upload::Upload;
-use super::websocket::WebSocketHandshake;
-use crate::http::message::Length;
+use super::hpack;
+use crate::http::body::add_trailer;
+use crate::http::fields::Fields;
+use crate::http::h1::error::ProtocolError;
+use crate::http::head_writer::HeadWriter;
 use crate::model::bounds::H2_SEND_BUFFER_BYTES;
 
 /// One HTTP/2 stream. If it is dropped before its response is complete, it is reset, so that no client takes a part for
 /// the whole response (RFC 9113 section 8.1).
 #[derive(Debug)]
-pub(crate) struct ClientStream {
-    upload: Upload,
+pub(crate) struct H2Stream(Option<Box<OpenStream>>);
+
+#[derive(Debug)]
+struct OpenStream {
+    head: Option<Parts>,
+    body: RecvStream,
+    unread: Bytes,
     respond: SendResponse<Bytes>,
-    /// Output for the response body. Present once the head of the final response was sent.
     download: Option<SendStream<Bytes>>,
-    response: ResponseConverter,
-    /// Number of data bytes of the response that were announced and not sent yet.
-    owed: usize,
-    /// The handshake that a node must accept before the stream becomes a WebSocket.
-    handshake: Option<WebSocketHandshake>,
-    /// True if the client got 502 instead of a response that it would have taken for a WebSocket.
-    has_replaced_response: bool,
+    /// The last head and data, which wait until it is known whether they end the response.
+    last_head: Option<Response<()>>,
+    last_data: Bytes,
+    has_ended: bool,
 }
 
-impl ClientStream {
-    pub(super) fn new(body: RecvStream, respond: SendResponse<Bytes>, is_to_head: bool) -> Self {
-        Self {
-            upload: Upload::new(body),
-            respond,
-            download: None,
-            response: ResponseConverter::new(is_to_head),
-            owed: 0,
-            handshake: None,
-            has_replaced_response: false,
-        }
+impl H2Stream {
+    pub(super) fn new(request: Request<RecvStream>, respond: SendResponse<Bytes>) -> Self {
+        let ((head, body), (unread, last_data)) = (request.into_parts(), Default::default());
+        let head = Some(head);
+        let stream =
+            OpenStream { head, body, unread, respond, download: None, last_head: None, last_data, has_ended: false };
+        Self(Some(Box::new(stream)))
     }
 
-    /// Waits for the first data or the end of the request. Returns true if the request has no body. Must be called
-    /// before the first read.
-    pub(super) fn poll_has_no_body(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
-        self.upload.poll_has_no_body(cx)
+    fn open(&mut self) -> io::Result<&mut OpenStream> {
+        self.0.as_deref_mut().ok_or(io::ErrorKind::BrokenPipe.into())
+    }
+
+    /// Returns the head of the request, and true if no body follows.
+    pub(super) fn take_head(&mut self) -> Option<(Parts, bool)> {
+        let stream = self.0.as_mut()?;
+        Some((stream.head.take()?, stream.body.is_end_stream()))
     }
 
     /// Returns true if the response is complete and the client is still sending its request.
     pub(super) fn is_answered_early(&self) -> bool {
-        self.response.has_ended() && !self.upload.has_ended()
+        self.0.as_ref().is_some_and(|stream| stream.has_ended && !stream.body.is_end_stream())
     }
 
-    /// Returns true if the client got 502 instead of a response that it would have taken for a WebSocket. Writing that
-    /// response has failed then, as if the client had disconnected.
-    pub(crate) fn has_replaced_response(&self) -> bool {
-        self.has_replaced_response
-    }
-
-    /// Sets the length of the request body and the WebSocket handshake, which are known after the head was parsed.
-    pub(super) fn set_request_framing(&mut self, length: Length, handshake: Option<WebSocketHandshake>) {
-        if length == Length::Chunked {
-            self.upload.use_chunks();
+    /// Ends the use of the stream, and resets it unless the response is complete.
+    pub(super) fn finish(&mut self) {
+        if let Some(mut stream) = self.0.take().filter(|stream| !stream.has_ended) {
+            stream.respond.send_reset(Reason::INTERNAL_ERROR);
         }
-        self.handshake = handshake;
     }
 
     /// Becomes ready once the client has reset the stream or its connection has ended.
     pub(crate) fn poll_reset(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let reset = match &mut self.download {
-            Some(download) => download.poll_reset(cx),
-            None => self.respond.poll_reset(cx),
-        };
-        reset.map(drop)
-    }
-
-    /// Resets the stream, unless the response is complete.
-    pub(crate) fn abort(&mut self) {
-        if !self.response.has_ended() {
-            self.response.mark_ended();
-            self.reset(Reason::INTERNAL_ERROR);
+        match self.0.as_deref_mut() {
+            Some(OpenStream { download: Some(download), .. }) => download.poll_reset(cx).map(drop),
+            Some(stream) => stream.respond.poll_reset(cx).map(drop),
+            None => Poll::Ready(()),
         }
     }
 
-    fn reset(&mut self, reason: Reason) {
-        match &mut self.download {
-            Some(download) => download.send_reset(reason),
-            None => self.respond.send_reset(reason),
+    /// Sends the head of an interim or final response.
+    pub(crate) fn send_head(&mut self, head: &[u8]) -> io::Result<()> {
+        let (stream, head) = (self.open()?, to_response(head)?);
+        if head.status().is_informational() {
+            return stream.respond.send_informational(head).map_err(io::Error::other);
         }
-    }
-
-    fn send_head(&mut self, head: H2ResponseHead, has_ended: bool) -> io::Result<()> {
-        let download = self.respond.send_response(build_response(head), has_ended).map_err(broken_pipe_error)?;
-        self.download = Some(download);
+        stream.last_head = Some(head);
         Ok(())
     }
 
-    /// Sends the head of the final response, after the handshake of a WebSocket was checked.
-    fn send_final_head(&mut self, head: H2ResponseHead, has_ended: bool) -> io::Result<()> {
-        let Some(handshake) = self.handshake.take() else { return self.send_head(head, has_ended) };
-        let accept = head.fields.get("sec-websocket-accept").map(::http::HeaderValue::as_bytes);
-        match head.status.as_u16() {
-            101 if accept == Some(handshake.accept.as_bytes()) => {
-                // RFC 8441 section 5: the response has status 200 and no `Sec-WebSocket-Accept`.
-                let mut head = H2ResponseHead { status: ::http::StatusCode::OK, ..head };
-                head.fields.remove("sec-websocket-accept");
-                self.response.switch_to_raw();
-                self.send_head(head, false)
-            }
-            // Without a handshake there is no WebSocket, whatever the node responds. The client would take this
-            // response for one.
-            101 | 200..=299 => {
-                self.response.mark_ended();
-                self.send_head(super::response::bad_gateway(&head), true)?;
-                self.has_replaced_response = true;
-                Err(io::Error::other("the node's response is not a WebSocket handshake"))
-            }
-            _ => self.send_head(head, has_ended),
+    /// Ends the response after its data.
+    pub(crate) fn send_end(&mut self, trailers: &Fields) -> io::Result<()> {
+        let stream = self.open()?;
+        if std::mem::replace(&mut stream.has_ended, true) {
+            return Ok(());
         }
+        stream.flush(trailers.is_empty())?;
+        if let Some(download) = stream.download.as_mut().filter(|_| !trailers.is_empty()) {
+            let mut head = Vec::new();
+            HeadWriter::write_trailers(trailers, true, &mut head);
+            download.send_trailers(to_response(&head)?.into_parts().0.headers).map_err(io::Error::other)?;
+        }
+        Ok(())
     }
 
-    /// Sends as much of `data` as the flow control of the client permits.
-    fn poll_send_data(&mut self, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
-        let Some(download) = &mut self.download else { return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into())) };
-        download.reserve_capacity(self.owed.min(data.len()).min(H2_SEND_BUFFER_BYTES));
-        while download.capacity() == 0 {
-            match ready!(download.poll_capacity(cx)) {
-                Some(Ok(_)) => {}
-                Some(Err(error)) => return Poll::Ready(Err(broken_pipe_error(error))),
-                None => return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into())),
+    /// Adds the trailers of the request to `trailers`.
+    pub(crate) fn take_trailers(&mut self, trailers: &mut Fields) -> Result<(), ProtocolError> {
+        let mut cx = Context::from_waker(Waker::noop());
+        let Some(Poll::Ready(Ok(Some(fields)))) = self.0.as_mut().map(|stream| stream.body.poll_trailers(&mut cx))
+        else {
+            return Ok(());
+        };
+        fields.iter().try_for_each(|(name, value)| add_trailer(name.as_str().as_bytes(), value.as_bytes(), trailers))
+    }
+}
+
+impl OpenStream {
+    fn flush(&mut self, is_end: bool) -> io::Result<()> {
+        if let Some(head) = self.last_head.take() {
+            let is_end = is_end && self.last_data.is_empty();
+            self.download = Some(self.respond.send_response(head, is_end).map_err(io::Error::other)?);
+            if is_end {
+                return Ok(());
             }
         }
-        let count = download.capacity().min(self.owed).min(data.len());
-        self.owed -= count;
-        let is_last = self.owed == 0 && self.response.is_last_data();
-        download.send_data(Bytes::copy_from_slice(&data[..count]), is_last).map_err(broken_pipe_error)?;
-        if is_last {
-            self.response.mark_ended();
+        match &mut self.download {
+            Some(download) if is_end || !self.last_data.is_empty() => {
+                download.send_data(std::mem::take(&mut self.last_data), is_end).map_err(io::Error::other)
+            }
+            _ => Ok(()),
         }
+    }
+}
+
+fn to_response(head: &[u8]) -> io::Result<Response<()>> {
+    let (mut head, mut response) = (Bytes::copy_from_slice(head), Response::new(()));
+    *response.headers_mut() = HeaderMap::with_capacity(12);
+    while let (Some(name), Some(value)) = (hpack::take_text(&mut head), hpack::take_text(&mut head)) {
+        if name == ":status" {
+            *response.status_mut() = StatusCode::from_bytes(&value).map_err(io::Error::other)?;
+            continue;
+        }
+        let name = HeaderName::from_bytes(&name).map_err(io::Error::other)?;
+        response.headers_mut().append(name, HeaderValue::from_maybe_shared(value).map_err(io::Error::other)?);
+    }
+    Ok(response)
+}
+
+impl Drop for H2Stream {
+    fn drop(&mut self) {
+        self.finish();
+    }
+}
+
+impl AsyncRead for H2Stream {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let stream = self.get_mut().open()?;
+        while stream.unread.is_empty() {
+            let Some(data) = ready!(stream.body.poll_data(cx)) else { return Poll::Ready(Ok(())) };
+            stream.unread = data.map_err(io::Error::other)?;
+        }
+        let count = stream.unread.len().min(buf.remaining());
+        buf.put_slice(&stream.unread[..count]);
+        stream.unread.advance(count);
+        Poll::Ready(stream.body.flow_control().release_capacity(count).map_err(io::Error::other))
+    }
+}
+
+impl AsyncWrite for H2Stream {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
+        let stream = self.get_mut().open()?;
+        stream.flush(false)?;
+        let download = stream.download.as_mut().ok_or(io::ErrorKind::BrokenPipe)?;
+        download.reserve_capacity(data.len().min(H2_SEND_BUFFER_BYTES));
+        while download.capacity() == 0 {
+            ready!(download.poll_capacity(cx)).ok_or(io::ErrorKind::BrokenPipe)?.map_err(io::Error::other)?;
+        }
+        let count = download.capacity().min(data.len());
+        stream.last_data = Bytes::copy_from_slice(&data[..count]);
         Poll::Ready(Ok(count))
     }
-}
 
-fn build_response(H2ResponseHead { status, fields }: H2ResponseHead) -> Response<()> {
-    let mut response = Response::new(());
-    *response.status_mut() = status;
-    *response.headers_mut() = fields;
-    response
-}
-
-fn broken_pipe_error(error: h2::Error) -> io::Error {
-    io::Error::new(io::ErrorKind::BrokenPipe, error)
-}
-
-impl Drop for ClientStream {
-    fn drop(&mut self) {
-        self.abort();
-    }
-}
-
-impl AsyncRead for ClientStream {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        self.get_mut().upload.poll_read(cx, buf)
-    }
-}
-
-impl AsyncWrite for ClientStream {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let this = self.get_mut();
-        let mut used = 0;
-        while used < bytes.len() {
-            if this.owed > 0 {
-                match this.poll_send_data(cx, &bytes[used..]) {
-                    Poll::Ready(Ok(count)) => used += count,
-                    Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
-                    Poll::Pending if used > 0 => break,
-                    Poll::Pending => return Poll::Pending,
-                }
-                continue;
-            }
-            let (count, part) = this.response.convert_next(&bytes[used..]).map_err(io::Error::other)?;
-            used += count;
-            match part {
-                ResponsePart::More => {}
-                ResponsePart::Interim(head) => {
-                    this.respond.send_informational(build_response(head)).map_err(broken_pipe_error)?;
-                }
-                ResponsePart::Head { head, has_ended } => this.send_final_head(head, has_ended)?,
-                ResponsePart::Data(count) => this.owed = count,
-                ResponsePart::End { trailers } => {
-                    let Some(download) = &mut this.download else { break };
-                    if trailers.is_empty() {
-                        download.send_data(Bytes::new(), true).map_err(broken_pipe_error)?;
-                    } else {
-                        download.send_trailers(trailers).map_err(broken_pipe_error)?;
-                    }
-                }
-            }
-        }
-        Poll::Ready(Ok(used))
-    }
-
-    /// Does nothing. The task of the connection writes the data as soon as it runs.
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
+        Poll::Ready(self.get_mut().open()?.flush(false))
     }
 
-    /// Ends the output of a WebSocket. Other responses mark their end themselves.
     fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let this = self.get_mut();
-        if let Some(download) = this.download.as_mut().filter(|_| this.response.is_raw()) {
-            download.send_data(Bytes::new(), true).map_err(broken_pipe_error)?;
-            this.response.mark_ended();
-        }
-        Poll::Ready(Ok(()))
+        Poll::Ready(self.get_mut().send_end(&Fields::default()))
     }
 }

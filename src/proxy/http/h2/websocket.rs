@@ -5,32 +5,33 @@ use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
+use crate::http::message::{RequestHead, ResponseHead};
 use crate::sys::Rng;
 
 /// The constant that the WebSocket protocol appends to the key of a handshake (RFC 6455 section 1.3).
 const GUID: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
-/// The client's part of a WebSocket handshake, and the response that the node must give.
-#[derive(Debug)]
-pub(super) struct WebSocketHandshake {
-    /// Value of `Sec-WebSocket-Key`.
-    pub(super) key: String,
-    /// Value of `Sec-WebSocket-Accept`.
-    pub(super) accept: String,
+const KEY: &[u8] = b"Sec-WebSocket-Key";
+const ACCEPT: &[u8] = b"Sec-WebSocket-Accept";
+
+/// Turns a request into the handshake of HTTP/1.1. The random key is not secret. It shows that the response of the node
+/// belongs to this request and does not come from a cache.
+pub(super) fn add_handshake(request: &mut RequestHead, rng: &mut Rng) {
+    let nonce = [rng.bits().to_be_bytes(), rng.bits().to_be_bytes()].concat();
+    request.upgrade = true;
+    request.fields.drop_field(KEY);
+    request.fields.push(b"Upgrade", b"websocket");
+    request.fields.push(KEY, STANDARD.encode(nonce).as_bytes());
 }
 
-impl WebSocketHandshake {
-    /// Creates a WebSocket handshake with a random key. The key is not secret. It shows that the response of the node
-    /// belongs to this request and does not come from a cache.
-    pub(super) fn new(rng: &mut Rng) -> Self {
-        let nonce = [rng.bits().to_be_bytes(), rng.bits().to_be_bytes()].concat();
-        Self::from_key(STANDARD.encode(nonce))
-    }
-
-    fn from_key(key: String) -> Self {
-        let sum = digest(&SHA1_FOR_LEGACY_USE_ONLY, &[key.as_bytes(), GUID].concat());
-        Self { accept: STANDARD.encode(sum.as_ref()), key }
-    }
+/// Returns true if the response accepts the handshake of the request. Drops the field that shows it, which the client
+/// does not get (RFC 8441 section 5).
+pub(crate) fn take_acceptance(request: &RequestHead, response: &mut ResponseHead) -> bool {
+    let Some(key) = request.fields.first_value(KEY) else { return false };
+    let expected = STANDARD.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, &[key, GUID].concat()));
+    let is_accepted = response.status == 101 && response.fields.first_value(ACCEPT) == Some(expected.as_bytes());
+    response.fields.drop_field(ACCEPT);
+    is_accepted
 }
 
 #[cfg(test)]
@@ -38,12 +39,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_handshake_matches_the_rfc_example_and_has_a_new_key() {
-        let example = WebSocketHandshake::from_key("dGhlIHNhbXBsZSBub25jZQ==".to_owned());
-        assert_eq!(example.accept, "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
-        let mut rng = Rng::from_seed(1);
-        let (first, second) = (WebSocketHandshake::new(&mut rng), WebSocketHandshake::new(&mut rng));
-        assert_eq!(STANDARD.decode(&first.key).unwrap().len(), 16);
-        assert_ne!(first.key, second.key);
+    fn only_the_response_of_the_rfc_example_accepts_its_key() {
+        let mut request = RequestHead::default();
+        request.fields.push(KEY, b"dGhlIHNhbXBsZSBub25jZQ==");
+        let right = "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=";
+        for (status, accept, expected) in [(101, right, true), (200, right, false), (101, "other", false)] {
+            let mut response = ResponseHead { status, ..ResponseHead::default() };
+            response.fields.push(ACCEPT, accept.as_bytes());
+            assert_eq!(take_acceptance(&request, &mut response), expected, "{status} {accept}");
+            assert_eq!(response.fields.first_value(ACCEPT), None);
+        }
     }
 }

@@ -1,7 +1,6 @@
 //! Records the result of a request in the statistics of its node.
 
 use super::{RequestSender, SendResult, UploadState};
-use crate::http::exchange::Replay;
 use crate::http::invalid_responses::log_tolerated_response;
 use crate::http::retry::AttemptError;
 use crate::listener_counters::increment;
@@ -24,7 +23,7 @@ impl RequestSender<'_, '_> {
             return;
         }
         let node = self.upstream.picked.node();
-        if let Some(error) = self.heads.tolerated_error() {
+        if let Some(error) = self.upstream.connection.tolerated_error() {
             log_tolerated_response(&self.upstream.picked, error);
         }
         match (sent, &self.upload) {
@@ -52,7 +51,7 @@ impl RequestSender<'_, '_> {
                 increment(&node.live.counts.exchange_failures);
                 // A connection that breaks after it was established is no proof of a failure. Otherwise a single bad
                 // request could take every node out of service. A health check decides.
-                if *failure == AttemptError::Broken && !self.has_received {
+                if *failure == AttemptError::Broken && !self.upstream.connection.has_received {
                     self.connection.context.worker.request_health_check(node);
                 }
             }
@@ -61,7 +60,11 @@ impl RequestSender<'_, '_> {
     }
 
     fn is_node_failure(&self, failure: AttemptError) -> bool {
-        let is_replayable = Replay::is_possible(&self.connection.exchange);
-        failure.is_node_failure(&self.connection.exchange.request.method, is_replayable, self.upstream.idle_time)
+        let is_replayable = self.connection.exchange.is_upload_replayable();
+        failure.is_node_failure(
+            &self.connection.exchange.request.method,
+            is_replayable,
+            self.upstream.connection.idle_time,
+        )
     }
 }

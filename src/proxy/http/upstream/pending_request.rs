@@ -1,19 +1,20 @@
 //! A request to which the client has no response yet. Picks a node for each attempt, and decides what follows a
 //! response or a failure.
 
+use std::ops::ControlFlow::{Break, Continue};
 use std::time::Duration;
 
-use super::ForwardOutcome;
+use super::{NextAttempt, PoolOutcome};
 use crate::attempts::{Attempts, RetryDecision};
 use crate::client_disconnect::run_until_disconnect;
 use crate::connect::{ConnectError, report_connect_failure};
 use crate::http::client_connection::{ClientConnection, ConnectionContext};
 use crate::http::error_pages;
-use crate::http::exchange::{Exchange, Replay, UpstreamRequest};
-use crate::http::fields::Fields;
+use crate::http::exchange::{Exchange, UpstreamRequest};
 use crate::http::hedging::AlternativeFinder;
-use crate::http::local_reply::StatusReply;
+use crate::http::local_reply::{LocalReply, StatusReply};
 use crate::http::pick_inputs::PickInputs;
+use crate::http::reply::Reply;
 use crate::http::retry::{self, AttemptError, RetryTarget};
 use crate::pick::{NoNodeError, pick_next_now, pick_now, pick_or_wait};
 use crate::sys;
@@ -30,32 +31,15 @@ pub(super) struct PendingRequest<'w> {
     inputs: &'w PickInputs,
     pick_request: PickRequest<'w>,
     pub(super) attempts: Attempts,
-    /// The part of the request that can be sent again.
-    pub(super) replay: Replay,
     /// True if the next attempt needs a new connection, because the node has closed an idle one.
     pub(super) fresh_only: bool,
-}
-
-/// An attempt at a node that ended without a response.
-pub(super) struct FailedAttempt {
-    pub(super) picked: PickedNode,
-    pub(super) failure: AttemptError,
-    /// The reply for the client if this was the last attempt.
-    pub(super) reply: StatusReply,
-}
-
-/// The next step after a failed attempt.
-pub(super) enum RetryStep {
-    /// The request is sent to this node.
-    Send(PickedNode),
-    End(ForwardOutcome),
 }
 
 /// The decision about the response of a node.
 pub(super) enum ResponseAction {
     PassOn,
-    /// The client gets an error page of the listener instead, with these fields of the response.
-    Replace(StatusReply, Fields),
+    /// The client gets an error page of the listener instead.
+    Replace(LocalReply),
     /// The request is sent to this node of the same pool instead.
     Retry(PickedNode),
     /// The request is sent to this node of the fallback pool instead.
@@ -64,9 +48,9 @@ pub(super) enum ResponseAction {
 
 impl<'w> PendingRequest<'w> {
     /// Creates a request to the pool of `target` that no node has received yet.
-    pub(super) fn new(target: &'w UpstreamTarget<'w>, inputs: &'w PickInputs, replay: Replay) -> Self {
+    pub(super) fn new(target: &'w UpstreamTarget<'w>, inputs: &'w PickInputs) -> Self {
         let pick_request = inputs.pick_request(target);
-        Self { target, inputs, pick_request, attempts: Attempts::default(), replay, fresh_only: false }
+        Self { target, inputs, pick_request, attempts: Attempts::default(), fresh_only: false }
     }
 
     /// Prepares the search for another node, in case this one responds to no request.
@@ -104,7 +88,7 @@ impl<'w> PendingRequest<'w> {
         }
         self.attempts.release_retry_permit();
         match error_pages::replacement_reply(&context.settings.error_pages, &exchange.response) {
-            Some((reply, fields)) => ResponseAction::Replace(reply, fields),
+            Some((reply, fields)) => ResponseAction::Replace(LocalReply::Instead(reply, fields)),
             None => ResponseAction::PassOn,
         }
     }
@@ -134,7 +118,7 @@ impl<'w> PendingRequest<'w> {
         let is_for_other = self.has_fallback_for(status);
         let method = &exchange.request.method;
         let permitted =
-            || retry::permitted_retry(AttemptError::from_status(status), method, Replay::is_possible(exchange));
+            || retry::permitted_retry(AttemptError::from_status(status), method, exchange.is_upload_replayable());
         if !(is_unavailable || is_for_other) || permitted() != RetryTarget::OtherNode {
             return None;
         }
@@ -166,45 +150,63 @@ impl<'w> PendingRequest<'w> {
         exchange.record_discarded_response(&upstream.picked);
         // No session begins at this node, even if the client gets an error in the end.
         exchange.routed.cookie = None;
-        self.replay = Replay::take_from(exchange, client);
+        exchange.stop_upload(client);
         self.attempts.add_node(&upstream.picked);
         drop(upstream);
     }
 
-    /// Decides whether another attempt follows a failed one, and picks the node for it.
+    /// Reports that no connection to the node could be opened, and decides whether another attempt follows.
+    pub(super) async fn decide_after_connect_error(
+        &mut self,
+        connection: &mut ClientConnection<'_>,
+        picked: PickedNode,
+        error: ConnectError,
+    ) -> NextAttempt {
+        report_connect_failure(connection.context.worker, connection.context.listener, &picked, &error);
+        let reply = match error {
+            ConnectError::Timeout(_) | ConnectError::Late(_) => StatusReply::CONNECT_TIMEOUT,
+            ConnectError::Own(_) | ConnectError::Unready(_) => StatusReply::NO_NODE,
+            _ => StatusReply::NOT_REACHED,
+        };
+        self.decide_after_failure(connection, picked, AttemptError::from(&error), reply).await
+    }
+
+    /// Decides whether another attempt follows a failed one, and picks the node for it. The client gets `reply` if this
+    /// was the last attempt.
     pub(super) async fn decide_after_failure(
         &mut self,
         connection: &mut ClientConnection<'_>,
-        failed: FailedAttempt,
-    ) -> RetryStep {
-        let FailedAttempt { picked, failure, reply } = failed;
-        connection.exchange.record(|note| note.record_failed_attempt(reply.reason));
-        match retry::permitted_retry(failure, &connection.exchange.request.method, self.replay.is_replayable()) {
-            RetryTarget::No => RetryStep::End(self.end_with_failure(failure, reply)),
-            RetryTarget::SameNode => RetryStep::Send(self.pick_for_reconnect(&connection.context, picked)),
-            RetryTarget::OtherNode => {
-                self.fresh_only = false;
-                if !self.attempts.record_failure_and_check_retry(&picked, failure, &self.pick_request, sys::now()) {
-                    return RetryStep::End(self.end_with_failure(failure, reply));
-                }
-                drop(picked);
-                // If there is no other node, the client gets the reply without a pause.
-                let next = match pick_now(connection.context.worker, &self.pick_request, self.attempts.nodes()) {
-                    Err(UnavailableError::Full) => match self.pick_node(connection).await {
-                        Some(next) => next.ok(),
-                        None => return RetryStep::End(ForwardOutcome::Done(connection.record_disconnect())),
-                    },
-                    next => next.ok(),
-                };
-                let Some(next) = next else { return RetryStep::End(self.end_with_failure(failure, reply)) };
-                match self.attempts.decide_and_count_retry(&next, failure, &self.pick_request, sys::now()) {
-                    RetryDecision::No => return RetryStep::End(self.end_with_failure(failure, reply)),
-                    RetryDecision::AtOnce => {}
-                    RetryDecision::AfterPause => pause_before_retry(&connection.context).await,
-                }
-                RetryStep::Send(next)
-            }
+        picked: PickedNode,
+        failure: AttemptError,
+        reply: StatusReply,
+    ) -> NextAttempt {
+        let exchange = &mut connection.exchange;
+        exchange.record(|note| note.record_failed_attempt(reply.reason));
+        let failed = Break(PoolOutcome::Failed(failure, reply));
+        match retry::permitted_retry(failure, &exchange.request.method, exchange.replay.is_replayable()) {
+            RetryTarget::No => return failed,
+            RetryTarget::SameNode => return Continue(self.pick_for_reconnect(&connection.context, picked)),
+            RetryTarget::OtherNode => self.fresh_only = false,
         }
+        if !self.attempts.record_failure_and_check_retry(&picked, failure, &self.pick_request, sys::now()) {
+            return failed;
+        }
+        drop(picked);
+        // If there is no other node, the client gets the reply without a pause.
+        let next = match pick_now(connection.context.worker, &self.pick_request, self.attempts.nodes()) {
+            Err(UnavailableError::Full) => match self.pick_node(connection).await {
+                Some(next) => next.ok(),
+                None => return Break(PoolOutcome::Reply(Reply::ClientGone)),
+            },
+            next => next.ok(),
+        };
+        let Some(next) = next else { return failed };
+        match self.attempts.decide_and_count_retry(&next, failure, &self.pick_request, sys::now()) {
+            RetryDecision::No => return failed,
+            RetryDecision::AtOnce => {}
+            RetryDecision::AfterPause => pause_before_retry(&connection.context).await,
+        }
+        Continue(next)
     }
 
     /// Returns the node for another attempt over a new connection: the same one, or another one if it was taken out of
@@ -218,28 +220,6 @@ impl<'w> PendingRequest<'w> {
         let Ok(next) = pick_now(context.worker, &self.pick_request, self.attempts.nodes()) else { return picked };
         self.fresh_only = false;
         next
-    }
-
-    /// Ends the request at this pool with a failure.
-    pub(super) fn end_with_failure(&mut self, failure: AttemptError, reply: StatusReply) -> ForwardOutcome {
-        ForwardOutcome::Failed { failure, reply, replay: std::mem::replace(&mut self.replay, Replay::Lost) }
-    }
-}
-
-impl FailedAttempt {
-    /// Reports that no connection to the node could be opened, and returns the failed attempt.
-    pub(super) fn report_connect_error(
-        context: &ConnectionContext<'_>,
-        picked: PickedNode,
-        error: &ConnectError,
-    ) -> Self {
-        report_connect_failure(context.worker, context.listener, &picked, error);
-        let reply = match error {
-            ConnectError::Timeout(_) | ConnectError::Late(_) => StatusReply::CONNECT_TIMEOUT,
-            ConnectError::Own(_) | ConnectError::Unready(_) => StatusReply::NO_NODE,
-            _ => StatusReply::NOT_REACHED,
-        };
-        Self { picked, failure: AttemptError::from(error), reply }
     }
 }
 

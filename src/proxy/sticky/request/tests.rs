@@ -59,7 +59,7 @@ fn cookie_value(view: &View, keys: &CookieKeys, node: &str, now_s: u64) -> Strin
     let (pool, node) = view.node(&node.parse().unwrap()).unwrap();
     let header = new_session_cookie(pool, node, None, view, keys, (now_s, false)).unwrap();
     let header = String::from_utf8(header).unwrap();
-    header.strip_prefix("Set-Cookie: SERVERID=").unwrap().split(';').next().unwrap().to_owned()
+    header.strip_prefix("SERVERID=").unwrap().split(';').next().unwrap().to_owned()
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn a_session_of_a_disabled_node_gets_a_new_cookie() {
         session_affinity((&request(&format!("SERVERID={cookie_value}")), CLIENT), (pool, None), &after, &keys, NOW_S);
     let (_, other_node) = after.node(&"web-2".parse().unwrap()).unwrap();
     let header = new_session_cookie(pool, other_node, session_cookie.as_ref(), &after, &keys, (NOW_S, false));
-    assert!(header.is_some_and(|header| header.starts_with(b"Set-Cookie: SERVERID=")));
+    assert!(header.is_some_and(|header| header.starts_with(b"SERVERID=")));
     let (_, disabled) = after.node(&"web-1".parse().unwrap()).unwrap();
     assert_eq!(
         new_session_cookie(pool, disabled, None, &after, &keys, (NOW_S, false)),
@@ -165,15 +165,12 @@ fn only_the_first_eight_cookies_of_one_name_are_checked() {
 fn set_cookie_has_the_configured_attributes() {
     let header =
         |cookie: &StickyCookie, is_secure| String::from_utf8(format_set_cookie(cookie, "v", is_secure)).unwrap();
-    assert_eq!(
-        header(&cookie(SameSite::Lax, None), false),
-        "Set-Cookie: SERVERID=v; Path=/; Max-Age=4050; HttpOnly; SameSite=Lax\r\n"
-    );
+    assert_eq!(header(&cookie(SameSite::Lax, None), false), "SERVERID=v; Path=/; Max-Age=4050; HttpOnly; SameSite=Lax");
     assert!(
         header(&cookie(SameSite::Strict, Some("example.com")), true)
-            .contains("; SameSite=Strict; Domain=example.com; Secure\r\n")
+            .contains("; SameSite=Strict; Domain=example.com; Secure")
     );
-    assert!(header(&cookie(SameSite::None, None), false).contains("; SameSite=None; Secure\r\n"));
+    assert!(header(&cookie(SameSite::None, None), false).contains("; SameSite=None; Secure"));
 }
 
 #[test]

@@ -1,7 +1,6 @@
 use ::http::Request;
 
 use super::*;
-use crate::sys::Rng;
 
 /// A request; `has_ended`: the stream ends with the head.
 struct TestRequest<'a> {
@@ -18,7 +17,7 @@ impl Default for TestRequest<'_> {
     }
 }
 
-fn read(request: &TestRequest<'_>) -> Result<(RequestHead, Option<WebSocketHandshake>), u16> {
+fn read(request: &TestRequest<'_>) -> Result<RequestHead, u16> {
     let mut builder = Request::builder().method(request.method).uri(request.uri);
     for (name, value) in request.fields {
         builder = builder.header(*name, *value);
@@ -28,9 +27,8 @@ fn read(request: &TestRequest<'_>) -> Result<(RequestHead, Option<WebSocketHands
         parts.extensions.insert(Protocol::from_static(protocol));
     }
     let mut head = RequestHead::default();
-    let handshake = || WebSocketHandshake::new(&mut Rng::from_seed(1));
-    let websocket = parse_head(&parts, request.has_ended, handshake, &mut head).map_err(|error| error.status)?;
-    Ok((head, websocket))
+    parse_head(&parts, request.has_ended, &mut Rng::from_seed(1), &mut head).map_err(|error| error.status)?;
+    Ok(head)
 }
 
 fn rejection_status(request: &TestRequest<'_>) -> Option<u16> {
@@ -49,19 +47,19 @@ fn a_head_is_converted_to_http1_fields() {
         fields: &[("accept", "*/*"), ("cookie", "a=1"), ("te", "trailers"), ("cookie", "b=2"), ("cookie", "c=3")],
         ..TestRequest::default()
     };
-    let (head, handshake) = read(&request).unwrap();
+    let head = read(&request).unwrap();
     assert_eq!(fields(&head), ["host: x.test:8443", "accept: */*", "te: trailers", "cookie: a=1; b=2; c=3"]);
     assert_eq!((&head.target[..], &head.authority[..]), (&b"/a/b?c=d%20"[..], &b"x.test:8443"[..]));
     assert_eq!((head.method, head.length, head.is_http2), (Method::Get, Length::None, true));
-    assert!(handshake.is_none() && !head.upgrade && !head.expects_continue);
+    assert!(!head.upgrade && !head.expects_continue);
 }
 
 #[test]
 fn a_request_must_have_exactly_one_valid_host() {
     let with = |uri, fields| TestRequest { uri, fields, ..TestRequest::default() };
-    let (head, _) = read(&with("/", &[("host", "y.test")])).unwrap();
+    let head = read(&with("/", &[("host", "y.test")])).unwrap();
     assert_eq!(head.authority, b"y.test", "an intermediary may send Host instead of :authority");
-    let (head, _) = read(&with("https://x.test/", &[("host", "X.TEST")])).unwrap();
+    let head = read(&with("https://x.test/", &[("host", "X.TEST")])).unwrap();
     assert_eq!(fields(&head), ["host: x.test"]);
     for request in [
         with("http://x.test:80/", &[("host", "x.test")]),
@@ -110,7 +108,7 @@ fn invalid_targets_and_unsupported_methods_are_rejected() {
         parts.uri = "*".parse().unwrap();
         parts.headers.insert("host", "x.test".parse().unwrap());
         let mut head = RequestHead::default();
-        parse_head(&parts, true, || unreachable!(), &mut head).map(|_| head.target).map_err(|error| error.status)
+        parse_head(&parts, true, &mut Rng::from_seed(1), &mut head).map(|_| head.target).map_err(|error| error.status)
     };
     assert_eq!(parse_asterisk(WireMethod::OPTIONS), Ok(b"*".to_vec()));
     assert_eq!(parse_asterisk(WireMethod::GET), Err(400));
@@ -130,7 +128,7 @@ fn content_length_and_end_of_stream_decide_the_body_length() {
         (&[("content-length", "5, 5")], false, Err(400)),
     ] {
         let request = TestRequest { method: "POST", fields, has_ended, ..TestRequest::default() };
-        assert_eq!(read(&request).map(|(head, _)| head.length), length, "{fields:?} {has_ended}");
+        assert_eq!(read(&request).map(|head| head.length), length, "{fields:?} {has_ended}");
     }
     let waits = TestRequest {
         method: "POST",
@@ -138,28 +136,7 @@ fn content_length_and_end_of_stream_decide_the_body_length() {
         has_ended: false,
         ..TestRequest::default()
     };
-    assert!(read(&waits).unwrap().0.expects_continue);
-}
-
-#[test]
-fn post_put_and_patch_without_a_body_get_content_length_zero() {
-    for (method, fields_sent, has_ended, length) in [
-        ("POST", &[][..], true, Some("0")),
-        ("PUT", &[], true, Some("0")),
-        ("PATCH", &[], true, Some("0")),
-        ("POST", &[("content-length", "0")], true, Some("0")),
-        ("POST", &[("content-length", "7")], false, Some("7")),
-        ("POST", &[], false, None),
-        ("GET", &[], true, None),
-        ("DELETE", &[], true, None),
-        ("OPTIONS", &[], true, None),
-    ] {
-        let request = TestRequest { method, fields: fields_sent, has_ended, ..TestRequest::default() };
-        let (head, _) = read(&request).unwrap();
-        let lengths: Vec<_> = fields(&head).into_iter().filter(|field| field.starts_with("content-length")).collect();
-        let expected: Vec<_> = length.into_iter().map(|length| format!("content-length: {length}")).collect();
-        assert_eq!(lengths, expected, "{method} {fields_sent:?} {has_ended}");
-    }
+    assert!(read(&waits).unwrap().expects_continue);
 }
 
 #[test]
@@ -188,12 +165,10 @@ fn a_websocket_connect_becomes_an_http1_upgrade() {
         has_ended,
     };
     let fields_sent = &[("sec-websocket-version", "13"), ("sec-websocket-key", "mine"), ("origin", "https://x.test")];
-    let (head, handshake) = read(&request("websocket", fields_sent, false)).unwrap();
-    let handshake = handshake.unwrap();
+    let head = read(&request("websocket", fields_sent, false)).unwrap();
     assert_eq!((&head.method, head.length, head.upgrade), (&Method::Get, Length::None, true));
-    let key = format!("sec-websocket-key: {}", handshake.key);
-    let sent = ["host: x.test", "sec-websocket-version: 13", "origin: https://x.test", "upgrade: websocket", &key];
-    assert_eq!(fields(&head), sent);
+    assert_eq!(head.fields.first_value(b"upgrade"), Some(&b"websocket"[..]));
+    assert_eq!(head.fields.first_value(b"sec-websocket-key").map(<[u8]>::len), Some(24), "16 bytes in Base64");
     assert_eq!(rejection_status(&request("connect-udp", &[], false)), Some(501));
     assert_eq!(rejection_status(&request("websocket", &[], true)), Some(400));
     assert_eq!(rejection_status(&request("websocket", &[("content-length", "5")], false)), Some(400));

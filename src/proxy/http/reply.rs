@@ -1,0 +1,142 @@
+//! The reply to a request, and the one place that sends it.
+
+use super::body::{Decoder, Encoder};
+use super::body_reader::{DRAIN_BYTES_MAX, drain_body};
+use super::client_connection::{ClientConnection, ConnectionAction};
+use super::encoded_message::EncodedMessage;
+use super::exchange::{Exchange, Replay, UpstreamRequest};
+use super::forward;
+use super::h2::websocket;
+use super::local_reply::{LocalReply, StatusReply};
+use super::message::Length;
+use super::response::{count_response, forward_response};
+use super::static_files::{FoundFile, send_file};
+use crate::access_log::ExchangeEnd;
+use crate::listener_counters::increment;
+use crate::sys;
+
+/// The reply that the steps of a request have found.
+pub(crate) enum Reply {
+    /// The response of a node, whose head was received.
+    Node(UpstreamRequest),
+    /// A response of this peer itself.
+    Local(LocalReply),
+    /// An error after which the connection closes, because the rest of the request cannot be read.
+    Last(StatusReply),
+    /// A static file.
+    File(Box<FoundFile>),
+    /// No response, because the client has disconnected.
+    ClientGone,
+}
+
+impl From<StatusReply> for Reply {
+    fn from(reply: StatusReply) -> Self {
+        Self::Local(LocalReply::Status(reply))
+    }
+}
+
+/// Sends the reply to the current request, and returns what follows on the connection.
+pub(super) async fn send_reply(connection: &mut ClientConnection<'_>, mut reply: Reply) -> ConnectionAction {
+    let exchange = &mut connection.exchange;
+    if exchange.request.is_http2 && exchange.request.upgrade {
+        reply = replace_false_websocket(exchange, reply);
+    }
+    let local = match reply {
+        Reply::Node(upstream) if exchange.response.status == 101 => {
+            return Box::pin(switch_protocols(connection, upstream)).await;
+        }
+        Reply::Node(upstream) => match forward_response(connection, upstream).await {
+            Ok(next) => return next,
+            Err(error) => {
+                connection.exchange.request.persistent = false;
+                LocalReply::Status(error)
+            }
+        },
+        Reply::Local(local) => local,
+        Reply::Last(error) => {
+            exchange.request.persistent = false;
+            LocalReply::Status(error)
+        }
+        Reply::File(file) => return Box::pin(send_file(connection, *file)).await,
+        Reply::ClientGone => {
+            exchange.record(|note| note.status = None);
+            return record_disconnect(connection);
+        }
+    };
+    Box::pin(send_local_reply(connection, &local)).await
+}
+
+/// Replaces a reply that an HTTP/2 client would take for a WebSocket, although no node has accepted one. The node is
+/// not to blame: it may not have a WebSocket there.
+fn replace_false_websocket(exchange: &mut Exchange, reply: Reply) -> Reply {
+    let status = match &reply {
+        Reply::Node(_) if websocket::take_acceptance(&exchange.request, &mut exchange.response) => return reply,
+        Reply::Node(_) => exchange.response.status,
+        Reply::Local(local) => local.status(),
+        Reply::File(file) => file.status(),
+        Reply::Last(_) | Reply::ClientGone => return reply,
+    };
+    if status >= 300 {
+        return reply;
+    }
+    if let Reply::Node(upstream) = &reply {
+        exchange.record_discarded_response(&upstream.picked);
+    }
+    StatusReply::NOT_WEBSOCKET.into()
+}
+
+/// Records that the client has disconnected before its response was complete, and returns the action that follows.
+pub(super) fn record_disconnect(connection: &mut ClientConnection<'_>) -> ConnectionAction {
+    increment(&connection.context.listener.failures.clients_gone);
+    connection.exchange.record(|note| note.end = ExchangeEnd::ClientGone);
+    ConnectionAction::Abort
+}
+
+/// Sends a local reply, with the error page of the listener and the field changes of the routes. Keeps the connection
+/// open if the rest of the request permits it.
+async fn send_local_reply(connection: &mut ClientConnection<'_>, reply: &LocalReply) -> ConnectionAction {
+    let ClientConnection { context, client, exchange, .. } = connection;
+    let (worker, listener, settings) = (context.worker, context.listener, context.settings);
+    let may_persist = exchange.request.persistent && context.keeps_connection();
+    let unread = short_unread_body(exchange).filter(|_| may_persist);
+    increment(&listener.counts.answers_own);
+    let message = worker.with_date(sys::now(), |date| {
+        let edits = exchange.routed.local_reply_edits(listener, &exchange.request, settings);
+        reply.encode(&exchange.request, unread.is_some(), &settings.error_pages, (date, edits.as_ref()))
+    });
+    let is_sent = message.send(&mut client.io).await;
+    exchange.record(|note| note.record_local_reply(reply.status(), reply.reason(), message.body_length()));
+    if !is_sent {
+        exchange.record(|note| note.end = ExchangeEnd::ClientGone);
+        return ConnectionAction::Abort;
+    }
+    let Some(decoder) = unread else { return ConnectionAction::Close };
+    if drain_body(client, &worker.buffers, decoder).await { ConnectionAction::Request } else { ConnectionAction::Close }
+}
+
+/// Returns the decoder for the unread rest of the request body, if that is short enough to be discarded.
+fn short_unread_body(exchange: &Exchange) -> Option<Decoder> {
+    let Exchange { request, upload, replay, .. } = exchange;
+    let unread = match (request.length, replay) {
+        (Length::None, _) => 0,
+        (_, Replay::Kept(_, decoder)) => decoder.remaining().filter(|&bytes| bytes == 0)?,
+        // A client that waits for 100 (Continue) may send its body or not, so the meaning of the next bytes is unknown.
+        (Length::Counted(length), _) if upload.has_read_nothing() && !request.expects_continue => length,
+        _ => return None,
+    };
+    (unread <= DRAIN_BYTES_MAX).then(|| Decoder::new(Length::Counted(unread)))
+}
+
+/// Sends the response that changes the protocol to the client.
+async fn switch_protocols(connection: &mut ClientConnection<'_>, upstream: UpstreamRequest) -> ConnectionAction {
+    let Exchange { request, response, routed, .. } = &connection.exchange;
+    let edits = routed.response_edits(connection.context.listener, request);
+    let head = |out: &mut Vec<u8>| forward::write_upgrade_head(request, response, edits.as_ref(), out);
+    let message = EncodedMessage::new(head, &[], Encoder::Plain);
+    count_response(response.status, &upstream.picked);
+    connection.exchange.record(|note| note.record_response(101));
+    if !message.send_without_end(&mut connection.client.io).await {
+        return record_disconnect(connection);
+    }
+    ConnectionAction::Tunnel(Box::new(upstream.connection.stream), upstream.picked)
+}

@@ -1,0 +1,103 @@
+//! A connection to a node while one request uses it: reads the heads of the responses, and keeps the connection for
+//! the next request afterwards.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
+
+use rustls::ClientConfig;
+
+use super::body::Decoder;
+use super::h1::error::{ProtocolError, Tolerance};
+use super::h1::response::ResponseReader;
+use super::invalid_responses::log_rejected_response;
+use super::message::{RequestHead, ResponseHead};
+use super::retry::AttemptError;
+use crate::buffer::BufferPool;
+use crate::stream::{BufferedStream, Stream};
+use crate::upstream_pool::NodeConnection;
+use crate::view::PickedNode;
+use crate::worker::Worker;
+
+/// A connection to a node while one request uses it.
+pub(crate) struct UpstreamConnection {
+    pub(crate) stream: BufferedStream<Stream>,
+    address: SocketAddr,
+    opened: Instant,
+    tls: Option<Arc<ClientConfig>>,
+    /// Time for which the connection was idle before; `None`: it is new. The node may have closed an idle one since.
+    pub(crate) idle_time: Option<Duration>,
+    /// True if the node has sent any part of a response.
+    pub(crate) has_received: bool,
+    heads: ResponseReader,
+}
+
+impl UpstreamConnection {
+    /// Begins to use this connection to the picked node.
+    pub(super) fn new(picked: &PickedNode, connection: NodeConnection, idle_time: Option<Duration>) -> Self {
+        let NodeConnection { stream, address, opened, tls } = connection;
+        let (stream, heads) = (BufferedStream::new(stream), ResponseReader::for_pool(&picked.pool().pool));
+        Self { stream, address, opened, tls, idle_time, has_received: false, heads }
+    }
+
+    /// Reads the head of the next response, interim or final, into `response`. If there is none, logs the reason.
+    pub(super) fn poll_head(
+        &mut self,
+        cx: &mut Context<'_>,
+        (picked, buffers): (&PickedNode, &BufferPool),
+        request: &RequestHead,
+        response: &mut ResponseHead,
+    ) -> Poll<Result<(), AttemptError>> {
+        loop {
+            match self.heads.read_head(self.stream.input.filled(), request, response) {
+                Ok(Some(length)) => {
+                    self.stream.input.consume(length);
+                    return Poll::Ready(Ok(()));
+                }
+                Ok(None) => match ready!(self.stream.poll_fill(cx, buffers)) {
+                    Ok(1..) => self.has_received = true,
+                    Ok(0) | Err(_) => return Poll::Ready(Err(self.report_loss(picked))),
+                },
+                Err(error) => return Poll::Ready(Err(reject_response(picked, error))),
+            }
+        }
+    }
+
+    /// Returns the failure that the loss of the connection is, before the head of a response was complete.
+    pub(super) fn report_loss(&self, picked: &PickedNode) -> AttemptError {
+        if self.idle_time.is_some() && !self.has_received {
+            return AttemptError::StaleConnection;
+        }
+        log_rejected_response(picked, ProtocolError::Incomplete);
+        AttemptError::Broken
+    }
+
+    /// Returns the first error that was tolerated in the heads of responses so far.
+    pub(super) fn tolerated_error(&self) -> Option<ProtocolError> {
+        self.heads.tolerated_error()
+    }
+
+    /// Returns the decoder for the body of the response whose head was received.
+    pub(super) fn body_decoder(&self, picked: &PickedNode, response: &ResponseHead) -> Decoder {
+        Decoder::for_response(response.length, Tolerance::for_pool(&picked.pool().pool))
+    }
+
+    /// Keeps the connection for the next request, after a complete request and a complete response that permits it.
+    /// `may_receive_more`: the node may still send data that belongs to no response.
+    pub(super) fn keep(self, worker: &Worker, picked: &PickedNode, now: Instant, may_receive_more: bool) {
+        let Self { mut stream, address, opened, tls, .. } = self;
+        // Bytes after a response belong to no request. No other client may get them.
+        if stream.input.is_empty() {
+            stream.input.release_if_empty(&worker.buffers);
+            let connection = NodeConnection { stream: stream.io, address, opened, tls };
+            worker.keep_idle_connection(&picked.node().live, connection, now, may_receive_more);
+        }
+    }
+}
+
+/// Logs that the response of a node is rejected, and returns the failure.
+pub(super) fn reject_response(picked: &PickedNode, error: ProtocolError) -> AttemptError {
+    log_rejected_response(picked, error);
+    AttemptError::Malformed
+}
