@@ -34,8 +34,6 @@ use delivery::{ContactedReceiver, Deliveries, DueNotification, RetryState, recor
 use leader_alerts::LeaderAlerts;
 use leader_tasks::LeaderTasks;
 
-/// The interval between two evaluations of the conditions.
-const EVALUATION_INTERVAL: Duration = Duration::from_secs(1);
 /// The same at an elector that is not the leader. A new leader may raise an alert later by this time.
 const TIMER_INTERVAL: Duration = Duration::from_secs(2);
 /// The pause after an evaluation, and after a change of the catalog that follows it, is at least this multiple of the
@@ -137,7 +135,8 @@ pub async fn run_alerts(arguments: Arguments) {
             runner.request_leader_alerts();
             runner.evaluate_alerts().await;
             runner.send_due_notifications();
-            runner.evaluate_at = runner.pause_end().max(runner.evaluated_at + EVALUATION_INTERVAL);
+            let interval = runner.arguments.view.load().pass_interval();
+ runner.evaluate_at = runner.pause_end().max(runner.evaluated_at + interval);
         }
         if !runner.handle_next_event().await {
             // The peer is shutting down.

@@ -41,6 +41,10 @@ pub use output::Output;
 
 /// Minimum time from the end of a check to the start of the next one, regardless of suspicions and hints.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
+/// Checks with an interval of at least [`BATCHED_FROM`] begin only at multiples of this time. With thousands of nodes,
+/// a check needs a third less CPU time if it runs right after others.
+const BATCH_STEP: Duration = Duration::from_millis(40);
+const BATCHED_FROM: Duration = Duration::from_secs(4);
 /// Time without a change after which the set of live peers counts as known. Peers that start together find each other
 /// one by one.
 const MEMBERS_SETTLE: Duration = Duration::from_millis(100);
@@ -359,7 +363,8 @@ impl HealthMonitor {
         if checked.machine.is_suspected() && checked.suspected_meanwhile {
             self.schedule_check(number, now);
         } else if let Some(wait) = checked.machine.next_check_interval(&mut self.outage, now, &mut self.rng) {
-            self.schedule_check(number, (check_result.began + wait).max(now + wait.min(PAUSE_MIN)));
+            let at = (check_result.began + wait).max(now + wait.min(PAUSE_MIN));
+            self.schedule_check(number, if wait < BATCHED_FROM { at } else { self.batch_before(at) });
         }
         let checked = &self.checks[number];
         if checked.hinted || checked.exchange_broke || is_silent {
@@ -384,6 +389,12 @@ impl HealthMonitor {
     /// Returns whether every node that this peer has to check was checked, and all results were taken out.
     pub(super) fn is_first_round_done(&self) -> bool {
         self.round_left == 0
+    }
+
+    /// Returns the last time up to `at` at which a batch of checks begins.
+    fn batch_before(&self, at: Instant) -> Instant {
+        let into_batch = at.saturating_duration_since(self.start_by).as_nanos() % BATCH_STEP.as_nanos();
+        at - Duration::from_nanos(u64::try_from(into_batch).unwrap_or(0))
     }
 
     /// Schedules a check for `at`, if the node has an address.

@@ -66,8 +66,9 @@ impl NodeChecker {
     /// Runs one check of one address.
     pub(super) async fn run_check(&self, target: &CheckTarget, check: &Check) -> ProbeReport {
         match &check.kind {
-            CheckKind::Docker(driver) => self.check_container(driver, target, check.timeout).await,
-            CheckKind::Exec(command) => self.run_command(command, target, check.timeout).await,
+            // On the heap, so that the task of each other check does not need their memory.
+            CheckKind::Docker(driver) => Box::pin(self.check_container(driver, target, check.timeout)).await,
+            CheckKind::Exec(command) => Box::pin(self.run_command(command, target, check.timeout)).await,
             _ => {
                 let report = probe::run_check(target, check, &self.tls.load()).await;
                 let now = sys::now();

@@ -30,8 +30,6 @@ use crate::view::ViewCell;
 
 /// The time for which events are collected before they are written together.
 const WRITE_EVERY: Duration = Duration::from_millis(500);
-/// The interval at which the state of the nodes is read.
-const LOOK_EVERY_MS: u64 = 1_000;
 /// The time that a shutdown waits for the last records to be written.
 const END_LIMIT: Duration = Duration::from_secs(2);
 
@@ -189,10 +187,13 @@ impl History {
     /// Samples the nodes of a view for as long as the peer runs.
     pub async fn sample(&self, view: ViewCell) {
         let Some(disk) = &self.disk else { return std::future::pending().await };
-        let mut sampler = Sampler::new(u64::try_from(disk.interval.as_millis()).unwrap_or(u64::MAX));
+        let interval_ms = u64::try_from(disk.interval.as_millis()).unwrap_or(u64::MAX).max(1);
+ let mut sampler = Sampler::new(interval_ms);
         loop {
             // All peers sample at the same moments, so that their intervals match.
-            sleep(Duration::from_millis(LOOK_EVERY_MS - sys::wall_now_ms() % LOOK_EVERY_MS)).await;
+            let pass_ms = u64::try_from(view.load().pass_interval().as_millis()).unwrap_or(u64::MAX);
+            let until_next = |step_ms: u64| step_ms - sys::wall_now_ms() % step_ms;
+            sleep(Duration::from_millis(until_next(pass_ms).min(until_next(interval_ms)))).await;
             let view = view.load();
             let sampled = spawn_blocking(move || {
                 let samples = sampler.collect_finished_samples(&view, sys::wall_now_ms());

@@ -1,5 +1,5 @@
-//! Samples the state of a peer's nodes: it reads them once a second, and returns one sample for each node at the end of
-//! an interval.
+//! Samples the state of a peer's nodes: it reads them once a second, or less often if there are thousands, and returns
+//! one sample for each node at the end of an interval.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 
 pub use error::{ProbeError, ProbePhase};
 
-use crate::model::{Check, CheckKind, CheckTarget, PostgresRole, ReplicationState, ResourceUsage, TcpCheck};
+use crate::model::{Check, CheckKind, CheckTarget, PostgresRole, ReplicationState, ResourceUsage, TcpCheck, Transport};
 use crate::sys;
 use crate::tls::NodeTls;
 
@@ -152,6 +152,9 @@ pub async fn run_check(target: &CheckTarget, check: &Check, tls: &NodeTls) -> Pr
     // Boxed, so that the task of a small check has no room for the largest one.
     let exchange: Pin<Box<dyn Future<Output = CheckOutcome> + Send>> = match &check.kind {
         CheckKind::Http(http) => Box::pin(http::check(target, http, tls, deadline, &mut seen)),
+        CheckKind::Tcp(tcp) if *tcp == connection && target.transport == Transport::Plain => {
+            Box::pin(tcp::check_port(target, deadline, &mut seen))
+        }
         CheckKind::Tcp(tcp) => Box::pin(tcp::check(target, tcp, tls, deadline, &mut seen)),
         CheckKind::Tls(of_tls) => Box::pin(tls::check(target, of_tls, tls, deadline, &mut seen)),
         CheckKind::Mqtt(mqtt) => Box::pin(mqtt::check(target, mqtt, tls, deadline, &mut seen)),

@@ -20,6 +20,23 @@ const READ_BYTES: usize = 4 * 1024;
 /// Maximum time to close the connection of a TCP health check after the result is known.
 const CLOSE_TIME_MAX: Duration = Duration::from_millis(100);
 
+/// Runs a health check that only opens a connection without TLS, and returns like [`check`].
+pub(super) async fn check_port(
+    target: &CheckTarget,
+    deadline: Instant,
+    measurements: &mut ProbeMeasurements,
+) -> (Result<ProbeSuccess, ProbeError>, Instant) {
+    let began = sys::now();
+    let outcome = with_deadline(deadline, ProbePhase::Connect, async {
+        let connected = sys::connect_and_close(&target.host, target.address).await;
+        connected.map_err(|error| ProbeError::from_connect(&error, target.address))
+    })
+    .await;
+    let decided_at = sys::now();
+    measurements.connect = outcome.is_ok().then(|| decided_at - began);
+    (outcome.map(|()| ProbeSuccess::Connected), decided_at)
+}
+
 /// Runs a TCP health check. Returns the result and the time at which it was known.
 pub(super) async fn check(
     target: &CheckTarget,

@@ -12,7 +12,8 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
-use tokio::net::{TcpStream, UnixStream};
+use socket2::SockRef;
+use tokio::net::{TcpSocket, TcpStream, UnixStream};
 use tokio::time::sleep;
 
 use crate::model::Host;
@@ -54,6 +55,18 @@ pub async fn connect_to_node(host: &Host, address: SocketAddr) -> io::Result<Tcp
     let stream = rules.connect(path).await?;
     // The functions of this type that proxies need work with every stream socket.
     TcpStream::from_std(OwnedFd::from(stream.into_std()?).into())
+}
+
+/// Opens a connection to a node like [`connect_to_node`], and closes it at once. The last packet of the handshake waits
+/// for the one that closes the connection, which saves both machines a packet and a wakeup.
+pub async fn connect_and_close(host: &Host, address: SocketAddr) -> io::Result<()> {
+    if host.socket_path().is_some() {
+        return Box::pin(connect_to_node(host, address)).await.map(drop);
+    }
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    // Best effort: this only saves time.
+    let _ = SockRef::from(&socket).set_tcp_quickack(false);
+    socket.connect(address).await.map(drop)
 }
 
 impl NodeSocketRules {

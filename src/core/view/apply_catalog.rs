@@ -131,6 +131,7 @@ impl View {
         Self {
             pools: Vec::new(),
             index: Arc::default(),
+            has_endpoints: false,
             routes: Arc::default(),
             regions: Arc::new(Regions::new(members.own().region.clone(), &[], &[])),
             members,

@@ -172,7 +172,7 @@ impl<'v> ViewDraft<'v> {
         });
         next.pools = pools.collect();
         let due = next.pools.iter().filter_map(|pool| pool.due).chain(stale_at).min();
-        View { doubtful, due, ..next }
+        View { doubtful, due, has_endpoints: next.pools.iter().any(|pool| pool.expanded.is_some()), ..next }
     }
 
     /// Finds the positions of all nodes again, and moves the reports of other peers to them.

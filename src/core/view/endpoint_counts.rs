@@ -76,6 +76,9 @@ impl View {
     /// Brings the counters of nodes whose host name stands for several machines up to date. Requests are counted only
     /// at the machine that gets them, so that they cost no more than at any other node.
     pub(super) fn collect_endpoint_counts(&self) {
+        if !self.has_endpoints {
+            return;
+        }
         for pool in self.pools.iter().filter_map(|pool| pool.expanded.as_ref()) {
             for endpoint in &pool.nodes[pool.pool.nodes.len()..] {
                 if let Some(state) = endpoint.endpoint_state() {

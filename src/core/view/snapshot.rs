@@ -23,6 +23,8 @@ use crate::route::Table;
 pub struct View {
     pub(super) pools: Vec<Arc<PoolView>>,
     pub(super) index: Arc<ViewIndex>,
+    /// True if the host name of a node stands for several machines.
+    pub(super) has_endpoints: bool,
     /// Routes, compiled for lookups.
     pub(super) routes: Arc<RouteSet>,
     pub(super) regions: Arc<Regions>,
@@ -61,7 +63,15 @@ pub(super) struct ViewIndex {
 /// because their name does not resolve or the check's command is missing.
 const FIRST_CHECKS_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Number of nodes that a periodic pass over all nodes visits in a second, in a large catalog.
+const NODES_PER_S: usize = 2_500;
+
 impl View {
+    /// Returns the interval for work that visits every node: a second, or up to four with thousands of nodes.
+    pub fn pass_interval(&self) -> Duration {
+        Duration::from_secs((self.index.nodes.len() / NODES_PER_S).clamp(1, 4) as u64)
+    }
+
     /// Returns whether a peer that has been the leader for `led_for` may act on this view.
     pub fn is_settled(&self, led_for: Duration) -> bool {
         led_for >= FIRST_CHECKS_TIMEOUT || self.is_checked()
