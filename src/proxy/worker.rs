@@ -409,6 +409,8 @@ async fn close_unusable_connections(worker: Rc<Worker>) {
         let (ended, coming) = endings.partition::<Vec<_>, _>(|ending| ending.at.is_none_or(|at| at <= now));
         worker.set_role_closures(ended);
         drop(view);
+        // A worker without requests would keep the memory of an old view.
+        worker.with_view(|_| ());
         let next = coming.iter().filter_map(|ending| ending.at).chain(drains.next_deadline(now)).min();
         let sweep_at = now + SWEEP_INTERVAL;
         let until = next.map_or(sweep_at, |next| next.min(sweep_at));

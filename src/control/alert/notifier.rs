@@ -135,8 +135,8 @@ pub async fn run_alerts(arguments: Arguments) {
             runner.request_leader_alerts();
             runner.evaluate_alerts().await;
             runner.send_due_notifications();
-            let interval = runner.arguments.view.load().pass_interval();
- runner.evaluate_at = runner.pause_end().max(runner.evaluated_at + interval);
+            let interval = runner.arguments.handle.view.load().pass_interval();
+            runner.evaluate_at = runner.pause_end().max(runner.evaluated_at + interval);
         }
         if !runner.handle_next_event().await {
             // The peer is shutting down.
