@@ -23,6 +23,8 @@ pub(crate) enum Kind {
     Before,
     /// nginx with one worker.
     Nginx,
+    /// A later nginx than Debian's, with one worker.
+    NewNginx,
     /// HAProxy with one thread.
     Haproxy,
 }
@@ -57,8 +59,9 @@ impl Contender {
                 let peer = Peer::start_binary(binary?, &settings);
                 (peer.listener("bench"), peer.pid(), Running::Evenkeel { peer })
             }
-            Kind::Nginx => {
-                let nginx = Nginx::start_front(&settings.with_own_ports(), Shape::Worker)?;
+            Kind::NewNginx if settings.listeners.iter().any(|listener| listener.protocol == "tcp") => return None,
+            Kind::Nginx | Kind::NewNginx => {
+                let nginx = Nginx::start_front_with(binary?, &settings.with_own_ports(), Shape::Worker)?;
                 (nginx.address(), nginx.pid(), Running::Nginx { _nginx: nginx })
             }
             Kind::Haproxy => {

@@ -12,7 +12,7 @@ pub(crate) fn cores() -> usize {
 }
 
 /// Returns the properties of the machine and the versions of the programs.
-pub(crate) fn describe(evenkeel: Option<&Path>) -> Value {
+pub(crate) fn describe(evenkeel: Option<&Path>, new_nginx: &Path) -> Value {
     let cpu = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let model = cpu
         .lines()
@@ -25,6 +25,7 @@ pub(crate) fn describe(evenkeel: Option<&Path>) -> Value {
         "kernel": kernel.trim(),
         "evenkeel": evenkeel.map(|binary| first_line(&binary.display().to_string(), "--version")),
         "nginx": first_line("nginx", "-v"),
+        "new-nginx": first_line(&new_nginx.display().to_string(), "-v"),
         "haproxy": first_line("haproxy", "-v"),
         "wrk": first_line("wrk", "-v"),
     })

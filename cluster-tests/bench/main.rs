@@ -34,17 +34,21 @@ const WARM_UP: Duration = Duration::from_secs(1);
 #[command(about = "Compare the CPU time per request of Evenkeel, nginx and HAProxy on the same workload")]
 struct Arguments {
     /// Workloads: http (128 bytes), http-1m (1 MiB), https and https-1m (the same over TLS), http2 and http2-1m (the
-    /// same over HTTP/2 with TLS), handshake and resume (a new TLS connection for each request, with a full handshake
+    /// same over HTTP/2 with TLS), http2-nodes (HTTP/2 on both sides), grpc (unary calls),
+    /// handshake and resume (a new TLS connection for each request, with a full handshake
     /// or a resumed session), tcp and tcp-1m (the same through a TCP proxy)
     #[arg(
         long,
         value_delimiter = ',',
-        default_value = "http,http-1m,https,https-1m,http2,http2-1m,handshake,resume,tcp,tcp-1m"
+        default_value = "http,http-1m,https,https-1m,http2,http2-1m,http2-nodes,grpc,handshake,resume,tcp,tcp-1m"
     )]
     works: Vec<Work>,
-    /// Proxies to measure: evenkeel, nginx, haproxy
-    #[arg(long, value_delimiter = ',', default_value = "evenkeel,nginx,haproxy")]
+    /// Proxies to measure: evenkeel, nginx, new-nginx, haproxy
+    #[arg(long, value_delimiter = ',', default_value = "evenkeel,nginx,new-nginx,haproxy")]
     only: Vec<Kind>,
+    /// Path of a later nginx, which is measured if it exists: micromamba create -p target/nginx -c conda-forge nginx=1.30
+    #[arg(long, default_value = "target/nginx/sbin/nginx")]
+    new_nginx: PathBuf,
     /// Number of rounds; each measures every proxy once
     #[arg(long, default_value_t = 7, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
@@ -102,7 +106,7 @@ fn main() -> ExitCode {
         .only
         .contains(&Kind::Evenkeel)
         .then(|| arguments.binary.clone().unwrap_or_else(|| binary::build(binary::Build::Dist)));
-    let machine = machine::describe(binary.as_deref());
+    let machine = machine::describe(binary.as_deref(), &arguments.new_nginx);
     report::line(&machine::text(&machine));
     let Some(origin) = Origin::start(LOAD_CORE) else { return ExitCode::FAILURE };
     let json = if let (Some(reads), Some(binary)) = (arguments.api_reads, binary.as_deref()) {
@@ -128,10 +132,16 @@ fn run(work: Work, arguments: &Arguments, binary: Option<&std::path::Path>, orig
     let settings = work.settings(origin, PROXY_CORE);
     let client = work.is_over_tls().then(|| origin.client());
     let before = arguments.before.as_deref();
+    let (nginx, new_nginx) = (need::find("nginx"), arguments.new_nginx.canonicalize().ok());
     let kinds = arguments.only.iter().copied().chain(before.map(|_| Kind::Before));
     let contenders: Vec<Contender> = kinds
         .filter_map(|kind| {
-            let binary = if kind == Kind::Before { before } else { binary };
+            let binary = match kind {
+                Kind::Before => before,
+                Kind::Nginx => nginx.as_deref(),
+                Kind::NewNginx => new_nginx.as_deref(),
+                Kind::Evenkeel | Kind::Haproxy => binary,
+            };
             Contender::start(kind, &settings, binary, client.as_ref())
         })
         .collect();

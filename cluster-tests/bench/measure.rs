@@ -3,6 +3,7 @@
 use std::process::Command;
 use std::time::Duration;
 
+use cluster_tests::nghttpd::grpc_message;
 use serde::Serialize;
 
 use crate::contender::Contender;
@@ -97,6 +98,10 @@ fn measure_handshakes(contender: &Contender, work: Work, time: Duration, core: u
 /// Measures HTTP/2 with as many streams as there would be connections, eight per connection.
 fn measure_http2(contender: &Contender, work: Work, connections: u32, time: Duration, core: usize) -> Measured {
     const STREAMS: u32 = 8;
+    let message = tempfile::NamedTempFile::new().expect("can create a temporary file");
+    std::fs::write(&message, grpc_message()).expect("can write to the temporary file");
+    let data = format!("--data={}", message.path().display());
+    let of_call = [&data, "--header=content-type: application/grpc", "--header=te: trailers"];
     let before = contender.cpu_time();
     let output = Command::new("taskset")
         .args(["--cpu-list", &core.to_string(), "h2load", "--threads", "1"])
@@ -107,6 +112,7 @@ fn measure_http2(contender: &Contender, work: Work, connections: u32, time: Dura
             &STREAMS.to_string(),
         ])
         .args(["--duration", &time.as_secs().to_string()])
+        .args(of_call.iter().filter(|_| work == Work::Grpc))
         .arg(format!("https://{}{}", contender.address, work.path()))
         .output()
         .expect("h2load runs");

@@ -47,10 +47,10 @@ impl Outcome {
             .expect("every proxy was measured in every round")
     }
 
-    /// Returns the CPU time per request relative to the better of nginx and HAProxy in the same round; `None` if
-    /// neither was measured.
+    /// Returns the CPU time per request relative to the best of nginx and HAProxy in the same round; `None` if
+    /// none was measured.
     fn ratio(&self, kind: Kind) -> Option<Spread> {
-        self.relative_to(kind, &[Kind::Nginx, Kind::Haproxy])
+        self.relative_to(kind, &[Kind::Nginx, Kind::NewNginx, Kind::Haproxy])
     }
 
     /// Returns the CPU time per request relative to the best of these proxies in the same round; `None` if none of them

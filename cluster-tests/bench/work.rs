@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use cluster_tests::certificates::Authority;
+use cluster_tests::nghttpd::Nghttpd;
 use cluster_tests::nginx::{Nginx, Shape};
 use cluster_tests::raw::{RawClient, TlsClient};
 use cluster_tests::settings::{Pool, Settings};
@@ -30,6 +31,11 @@ pub(crate) enum Work {
     /// The requests of `http-1m` over HTTP/2 with TLS.
     #[value(name = "http2-1m")]
     Http21m,
+    /// The requests of `http2`, which nodes get over HTTP/2 too.
+    #[value(name = "http2-nodes")]
+    Http2Nodes,
+    /// Unary gRPC calls with 128 bytes in each direction, over TLS.
+    Grpc,
     /// A new connection with a full TLS handshake for every request of `http`.
     Handshake,
     /// A new connection with a resumed TLS session for every request of `http`.
@@ -45,7 +51,10 @@ impl Work {
     /// Returns the path that the client requests.
     pub(crate) fn path(self) -> &'static str {
         match self {
-            Self::Http | Self::Https | Self::Http2 | Self::Handshake | Self::Resume | Self::Tcp => "/small",
+            Self::Http | Self::Https | Self::Http2 | Self::Http2Nodes | Self::Handshake | Self::Resume | Self::Tcp => {
+                "/small"
+            }
+            Self::Grpc => "/call.grpc",
             Self::Http1m | Self::Https1m | Self::Http21m | Self::Tcp1m => "/1m",
         }
     }
@@ -57,7 +66,12 @@ impl Work {
             _ => ("http", "{ type = \"http\", path = \"/health\" }"),
         };
         let pool = Pool::new("bench").checked(check).line("strategy = \"round_robin\"");
-        let settings = Settings::default().peer_line("workers = 1").serve(protocol, pool.nodes(origin.addresses()));
+        let pool = match self {
+            Self::Http2Nodes => pool.line("http2 = true").nodes(origin.http2_nodes.iter().map(Nghttpd::address)),
+            Self::Grpc => pool.line("http2 = true").nodes(origin.grpc_nodes.iter().map(Nghttpd::address)),
+            _ => pool.nodes(origin.nodes.iter().map(Nginx::address)),
+        };
+        let settings = Settings::default().peer_line("workers = 1").serve(protocol, pool);
         let settings = if self.is_over_tls() { settings.over_tls(&origin.certificate) } else { settings };
         Settings { core: Some(core), ..settings }
     }
@@ -69,7 +83,7 @@ impl Work {
 
     /// Returns whether clients use HTTP/2.
     pub(crate) fn is_http2(self) -> bool {
-        matches!(self, Self::Http2 | Self::Http21m)
+        matches!(self, Self::Http2 | Self::Http21m | Self::Http2Nodes | Self::Grpc)
     }
 
     /// Returns an additional header field for the requests of wrk.
@@ -78,9 +92,11 @@ impl Work {
     }
 }
 
-/// The upstream nodes: nginx with one worker, on the core of the load generator.
+/// The upstream nodes: nginx with one worker, and nghttpd for HTTP/2, on the core of the load generator.
 pub(crate) struct Origin {
     nodes: Vec<Nginx>,
+    http2_nodes: Vec<Nghttpd>,
+    grpc_nodes: Vec<Nghttpd>,
     authority: Authority,
     /// The certificate and private key of the proxies.
     certificate: PathBuf,
@@ -88,18 +104,16 @@ pub(crate) struct Origin {
 }
 
 impl Origin {
-    /// Starts the nodes. If nginx is not installed, reports it and returns `None`.
+    /// Starts the nodes. If nginx or nghttpd is not installed, reports it and returns `None`.
     pub(crate) fn start(core: usize) -> Option<Self> {
         let nodes: Option<Vec<Nginx>> = (0..NODES)
             .map(|number| Nginx::start_node_at(&format!("node-{number}"), ports::free(), Shape::Worker, Some(core)))
             .collect();
         let (authority, folder) = (Authority::new(), tempfile::tempdir().expect("can create a temporary folder"));
         let certificate = authority.issue_in_one(folder.path(), &["bench.test", "127.0.0.1"]);
-        Some(Self { nodes: nodes?, authority, certificate, _folder: folder })
-    }
-
-    fn addresses(&self) -> impl Iterator<Item = std::net::SocketAddr> {
-        self.nodes.iter().map(Nginx::address)
+        let start = |arguments| (0..NODES).map(|_| Nghttpd::start(arguments, None, Some(core))).collect::<Option<_>>();
+        let (http2_nodes, grpc_nodes) = (start(&[])?, start(&["--no-content-length", "--trailer=grpc-status: 0"])?);
+        Some(Self { nodes: nodes?, http2_nodes, grpc_nodes, authority, certificate, _folder: folder })
     }
 
     /// Returns the TLS settings for clients of the proxies.

@@ -29,6 +29,7 @@ pub mod mariadb;
 pub mod mosquitto;
 pub mod need;
 pub mod network;
+pub mod nghttpd;
 pub mod nginx;
 pub mod node;
 pub mod past_traffic;

@@ -86,12 +86,17 @@ impl Nginx {
 
     /// Starts a proxy with these settings.
     pub fn start_front(settings: &Settings, shape: Shape) -> Option<Self> {
-        let program = need::program("nginx")?;
+        Self::start_front_with(&need::program("nginx")?, settings, shape)
+    }
+
+    /// Starts this program of nginx as a proxy. Only Debian's can proxy TCP.
+    pub fn start_front_with(program: &Path, settings: &Settings, shape: Shape) -> Option<Self> {
         let folder = tempfile::tempdir().expect("can create a temporary folder");
         let (mut http, mut stream) = (String::new(), String::new());
         for pool in &settings.pools {
             let (text, proxies) = match settings.listeners.iter().find(|listener| listener.pool == pool.name) {
                 Some(listener) if listener.protocol == "tcp" => (&mut stream, stream_server(listener)),
+                Some(listener) if pool.uses_http2() => (&mut http, grpc_server(listener)),
                 Some(listener) => (&mut http, http_server(listener)),
                 None => continue,
             };
@@ -103,7 +108,7 @@ impl Nginx {
             return None;
         }
         let address = settings.listeners.first().expect("the settings contain a listener").listen;
-        let mut front = Self { address, process: start(&program, folder, shape, settings.core, &http, &stream) };
+        let mut front = Self { address, process: start(program, folder, shape, settings.core, &http, &stream) };
         front.process.wait_log("an open port", WAIT_TIMEOUT, |_| std::net::TcpStream::connect(address).ok());
         Some(front)
     }
@@ -156,6 +161,17 @@ fn http_server(listener: &Listener) -> String {
             1.1;\nproxy_set_header Connection \"\"; proxy_set_header Host $http_host;\nproxy_set_header \
             X-Forwarded-For $proxy_add_x_forwarded_for; proxy_request_buffering off; proxy_max_temp_file_size \
             0;\nproxy_next_upstream error timeout http_502 http_503; }} }}",
+        listener.listen,
+        tls_settings(listener),
+        listener.pool
+    )
+}
+
+/// Returns a server that forwards over HTTP/2. In nginx 1.22, only `grpc_pass` does that.
+fn grpc_server(listener: &Listener) -> String {
+    format!(
+        "server {{ listen {} backlog=4096{}; location / {{ grpc_pass grpc://{}; grpc_set_header Host $http_host;\n\
+            grpc_set_header X-Forwarded-For $proxy_add_x_forwarded_for; }} }}",
         listener.listen,
         tls_settings(listener),
         listener.pool

@@ -157,6 +157,11 @@ impl Settings {
 }
 
 impl Pool {
+    /// Returns true if the nodes get requests over HTTP/2.
+    pub fn uses_http2(&self) -> bool {
+        self.lines.iter().any(|line| line == "http2 = true")
+    }
+
     /// Creates a pool with default settings.
     pub fn new(name: &str) -> Self {
         Self { name: name.to_owned(), health: None, lines: Vec::new(), nodes: Vec::new() }
