@@ -44,12 +44,19 @@ fn warn_of_http_to_other_protocols(
     sections: &ParsedSections,
     not_http: &HashMap<&PoolName, &str>,
 ) {
+    let uses_http2 = |name: &PoolName| {
+        sections.pools.iter().filter_map(|read| read.pool.as_ref()).any(|pool| pool.name == *name && pool.http2)
+    };
     let mut warn = |key: String, pool: &PoolName, origin: &ValueOrigin| {
         if let Some(protocol) = not_http.get(pool) {
-            let without_tls = if *protocol == GRPC { " and without [listener.tls]" } else { "" };
+            let cure = match *protocol {
+                GRPC if uses_http2(pool) => return,
+                GRPC => "add http2 = true to the pool",
+                _ => "use a listener with protocol = \"tcp\"",
+            };
             let message = format!(
                 "every request will fail: nodes get requests over HTTP/1.1, but the check of pool \"{pool}\" says that \
-                 they use {protocol}; use a listener with protocol = \"tcp\"{without_tls}"
+                 they use {protocol}; {cure}"
             );
             s.reader().report_warning(origin.clone(), key, message);
         }

@@ -4,6 +4,7 @@ use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +13,8 @@ use rustls::{ClientConfig, ClientConnection, Connection};
 use tokio::time::timeout;
 
 use super::attempts::Attempts;
+use super::http::h1::error::ProtocolError;
+use super::http::h2::SharedConnection;
 use super::http::silent_nodes::silence_timeout;
 use super::listen::{self, OpenListener};
 use super::listener_counters::increment;
@@ -28,6 +31,9 @@ use crate::view::{NodeView, PickRequest, PickedNode};
 /// Minimum time for opening a connection while another node is left, as a multiple of the time that health checks need
 /// to connect. TLS needs several round trips.
 const CONNECT_TIMES: u32 = 10;
+/// Number of times that a request waits for an HTTP/2 connection that another one opens, and finds it full. Then it
+/// opens its own: the node may permit very few streams.
+const OPENING_WAITS_MAX: u32 = 3;
 
 /// The reason why a connection to a node could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -54,6 +60,9 @@ pub(crate) enum ConnectError {
     /// The certificate of the node is not valid, or the TLS handshake failed.
     #[error("TLS: {0}")]
     Tls(ClientHandshakeError),
+    /// The pool has `http2 = true`, and the node has not begun HTTP/2.
+    #[error("{0}")]
+    Http2(io::Error),
 }
 
 /// The TLS configuration for connections to one node.
@@ -112,36 +121,83 @@ fn relayed_protocol(pool: &Pool, node: &Node) -> InnerProtocol {
     if is_grpc { InnerProtocol::Http2 } else { InnerProtocol::Bytes }
 }
 
-/// Returns a connection for a request to a node, and how long it was idle before; `None`: it is new. `is_replayable`:
-/// the request may be sent again if the node is just closing the connection. `fresh_only`: never reuse an idle
-/// connection.
-/// `alternatives`: see [`connect_or_fail_early`]; `None`: wait for this node.
+/// The properties of a request that decide which connection it can use.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ConnectionNeeds {
+    pub(crate) is_http2: bool,
+    /// True if the request may be sent again if the node is just closing the connection.
+    pub(crate) is_replayable: bool,
+    /// True if the request has lost a connection already. It gets a new one of HTTP/1.1, and a shared one counts as new.
+    pub(crate) fresh_only: bool,
+}
+
+/// Returns a connection or an HTTP/2 stream for a request to a node, and how long the connection was idle before;
+/// `None`: it is new. `alternatives`: see [`connect_or_fail_early`]; `None`: wait for this node.
 pub(crate) async fn reuse_or_connect(
-    worker: &Worker,
+    worker: &Rc<Worker>,
     picked: &PickedNode,
-    (is_replayable, fresh_only): (bool, bool),
+    ConnectionNeeds { is_http2, is_replayable, fresh_only }: ConnectionNeeds,
     alternatives: Option<(&PickRequest<'_>, &Attempts)>,
 ) -> Result<(NodeConnection, Option<Duration>), ConnectError> {
-    let node = picked.node();
-    let tls = UpstreamTls::for_picked_node(worker, picked, InnerProtocol::Http)?;
-    if !fresh_only {
-        let config = tls.as_ref().map(|tls| &tls.config);
-        let settings = &worker.shared.settings.idle;
-        let idle = worker.idle.borrow_mut().take_reusable(node, config, sys::now(), is_replayable, settings);
-        if let Some((connection, idle_time)) = idle {
-            return Ok((connection, Some(idle_time)));
-        }
+    let (node, settings) = (picked.node(), &worker.shared.settings.idle);
+    let protocol = if is_http2 { InnerProtocol::Http2 } else { InnerProtocol::Http };
+    let tls = UpstreamTls::for_picked_node(worker, picked, protocol)?;
+    let config = tls.as_ref().map(|tls| &tls.config);
+    let reused = match (is_http2, fresh_only) {
+        (true, _) => worker.idle.borrow_mut().open_stream(node, config, sys::now(), settings),
+        (false, false) => worker.idle.borrow_mut().take_reusable(node, config, sys::now(), is_replayable, settings),
+        (false, true) => None,
+    };
+    if let Some((connection, idle_time)) = reused {
+        return Ok((connection, (!fresh_only).then_some(idle_time)));
     }
-    increment(&node.live.counts.connections);
-    let connecting = connect(node, picked.pool().pool.connect_timeout, tls.as_ref(), &worker.scratch);
+    // On the heap, so that requests over open connections do not need the memory.
+    let connecting = Box::pin(async {
+        let within = picked.pool().pool.connect_timeout;
+        if is_http2 {
+            let opened = timeout(within, open_shared_connection(worker, node, within, tls.as_ref())).await;
+            return opened.unwrap_or(Err(ConnectError::Timeout(within)));
+        }
+        increment(&node.live.counts.connections);
+        connect(node, within, tls.as_ref(), &worker.scratch).await
+    });
     let connection = match alternatives {
-        // On the heap, so that requests over idle connections do not need the memory.
         Some(alternatives) => {
             Box::pin(connect_or_fail_early(worker, picked, is_replayable, alternatives, connecting)).await
         }
-        None => Box::pin(connecting).await,
+        None => connecting.await,
     };
     Ok((connection?, None))
+}
+
+/// Returns a stream on a new HTTP/2 connection. Requests that arrive together wait for one that opens it.
+async fn open_shared_connection(
+    worker: &Rc<Worker>,
+    node: &NodeView,
+    connect_timeout: Duration,
+    tls: Option<&UpstreamTls>,
+) -> Result<NodeConnection, ConnectError> {
+    let mut waits = 0;
+    let _opening = loop {
+        let opening = worker.idle.borrow_mut().begin_opening(&node.live);
+        match opening {
+            Err(mut other) if waits < OPENING_WAITS_MAX => drop(other.changed().await),
+            opening => break opening,
+        }
+        waits += 1;
+        let (config, settings) = (tls.map(|tls| &tls.config), &worker.shared.settings.idle);
+        if let Some((stream, _)) = worker.idle.borrow_mut().open_stream(node, config, sys::now(), settings) {
+            return Ok(stream);
+        }
+    };
+    increment(&node.live.counts.connections);
+    let NodeConnection { stream, address, opened, tls } = connect(node, connect_timeout, tls, &worker.scratch).await?;
+    let stream = SharedConnection::handshake(worker, stream).await.map_err(ConnectError::Http2)?;
+    let connection = NodeConnection { stream, address, opened, tls };
+    let stream = connection.open_stream().ok_or_else(|| io::Error::other("the node permits no HTTP/2 stream"));
+    let stream = stream.map_err(ConnectError::Http2)?;
+    worker.idle.borrow_mut().share(&node.live, connection);
+    Ok(stream)
 }
 
 /// Waits for the connection `connecting` to the picked node. The kernel of a frozen node still accepts connections, but
@@ -240,7 +296,7 @@ pub(crate) fn report_connect_failure(
     match error {
         ConnectError::Own(_) | ConnectError::Unready(_) => increment(&listener.failures.connects_own_fault),
         ConnectError::Timeout(_) | ConnectError::Late(_) => increment(&listener.failures.timeouts_connect),
-        ConnectError::Failed(_) | ConnectError::NoAddress | ConnectError::Tls(_) => {}
+        ConnectError::Failed(_) | ConnectError::NoAddress | ConnectError::Tls(_) | ConnectError::Http2(_) => {}
     }
     report_node_connect_failure(worker, picked, error);
 }
@@ -259,6 +315,13 @@ pub(crate) fn report_node_connect_failure(worker: &Worker, picked: &PickedNode, 
         }
         // The log and the health of the peer report this for as long as it lasts.
         ConnectError::Unready(_) => return,
+        // A check that only connects finds nothing wrong with this node.
+        ConnectError::Http2(_) => {
+            if node.live.counts.mark_error_logged(ProtocolError::NotHttp.bit(false)) {
+                tracing::warn!(node = %node.node.id, pool = %picked.pool().pool.name, %error,
+                    "Cannot use HTTP/2 with a node. Enable it there, or remove \"http2 = true\" from its pool.");
+            }
+        }
         ConnectError::Timeout(_)
         | ConnectError::Late(_)
         | ConnectError::Failed(_)

@@ -3,21 +3,24 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use crate::model::GrpcStatus;
+
 /// Adds one to a counter.
 pub(crate) fn increment(counter: &AtomicU64) {
     counter.fetch_add(1, Relaxed);
 }
 
 macro_rules! counts {
-    ($(#[$doc:meta])* $name:ident { $($(#[$field_doc:meta])* $field:ident),* $(,)? }) => {
+    ($(#[$doc:meta])* $name:ident { $($(#[$field_doc:meta])* $field:ident),* $(,)? } $($more:tt)*) => {
         $(#[$doc])*
         #[derive(Debug, Default)]
         pub struct $name {
             $($(#[$field_doc])* pub $field: AtomicU64,)*
+            $($more)*
         }
 
         impl $name {
-            /// Returns every counter with its name, in order.
+            /// Returns every single counter with its name, in order.
             pub fn all(&self) -> impl Iterator<Item = (&'static str, u64)> {
                 [$((stringify!($field), self.$field.load(Relaxed)),)*].into_iter()
             }
@@ -57,6 +60,8 @@ counts! {
         /// Copies of requests sent to other pools.
         mirrors_total,
     }
+    /// gRPC calls that have ended, by the code of their status.
+    pub grpc_calls: [AtomicU64; GrpcStatus::COUNT],
 }
 
 counts! {

@@ -1,4 +1,5 @@
-//! Idle connections to nodes, kept for the next request by the worker that opened them.
+//! Connections to nodes, kept for further requests by the worker that opened them: idle ones of HTTP/1.1, and those of
+//! HTTP/2, which requests share.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::net::SocketAddr;
@@ -6,7 +7,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rustls::ClientConfig;
+use tokio::sync::watch;
 
+use super::http::h2::SharedConnection;
 use super::settings::ConnectionPoolSettings as Settings;
 use super::stream::Stream;
 use crate::balance::NodeActivity;
@@ -24,22 +27,43 @@ const STRAY_BODY_MAX: Duration = Duration::from_secs(1);
 
 /// A connection to a node, with the data that decides whether it can be reused.
 #[derive(Debug)]
-pub(crate) struct NodeConnection {
-    pub(crate) stream: Stream,
+pub(crate) struct NodeConnection<S = Stream> {
+    pub(crate) stream: S,
     pub(crate) address: SocketAddr,
     pub(crate) opened: Instant,
     /// The TLS configuration of the connection. Only requests with the same configuration may reuse the connection.
     pub(crate) tls: Option<Arc<ClientConfig>>,
 }
 
-/// The idle connections of a worker.
+impl<S> NodeConnection<S> {
+    /// Returns true if the connection, which got no request since this time, is neither idle for too long nor too old.
+    fn is_in_time(&self, since: Instant, now: Instant, settings: &Settings) -> bool {
+        now.saturating_duration_since(since) < settings.idle_timeout
+            && now.saturating_duration_since(self.opened) < settings.age_max
+    }
+
+    /// Returns true if a new connection to the node could have the same address and TLS configuration.
+    fn leads_to(&self, node: &NodeView, tls: Option<&Arc<ClientConfig>>) -> bool {
+        node.addresses.contains(&self.address) && self.tls.as_ref().map(Arc::as_ptr) == tls.map(Arc::as_ptr)
+    }
+}
+
+impl NodeConnection<SharedConnection> {
+    /// Opens a stream for one request, unless it would have to wait for others.
+    pub(crate) fn open_stream(&self) -> Option<NodeConnection> {
+        let stream = Stream::Http2(self.stream.open_stream()?);
+        Some(NodeConnection { stream, address: self.address, opened: self.opened, tls: self.tls.clone() })
+    }
+}
+
+/// The connections of a worker to nodes.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionPool {
-    nodes: HashMap<*const NodeActivity, IdleNodeConnections>,
+    nodes: HashMap<*const NodeActivity, NodeConnections>,
 }
 
 #[derive(Debug)]
-struct IdleNodeConnections {
+struct NodeConnections {
     /// Keeps the counters of the node alive. Their pointer identifies the node in [`ConnectionPool`], so no other node
     /// may get the same pointer.
     live: Arc<NodeActivity>,
@@ -48,6 +72,10 @@ struct IdleNodeConnections {
     /// True if the node has closed a connection soon after a response, without announcing it. Requests that cannot be
     /// sent twice use new connections then.
     closes_early: bool,
+    /// The HTTP/2 connections, each with the time of its last request. The first ones are filled first.
+    shared: Vec<(NodeConnection<SharedConnection>, Instant)>,
+    /// A channel that is open while a request opens another HTTP/2 connection.
+    opening: Option<watch::Receiver<()>>,
 }
 
 #[derive(Debug)]
@@ -58,7 +86,7 @@ struct IdleConnection {
     may_receive_more: bool,
 }
 
-impl IdleNodeConnections {
+impl NodeConnections {
     /// Checks whether a node that has closed a connection early keeps an old one open now.
     fn update_closes_early(&mut self, now: Instant) {
         while let Some(IdleConnection { connection, since, .. }) = self.connections.front()
@@ -91,11 +119,7 @@ impl ConnectionPool {
             let mut idle_connection = shelf.connections.pop_back()?;
             let IdleConnection { connection, since, may_receive_more } = &mut idle_connection;
             let idle = now.saturating_duration_since(*since);
-            let is_wanted = idle < settings.idle_timeout
-                && now.saturating_duration_since(connection.opened) < settings.age_max
-                && node.addresses.contains(&connection.address)
-                && connection.tls.as_ref().map(Arc::as_ptr) == tls.map(Arc::as_ptr);
-            if !is_wanted {
+            if !connection.is_in_time(*since, now, settings) || !connection.leads_to(node, tls) {
                 continue;
             }
             let asks_kernel = !is_replayable || *may_receive_more;
@@ -112,6 +136,43 @@ impl ConnectionPool {
         None
     }
 
+    /// Opens a stream on an HTTP/2 connection to this node. Returns it with the time since the last request there.
+    pub(crate) fn open_stream(
+        &mut self,
+        node: &NodeView,
+        tls: Option<&Arc<ClientConfig>>,
+        now: Instant,
+        settings: &Settings,
+    ) -> Option<(NodeConnection, Duration)> {
+        let shared = &mut self.nodes.get_mut(&Arc::as_ptr(&node.live))?.shared;
+        shared.retain(|(connection, since)| {
+            connection.stream.is_open()
+                && connection.is_in_time(*since, now, settings)
+                && connection.leads_to(node, tls)
+        });
+        shared.iter_mut().find_map(|(connection, since)| {
+            Some((connection.open_stream()?, now.saturating_duration_since(std::mem::replace(since, now))))
+        })
+    }
+
+    /// Notes that a request opens an HTTP/2 connection to this node until it drops the returned value. If another one
+    /// does that already, the error is a channel that closes when it is done.
+    pub(crate) fn begin_opening(&mut self, live: &Arc<NodeActivity>) -> Result<watch::Sender<()>, watch::Receiver<()>> {
+        let shelf = self.node_connections(live);
+        if let Some(opening) = shelf.opening.clone().filter(|opening| opening.has_changed().is_ok()) {
+            return Err(opening);
+        }
+        let sender = watch::Sender::new(());
+        shelf.opening = Some(sender.subscribe());
+        Ok(sender)
+    }
+
+    /// Keeps a new HTTP/2 connection for all requests to its node.
+    pub(crate) fn share(&mut self, live: &Arc<NodeActivity>, connection: NodeConnection<SharedConnection>) {
+        let opened = connection.opened;
+        self.node_connections(live).shared.push((connection, opened));
+    }
+
     /// Records that a node has closed a connection, which was idle for this time, before it responded to a request.
     pub(crate) fn record_unexpected_close(&mut self, live: &Arc<NodeActivity>, idle: Duration) {
         if idle < FRESH {
@@ -119,11 +180,13 @@ impl ConnectionPool {
         }
     }
 
-    fn node_connections(&mut self, live: &Arc<NodeActivity>) -> &mut IdleNodeConnections {
-        let shelf = self.nodes.entry(Arc::as_ptr(live)).or_insert_with(|| IdleNodeConnections {
+    fn node_connections(&mut self, live: &Arc<NodeActivity>) -> &mut NodeConnections {
+        let shelf = self.nodes.entry(Arc::as_ptr(live)).or_insert_with(|| NodeConnections {
             live: Arc::clone(live),
             connections: VecDeque::new(),
             closes_early: false,
+            shared: Vec::new(),
+            opening: None,
         });
         debug_assert!(Arc::ptr_eq(&shelf.live, live));
         shelf
@@ -169,11 +232,12 @@ impl ConnectionPool {
         self.nodes.retain(|live, _| serving.contains(live));
         for shelf in self.nodes.values_mut() {
             shelf.connections.retain(|IdleConnection { connection, since, .. }| {
-                now.saturating_duration_since(*since) < settings.idle_timeout
-                    && now.saturating_duration_since(connection.opened) < settings.age_max
-                    && !connection.stream.kernel_reports_stale()
+                connection.is_in_time(*since, now, settings) && !connection.stream.kernel_reports_stale()
+            });
+            shelf.shared.retain(|(connection, since)| {
+                connection.is_in_time(*since, now, settings) && connection.stream.is_open()
             });
         }
-        self.nodes.retain(|_, shelf| !shelf.connections.is_empty() || shelf.closes_early);
+        self.nodes.retain(|_, shelf| !shelf.connections.is_empty() || !shelf.shared.is_empty() || shelf.closes_early);
     }
 }

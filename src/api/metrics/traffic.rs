@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use super::writer::{EncodeResult, MetricsWriter};
+use crate::model::GrpcStatus;
 use crate::peer::Handles;
 use crate::proxy::access_log::AccessLog;
 use crate::proxy::traces::Tracer;
@@ -26,6 +27,12 @@ fn write_listeners(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeRes
         });
         page.write_metric(*metric, values)?;
     }
+    let with_calls = listeners.iter().filter(|of| of.counts.grpc_calls.iter().any(|calls| calls.load(Relaxed) > 0));
+    let calls = with_calls.flat_map(|of| {
+        let by_code = of.counts.grpc_calls.iter().enumerate();
+        by_code.filter_map(|(code, calls)| Some(([of.name.as_str(), GrpcStatus::name_of(code)?], calls.load(Relaxed))))
+    });
+    page.write_metric(metrics::LISTENER_GRPC_CALLS, calls)?;
     let failures: Vec<_> =
         listeners.iter().flat_map(|of| of.failures.all().map(move |(name, n)| (of, name, n))).collect();
     let timeouts = failures

@@ -262,7 +262,7 @@ fn grpc_behind_a_tcp_listener_with_tls_gets_a_warning() {
     for (text, expected) in [
         (file("grpc", "tcp", &tls, ""), Some(("listener \"calls\" pool", "remove [listener.tls]"))),
         (file("grpc", "tcp", &tls, route), Some(("route \"all\" then.pool", "remove [listener.tls]"))),
-        (file("grpc", "http", &tls, ""), Some(("listener \"calls\" pool", "\"tcp\" and without [listener.tls]"))),
+        (file("grpc", "http", &tls, ""), Some(("listener \"calls\" pool", "add http2 = true to the pool"))),
         (file("grpc", "tcp", "", ""), None),
         (file("tcp", "tcp", &tls, ""), None),
     ] {

@@ -188,7 +188,7 @@ impl History {
     pub async fn sample(&self, view: ViewCell) {
         let Some(disk) = &self.disk else { return std::future::pending().await };
         let interval_ms = u64::try_from(disk.interval.as_millis()).unwrap_or(u64::MAX).max(1);
- let mut sampler = Sampler::new(interval_ms);
+        let mut sampler = Sampler::new(interval_ms);
         loop {
             // All peers sample at the same moments, so that their intervals match.
             let pass_ms = u64::try_from(view.load().pass_interval().as_millis()).unwrap_or(u64::MAX);

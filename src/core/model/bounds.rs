@@ -165,10 +165,10 @@ pub const H2_STREAM_WINDOW_BYTES: u32 = 256 * 1024;
 /// Flow-control window of an HTTP/2 connection, in bytes. It is large enough for all streams, so that streams with a
 /// slow node do not block the others.
 pub const H2_CONNECTION_WINDOW_BYTES: u32 = H2_STREAMS_MAX * H2_STREAM_WINDOW_BYTES;
-/// Maximum size of response data of an HTTP/2 stream that waits for the client, in bytes.
+/// Maximum size of the data of an HTTP/2 stream that waits while earlier frames are written, in bytes.
 pub const H2_SEND_BUFFER_BYTES: usize = 64 * 1024;
-/// Maximum number of HTTP/2 streams that a client reset before they were accepted. One more closes the connection.
-pub const H2_RESETS_PENDING_MAX: usize = 20;
+/// Maximum size of the data of all streams of an HTTP/2 connection that waits like this, in bytes.
+pub const H2_OUTPUT_BYTES_MAX: usize = 1024 * 1024;
 /// Maximum number of PING, SETTINGS, PRIORITY, RST_STREAM and unknown frames that an HTTP/2 client may send at once.
 pub const H2_IDLE_FRAMES_MAX: u32 = 1_000;
 /// Number of PING, SETTINGS, PRIORITY, RST_STREAM and unknown frames that an HTTP/2 client may send per second in the

@@ -313,6 +313,8 @@ pub struct Check {
     pub port: Option<NonZeroU16>,
     /// Encryption of the connection; `None`: as for requests.
     pub transport: Option<Transport>,
+    /// True if the node speaks HTTP/2 at the port of the check. [`super::Pool::checks_of`] sets it.
+    pub http2: bool,
     /// Takes a node down if it fails this check. A node that fails a check that is not critical is only degraded.
     pub critical: bool,
     /// Time between two checks of a stable node, ± 10 %. A shorter interval detects failures sooner, but causes more
@@ -343,6 +345,7 @@ impl Check {
             kind,
             port: None,
             transport: None,
+            http2: false,
             critical: true,
             interval: Self::INTERVAL_DEFAULT,
             timeout: Self::TIMEOUT_DEFAULT,

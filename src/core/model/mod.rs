@@ -15,6 +15,7 @@ mod evidence;
 mod failover;
 mod foreign_text;
 mod geography;
+mod grpc;
 mod id;
 mod intent;
 mod listener_role;
@@ -62,6 +63,7 @@ pub use evidence::TrafficFailure;
 pub use failover::{FailoverDriver, FailoverMode, FailoverPolicy};
 pub use foreign_text::sanitize_line;
 pub use geography::{Continent, Country, GeoCodeError, GeoLocation};
+pub use grpc::GrpcStatus;
 pub use id::{
     CheckName, ClusterName, CommandName, DriverName, FolderName, IdError, ListenerName, NAME_ALLOWED, NAME_CHARACTERS,
     NodeId, PeerId, PoolName, ReceiverName, RegionName, RouteName, ServerId, TlsName, UserName,

@@ -256,6 +256,8 @@ pub struct Pool {
     pub avoid_failing_nodes: bool,
     /// Accepts ambiguous HTTP/1 responses and reads them as nginx 1.22 does. Otherwise, they are rejected.
     pub accept_invalid_responses: bool,
+    /// Sends requests to the nodes over HTTP/2, except those that change the protocol.
+    pub http2: bool,
     /// Maximum size of a request body in bytes; `None`: any size.
     pub max_body: Option<u64>,
     /// Maximum size of a request body that is read completely before a node is picked, in bytes.
@@ -305,6 +307,7 @@ impl Pool {
             avoid_silent_nodes: true,
             avoid_failing_nodes: true,
             accept_invalid_responses: false,
+            http2: false,
             max_body: None,
             buffer: 1_000_000,
             queue: 1_024,
@@ -340,6 +343,10 @@ impl Pool {
         match checks.iter().position(is_at_the_door) {
             Some(at) => checks[..=at].rotate_right(1),
             None => checks.insert(0, Arc::new(Check { name: connection_check_name(), ..Check::of(CheckKind::None) })),
+        }
+        let is_for_requests = |check: &&mut Arc<Check>| check.port.is_none_or(|port| port.get() == node.address.port);
+        for check in checks.iter_mut().filter(|_| self.http2).filter(is_for_requests) {
+            Arc::make_mut(check).http2 = true;
         }
         checks
     }

@@ -20,7 +20,7 @@ use super::error::{ProbeError, ProbePhase, sanitize_message};
 use super::{ProbeMeasurements, ProbeSuccess};
 use crate::http_client;
 use crate::model::bounds::HEAD_BYTES_MAX;
-use crate::model::{CheckTarget, GrpcCheck, Transport};
+use crate::model::{CheckTarget, GrpcCheck, GrpcStatus, Transport};
 use crate::sys;
 use crate::tls::{InnerProtocol, NodeTls};
 
@@ -146,34 +146,10 @@ fn check_status(fields: &HeaderMap, service: &str) -> Result<(), ProbeError> {
             let message =
                 fields.get("grpc-message").map(|message| sanitize_message(String::from_utf8_lossy(message.as_bytes())));
             let message = message.map(|message| format!(": {message}")).unwrap_or_default();
-            format!("{}{message}", status_name(code))
+            format!("{}{message}", GrpcStatus::name_of(code.into()).unwrap_or("an unknown gRPC status"))
         }
     };
     Err(ProbeError::Declined(why))
-}
-
-/// Returns the name of a gRPC status code.
-fn status_name(code: u8) -> &'static str {
-    const NAMES: [&str; 17] = [
-        "OK",
-        "CANCELLED",
-        "UNKNOWN",
-        "INVALID_ARGUMENT",
-        "DEADLINE_EXCEEDED",
-        "NOT_FOUND",
-        "ALREADY_EXISTS",
-        "PERMISSION_DENIED",
-        "RESOURCE_EXHAUSTED",
-        "FAILED_PRECONDITION",
-        "ABORTED",
-        "OUT_OF_RANGE",
-        "UNIMPLEMENTED",
-        "INTERNAL",
-        "UNAVAILABLE",
-        "DATA_LOSS",
-        "UNAUTHENTICATED",
-    ];
-    NAMES.get(usize::from(code)).copied().unwrap_or("an unknown gRPC status")
 }
 
 /// Encodes a `HealthCheckRequest`. Field 1 is the service; it is left out if the name is empty, which stands for the

@@ -7,19 +7,21 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper::body::Incoming;
+use hyper::client::conn::http2;
 use hyper::header::{CONNECTION, HOST, HeaderValue, USER_AGENT};
-use hyper::{Method, Request, Response};
+use hyper::{Method, Request, Response, Uri};
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use memchr::memmem;
 use serde_json::Value;
 use tokio::time::timeout;
 
-use super::connect::{RESPONSE_TOO_LARGE, open, with_deadline};
+use super::connect::{ProbeConnection, RESPONSE_TOO_LARGE, open, with_deadline};
 use super::error::{ProbeError, ProbePhase, sanitize_message};
 use super::identity::ExpectedText;
 use super::{ProbeMeasurements, ProbeSuccess, reported_health};
 use crate::http_client;
 use crate::model::bounds::{CHECK_ANSWER_BYTES_MAX, HEAD_BYTES_MAX};
-use crate::model::{BodyCheck, CheckTarget, ExpectedField, HttpCheck, NodeId, ResourceUsage};
+use crate::model::{BodyCheck, CheckTarget, ExpectedField, HttpCheck, NodeId, ResourceUsage, Transport};
 use crate::sys;
 use crate::tls::{InnerProtocol, NodeTls};
 
@@ -27,28 +29,29 @@ use crate::tls::{InnerProtocol, NodeTls};
 /// node sees its connection closed and not reset. An endless body does not delay the result any longer.
 const DRAIN_TIME_MAX: Duration = Duration::from_millis(100);
 
-/// Runs an HTTP health check. Returns the result and the time at which it was known.
+/// Runs an HTTP health check, over HTTP/2 or HTTP/1.1. Returns the result and the time at which it was known.
 pub(super) async fn check(
     target: &CheckTarget,
-    check: &HttpCheck,
+    (check, is_http2): (&HttpCheck, bool),
     tls: &NodeTls,
     deadline: Instant,
     measurements: &mut ProbeMeasurements,
 ) -> (Result<ProbeSuccess, ProbeError>, Instant) {
-    let request = match build_request(target, check) {
+    let request = match build_request(target, check, is_http2) {
         Ok(request) => request,
         Err(error) => return (Err(error), sys::now()),
     };
-    let connection = match open(target, (tls, InnerProtocol::Http), deadline, measurements).await {
+    let protocol = if is_http2 { InnerProtocol::Http2 } else { InnerProtocol::Http };
+    let connection = match open(target, (tls, protocol), deadline, measurements).await {
         Ok(connection) => connection,
         Err(error) => return (Err(error), sys::now()),
     };
     let mut last_outcome = None;
     let outcome = with_deadline(deadline, ProbePhase::Answer, async {
-        let handshake = http_client::handshake(connection, HEAD_BYTES_MAX).await;
-        let (mut sender, connection) = handshake.map_err(|error| ProbeError::from_hyper(&error))?;
-        let mut connection = DrivenConnection { connection: pin!(connection), is_open: true };
-        let answer = connection.drive(sender.send_request(request)).await;
+        let sent = send_request(connection, request, is_http2).await;
+        let (answer, connection) = sent.map_err(|error| ProbeError::from_hyper(&error))?;
+        let mut connection = DrivenConnection { connection, is_open: true };
+        let answer = connection.drive(answer).await;
         let answer = answer.map_err(|error| ProbeError::from_hyper(&error))?;
         let outcome = check_head(&answer, check, &target.node);
         if outcome.is_err() {
@@ -95,17 +98,38 @@ pub(super) async fn check(
     if check.accepts_any_response() && has_responded { (Ok(ProbeSuccess::Connected), at) } else { (outcome, at) }
 }
 
-fn build_request(target: &CheckTarget, check: &HttpCheck) -> Result<Request<Empty<Bytes>>, ProbeError> {
+/// A future of hyper.
+type Pending<T> = Pin<Box<dyn Future<Output = hyper::Result<T>> + Send>>;
+
+/// Sends the request. Returns its response, and the connection, which makes progress only while it is polled.
+async fn send_request(
+    connection: ProbeConnection,
+    request: Request<Empty<Bytes>>,
+    is_http2: bool,
+) -> hyper::Result<(Pending<Response<Incoming>>, Pending<()>)> {
+    if !is_http2 {
+        let (mut sender, connection) = http_client::handshake(connection, HEAD_BYTES_MAX).await?;
+        return Ok((Box::pin(async move { sender.send_request(request).await }), Box::pin(connection)));
+    }
+    let mut builder = http2::Builder::new(TokioExecutor::new());
+    builder.max_header_list_size(u32::try_from(HEAD_BYTES_MAX).unwrap_or(u32::MAX));
+    let (mut sender, connection) = builder.handshake(TokioIo::new(connection)).await?;
+    Ok((Box::pin(async move { sender.send_request(request).await }), Box::pin(connection)))
+}
+
+fn build_request(target: &CheckTarget, check: &HttpCheck, is_http2: bool) -> Result<Request<Empty<Bytes>>, ProbeError> {
     let authority = check.host.as_deref().unwrap_or(&target.authority);
     let method = if check.accepts_any_response() { Method::OPTIONS } else { Method::GET };
-    Request::builder()
-        .method(method)
-        .uri(&*check.path)
-        .header(HOST, authority)
-        .header(USER_AGENT, http_client::USER_AGENT)
-        .header(CONNECTION, "close")
-        .body(Empty::new())
-        .map_err(|error| ProbeError::Own(sanitize_message(error)))
+    let request = if is_http2 {
+        let scheme = if target.transport == Transport::Plain { "http" } else { "https" };
+        let uri = Uri::builder().scheme(scheme).authority(authority).path_and_query(&*check.path).build();
+        Request::builder().uri(uri.map_err(|error| ProbeError::Own(sanitize_message(error)))?)
+    } else {
+        Request::builder().uri(&*check.path).header(HOST, authority)
+    };
+    let request = request.method(method).header(USER_AGENT, http_client::USER_AGENT);
+    let request = if is_http2 { request } else { request.header(CONNECTION, "close") };
+    request.body(Empty::new()).map_err(|error| ProbeError::Own(sanitize_message(error)))
 }
 
 fn check_head(answer: &Response<Incoming>, check: &HttpCheck, node: &NodeId) -> Result<ProbeSuccess, ProbeError> {
@@ -180,12 +204,12 @@ async fn read_body(answer: Response<Incoming>) -> (Vec<u8>, bool) {
 }
 
 /// An HTTP connection that is driven only while its health check waits for something, so that it needs no task.
-struct DrivenConnection<'a, C> {
-    connection: Pin<&'a mut C>,
+struct DrivenConnection {
+    connection: Pending<()>,
     is_open: bool,
 }
 
-impl<C: Future> DrivenConnection<'_, C> {
+impl DrivenConnection {
     /// Runs a future while driving the connection. The connection may end at the moment in which it delivers the
     /// response, so its end is no error.
     async fn drive<T>(&mut self, work: impl Future<Output = T>) -> T {

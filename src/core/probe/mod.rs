@@ -151,7 +151,7 @@ pub async fn run_check(target: &CheckTarget, check: &Check, tls: &NodeTls) -> Pr
     let connection = TcpCheck::default();
     // Boxed, so that the task of a small check has no room for the largest one.
     let exchange: Pin<Box<dyn Future<Output = CheckOutcome> + Send>> = match &check.kind {
-        CheckKind::Http(http) => Box::pin(http::check(target, http, tls, deadline, &mut seen)),
+        CheckKind::Http(http) => Box::pin(http::check(target, (http, check.http2), tls, deadline, &mut seen)),
         CheckKind::Tcp(tcp) if *tcp == connection && target.transport == Transport::Plain => {
             Box::pin(tcp::check_port(target, deadline, &mut seen))
         }

@@ -34,7 +34,9 @@ pub use dns::{NameError, NameResolver, ResolvedName, ServiceInstance};
 pub use durable_file::{DurableError, DurableFile};
 pub use incarnation::Incarnations;
 pub use listening_socket::{bind_socket, warn_of_missing_address};
-pub use node_connection::{NodeSocketRules, connect_and_close, connect_to_node, exclude_api_socket, set_node_socket_rules};
+pub use node_connection::{
+    NodeSocketRules, connect_and_close, connect_to_node, exclude_api_socket, set_node_socket_rules,
+};
 pub use node_processes::{ProcessMonitor, is_local_address};
 pub use own_process::ProcessUsage;
 pub use process_messages::{

@@ -257,6 +257,8 @@ metrics! {
         "Connections upgraded (WebSockets).";
     LISTENER_MIRRORS = Counter "evenkeel_listener_mirrors_total" ["listener"]
         "Copies of requests sent to other pools (mirroring).";
+    LISTENER_GRPC_CALLS = Counter "evenkeel_listener_grpc_calls_total" ["listener", "status"]
+        "gRPC calls that have ended, by their status, such as OK or UNAVAILABLE. Only for listeners that had a call.";
     LISTENER_HTTP2_CONNECTIONS = Counter "evenkeel_listener_http2_connections_total" ["listener"]
         "Client connections that use HTTP/2.";
     LISTENER_HANDSHAKES = Counter "evenkeel_listener_tls_handshakes_total" ["listener"]

@@ -91,6 +91,7 @@ fields! {
     "protocol" Protocol,
     "request" Request,
     "status" Status,
+    "grpc_status" GrpcStatus,
     "bytes_in" BytesIn,
     "bytes_out" BytesOut,
     "duration_ms" DurationMs,
@@ -105,9 +106,9 @@ fields! {
     "end" End,
 }
 
-/// The members of an access log line in JSON, in this order. `query` and `trace_id` are left out if queries are not
-/// logged or there are no traces.
-const OF_JSON: [(&str, Field); 26] = [
+/// The members of an access log line in JSON, in this order. `query`, `trace_id` and `grpc_status` are left out if
+/// queries are not logged, there are no traces, or the request is no gRPC call.
+const OF_JSON: [(&str, Field); 27] = [
     ("time", Field::Time),
     ("client", Field::Client),
     ("sender", Field::Sender),
@@ -122,6 +123,7 @@ const OF_JSON: [(&str, Field); 26] = [
     ("query", Field::Query),
     ("protocol", Field::Protocol),
     ("status", Field::Status),
+    ("grpc_status", Field::GrpcStatus),
     ("bytes_in", Field::BytesIn),
     ("bytes_out", Field::BytesOut),
     ("duration_ms", Field::DurationMs),
@@ -245,6 +247,9 @@ impl<'a> AccessLogRecord<'a> {
                 (None, super::ExchangeEnd::ClientGone) if request.is_some() => LogFieldValue::Number(CLIENT_GONE),
                 (None, _) => LogFieldValue::Nothing,
             },
+            Field::GrpcStatus => {
+                note.grpc_status.map_or(LogFieldValue::Nothing, |status| LogFieldValue::Number(status.code().into()))
+            }
             Field::BytesIn => LogFieldValue::Number(note.bytes_in),
             Field::BytesOut => LogFieldValue::Number(note.bytes_out),
             Field::DurationMs => LogFieldValue::Duration(self.duration),
@@ -302,6 +307,7 @@ fn write_json(record: &AccessLogRecord<'_>, with_query: bool, out: &mut Vec<u8>)
     for (name, field) in &OF_JSON {
         let is_left_out = match field {
             Field::Query => !with_query,
+            Field::GrpcStatus => record.note.grpc_status.is_none(),
             Field::TraceId => record.note.trace.is_none(),
             _ => false,
         };

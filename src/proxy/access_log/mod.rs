@@ -74,10 +74,10 @@ impl AccessLog {
         Ok(Arc::new(Self { settings, writer }))
     }
 
-    /// Logs a request or connection if it is sampled. Responses with status 500 and above are always logged.
+    /// Logs a request or connection if it is sampled. Errors of the server are always logged.
     pub(crate) fn log_if_sampled(&self, record: &AccessLogRecord<'_>, rng: &mut Rng) {
         let Settings { format, sample, query, .. } = &self.settings;
-        let is_failure = record.note.status.is_some_and(|status| status >= 500);
+        let is_failure = record.note.server_error().is_some();
         if !is_failure && *sample != SamplingRate::ALL && rng.fraction() >= sample.get() {
             return;
         }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::model::{NodeId, PoolName};
+use crate::model::{GrpcStatus, NodeId, PoolName};
 use crate::sys;
 use crate::traces::RequestTrace;
 use crate::view::PickedNode;
@@ -71,6 +71,8 @@ pub(crate) struct ExchangeNote {
     pub(crate) node_time: Option<Duration>,
     /// Status of the response to the client.
     pub(crate) status: Option<u16>,
+    /// Status of a gRPC call; `None`: the request is none.
+    pub(crate) grpc_status: Option<GrpcStatus>,
     /// Reason for the response, if it is one of the peer itself.
     pub(crate) own: Option<&'static str>,
     /// Bytes of request bodies from the client.
@@ -91,6 +93,11 @@ impl ExchangeNote {
     /// recorded.
     pub(crate) fn for_tcp_connection() -> Self {
         Self { end: ExchangeEnd::PeerEnded, ..Self::default() }
+    }
+
+    /// Returns the status of an error of the server, or the one for which the status of a gRPC call stands.
+    pub(crate) fn server_error(&self) -> Option<u16> {
+        self.status.filter(|status| *status >= 500).or_else(|| self.grpc_status?.server_error())
     }
 
     /// Records that the request is sent to this node, after this number of retries.

@@ -21,6 +21,7 @@ use crate::model::bounds::BODY_BUFFERS_BYTES_MAX;
 use crate::request_limits::has_few_connections_left;
 use crate::sys;
 use crate::upstream_target::UpstreamTarget;
+use crate::view::View;
 use crate::worker::Worker;
 
 /// Maximum time until the end of a body without a length. If it takes longer, it may belong to a stream whose client
@@ -70,23 +71,24 @@ pub(super) async fn read_body_ahead(
     connection: &mut ClientConnection<'_>,
     target: &UpstreamTarget<'_>,
 ) -> ControlFlow<Reply> {
-    let ClientConnection { context, client, exchange: Exchange { request, replay, .. }, .. } = &*connection;
+    let ClientConnection { context, client, exchange: Exchange { request, replay, grpc, .. }, .. } = &*connection;
     let is_missing = match request.length {
         Length::None | Length::UntilClose => false,
         Length::Counted(length) => (client.input.len() as u64) < length,
         Length::Chunked => true,
     };
-    let waits_for_node = request.expects_continue || request.upgrade;
+    let waits_for_node = request.expects_continue || request.upgrade || grpc.is_some();
     if !is_missing || waits_for_node || !matches!(replay, Replay::Whole) {
         return Continue(());
     }
-    let max = context.worker.with_view(|view| view.pool(&target.pool).map_or(0, |pool| pool.pool.buffer));
+    let of_pool = |view: &View| view.pool(&target.pool).map(|pool| (pool.pool.buffer, pool.pool.http2));
+    let (max, is_http2) = context.worker.with_view(of_pool).unwrap_or_default();
     let is_too_long = matches!(request.length, Length::Counted(length) if length > max);
     if is_too_long || BUFFERED.load(Relaxed) >= BODY_BUFFERS_BYTES_MAX {
         return Continue(());
     }
     // On the heap, so that other requests do not need the memory.
-    Box::pin(read_body(connection, usize::try_from(max).unwrap_or(usize::MAX))).await?;
+    Box::pin(read_body(connection, usize::try_from(max).unwrap_or(usize::MAX), is_http2)).await?;
     let ClientConnection { client, exchange, .. } = connection;
     // Some applications know no chunks, and take a body without a length for an empty one.
     if exchange.request.length == Length::Chunked && exchange.upload.is_done() && exchange.upload.trailers().is_empty()
@@ -98,8 +100,8 @@ pub(super) async fn read_body_ahead(
 }
 
 /// Reads the body of the request, until it ends or has more than `max` bytes, or there is no memory left for it. The
-/// node gets the rest as it arrives.
-async fn read_body(connection: &mut ClientConnection<'_>, max: usize) -> ControlFlow<Reply> {
+/// node gets the rest as it arrives. `is_http2`: the node gets it over HTTP/2.
+async fn read_body(connection: &mut ClientConnection<'_>, max: usize, is_http2: bool) -> ControlFlow<Reply> {
     let ClientConnection { context, client, timer, exchange } = connection;
     let Exchange { request, routed, upload, body_memory, .. } = exchange;
     let (settings, began) = (context.settings, sys::now());
@@ -110,7 +112,7 @@ async fn read_body(connection: &mut ClientConnection<'_>, max: usize) -> Control
         _ => (0, Some(began + UNKNOWN_LENGTH_WAIT)),
     };
     upload.start_replay_copy(usize::try_from(expected).unwrap_or(0));
-    let copies = if routed.keeps_body_copy(request) { 2 } else { 1 };
+    let copies = if is_http2 || routed.keeps_body_copy(request) { 2 } else { 1 };
     let mut deadlines = BodyDeadlines::new(began, None);
     poll_fn(|cx| {
         loop {

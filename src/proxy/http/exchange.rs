@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use super::body::{Decoder, Encoder};
 use super::body_buffer::BodyMemory;
+use super::grpc::GrpcCall;
 use super::message::{Length, RequestHead, ResponseHead};
 use super::response::count_response;
 use super::routing::RoutingResult;
@@ -28,6 +29,8 @@ pub(crate) struct Exchange {
     pub(crate) upload: Pump,
     /// Moves the response to the client.
     pub(crate) download: Pump,
+    /// The state of a gRPC call; `None`: the request is none.
+    pub(super) grpc: Option<GrpcCall>,
     /// Time at which the head of the request was complete.
     pub(crate) began: Instant,
     /// Data for the access log and traces. `None` if neither is enabled.
@@ -45,6 +48,7 @@ impl Exchange {
             body_memory: BodyMemory::default(),
             upload: Pump::new(Decoder::Ended, Encoder::Plain),
             download: Pump::new(Decoder::Ended, Encoder::Plain),
+            grpc: None,
             began: now,
             note: is_recorded.then(Box::default),
         }

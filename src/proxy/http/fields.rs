@@ -199,6 +199,11 @@ impl Fields {
 
     /// Appends a field to the message head.
     pub(crate) fn push(&mut self, name: &[u8], value: &[u8]) {
+        self.push_classified(name, value);
+    }
+
+    /// Appends a field to the message head, and returns which one it is.
+    pub(crate) fn push_classified(&mut self, name: &[u8], value: &[u8]) -> KnownField {
         let name_start = self.bytes.len();
         self.bytes.extend_from_slice(name);
         let value_start = self.bytes.len();
@@ -211,6 +216,7 @@ impl Fields {
             known,
             dropped: false,
         });
+        known
     }
 
     /// Appends a field that this peer sets itself. Unlike a field of a client with the same name, it is always
@@ -309,7 +315,22 @@ pub(crate) fn is_token(bytes: &[u8]) -> bool {
 }
 
 pub(crate) fn is_token_byte(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte)
+    static IS_TOKEN_BYTE: [bool; 256] = {
+        let (mut table, mut byte) = ([false; 256], b'!');
+        while byte <= b'~' {
+            table[byte as usize] =
+                !matches!(byte, b'"' | b'(' | b')' | b',' | b'/' | b':'..=b'@' | b'['..=b']' | b'{' | b'}');
+            byte += 1;
+        }
+        table
+    };
+    IS_TOKEN_BYTE[usize::from(byte)]
+}
+
+/// Returns true if every byte is allowed in the value of a header field (RFC 9110 section 5.5).
+pub(crate) fn is_field_value(value: &[u8]) -> bool {
+    // Without an early end, many bytes are checked at once.
+    value.iter().fold(true, |is_valid, &byte| is_valid & ((byte >= 0x20 && byte != 0x7f) | (byte == b'\t')))
 }
 
 #[cfg(test)]

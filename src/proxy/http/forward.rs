@@ -258,7 +258,7 @@ fn write_node_fields(
             known => !known.is_hop_by_hop() && !field.dropped,
         };
         if passes && !edits.is_some_and(|edits| edits.removes(field.name)) {
-            out.forwarded_field(field, false);
+            out.forwarded_field(field, response.is_http2);
         }
     }
     if let Some(edits) = edits {

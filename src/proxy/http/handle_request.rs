@@ -9,6 +9,7 @@ use super::exchange::Exchange;
 use super::external_auth;
 use super::fallback::forward_with_fallback;
 use super::forward;
+use super::grpc;
 use super::health_endpoint;
 use super::local_reply::{LocalReply, StatusReply};
 use super::mirror;
@@ -27,6 +28,7 @@ pub(super) async fn handle_request(connection: &mut ClientConnection<'_>) -> Con
     let connection = &mut *guard.0;
     connection.exchange.began = sys::now();
     access_log_record::begin_trace(&connection.context, &mut connection.exchange);
+    grpc::begin_call(connection);
     let mut is_new = true;
     let reply = loop {
         match run_steps(connection, is_new).await {
@@ -40,6 +42,7 @@ pub(super) async fn handle_request(connection: &mut ClientConnection<'_>) -> Con
         // The upgraded connection keeps its concurrency permits.
         exchange.record(|note| note.is_open = false);
     } else {
+        grpc::end_call(&context.listener.counts, exchange);
         mirror::send_copies(context, exchange);
         exchange.routed.permits.clear();
         access_log_record::record_request(context, exchange);

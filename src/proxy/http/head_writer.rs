@@ -48,7 +48,7 @@ impl<'o> HeadWriter<'o> {
         // Formatting a number takes longer than the rest of the line. A status has three digits.
         let digits = [100, 10, 1].map(|place| b"0123456789"[usize::from(status / place % 10)]);
         if self.is_http2 {
-            return self.field(b":status", &digits);
+            return hpack::encode_status(&digits, self.out);
         }
         self.out.extend_from_slice(b"HTTP/1.1 ");
         self.out.extend_from_slice(&digits);

@@ -7,10 +7,11 @@ use super::encoded_message::EncodedMessage;
 use super::error_pages::{self, ErrorPages};
 use super::external_auth::AuthorizationResponse;
 use super::fields::Fields;
+use super::grpc;
 use super::head_writer::HeadWriter;
 use super::message::{Method, RequestError, RequestHead};
 use super::routing::FieldEdits;
-use crate::model::FixedResponse;
+use crate::model::{FixedResponse, GrpcStatus};
 use crate::request_limits;
 
 /// A local reply with a text of this program.
@@ -51,6 +52,7 @@ impl StatusReply {
         reason: "the upstream server was taken out of service before it responded",
         retry_after_s: None,
     };
+    pub(crate) const IDLE: Self = Self { status: 504, reason: "no data was sent for too long", retry_after_s: None };
     pub(crate) const NOT_WEBSOCKET: Self =
         Self { status: 502, reason: "the response is not a WebSocket handshake", retry_after_s: None };
     pub(crate) const HEAD_TIMEOUT: Self =
@@ -92,6 +94,8 @@ pub(crate) enum LocalReply {
     Checked(AuthorizationResponse),
     /// An error page that replaces the response of a node, with the fields to keep from that response.
     Instead(StatusReply, Fields),
+    /// The end of a gRPC call with this status and message.
+    Grpc(GrpcStatus, &'static str),
 }
 
 impl LocalReply {
@@ -101,6 +105,7 @@ impl LocalReply {
             Self::Redirect(status, _) => *status,
             Self::Fixed(response) => response.status,
             Self::Checked(refused) => refused.status,
+            Self::Grpc(..) => 200,
         }
     }
 
@@ -111,6 +116,7 @@ impl LocalReply {
             Self::Redirect(..) => "redirected by a routing rule",
             Self::Fixed(_) => "fixed response of a routing rule",
             Self::Checked(_) => "rejected by the authorization server",
+            Self::Grpc(_, reason) => reason,
         }
     }
 
@@ -131,6 +137,7 @@ impl LocalReply {
             Self::Redirect(..) => ("", Cow::Borrowed(&[])),
             Self::Fixed(response) => (&response.content_type, response.body.as_bytes().into()),
             Self::Checked(refused) => ("", Cow::Borrowed(&refused.body)),
+            Self::Grpc(..) => ("application/grpc", Cow::Borrowed(&[])),
         }
     }
 
@@ -153,6 +160,9 @@ impl LocalReply {
             }
             Self::Instead(_, fields) | Self::Checked(AuthorizationResponse { fields, .. }) => {
                 fields.iter().for_each(|kept| field(kept.name, kept.value));
+            }
+            Self::Grpc(status, reason) => {
+                grpc::status_fields(*status, reason).iter().for_each(|of_call| field(of_call.name, of_call.value));
             }
             Self::Redirect(..) | Self::Fixed(_) => {}
         }
@@ -210,7 +220,7 @@ impl From<RequestError> for StatusReply {
 /// Returns the reason phrase of a status: from RFC 9110 section 15, from RFC 6585 for 428, 429, 431 and 511, and from
 /// RFC 8297, 8470, 7725, 7540 and 5842 for other common statuses. Returns an empty phrase for all others, which RFC
 /// 9112 section 4 allows.
-fn reason_phrase(status: u16) -> &'static str {
+pub(crate) fn reason_phrase(status: u16) -> &'static str {
     match status {
         200 => "OK",
         201 => "Created",

@@ -4,6 +4,7 @@ use std::fmt;
 
 use super::fields::{Fields, KnownField, list_elements};
 use crate::buffer;
+use crate::model::Pool;
 use crate::model::bounds::REPLAY_BYTES_MAX;
 
 /// A request method, as far as the proxy has to distinguish methods.
@@ -66,7 +67,7 @@ pub(crate) enum Length {
     Counted(u64),
     /// The length is unknown, and the last chunk or the end of the HTTP/2 stream marks the end of the body.
     Chunked,
-    /// The body ends when the connection closes. Only responses can have such a body.
+    /// The body ends with the connection, or with the HTTP/2 stream of the node. Only responses can have such a body.
     UntilClose,
 }
 
@@ -103,6 +104,11 @@ impl RequestHead {
         self.fields.clear_and_shrink();
     }
 
+    /// Returns true if the nodes of this pool get the request over HTTP/2. Only HTTP/1.1 can change its protocol.
+    pub(crate) fn goes_over_http2(&self, pool: &Pool) -> bool {
+        pool.http2 && !self.upgrade
+    }
+
     /// Sets the length of a body for which the client has announced none.
     pub(crate) fn set_length(&mut self, bytes: u64) {
         self.length = if bytes == 0 { Length::None } else { Length::Counted(bytes) };
@@ -134,6 +140,8 @@ pub(crate) struct ResponseHead {
     pub(crate) reason: Vec<u8>,
     pub(crate) fields: Fields,
     pub(crate) length: Length,
+    /// True if the node has sent it over HTTP/2.
+    pub(crate) is_http2: bool,
     /// True if the node wants to keep the connection open.
     pub(crate) persistent: bool,
     /// Value of `Content-Length`. Responses to HEAD and 304 responses can have one without a body.

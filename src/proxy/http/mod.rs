@@ -34,6 +34,7 @@ pub(crate) mod external_auth;
 mod fallback;
 pub(crate) mod fields;
 pub(crate) mod forward;
+mod grpc;
 pub(crate) mod h1;
 pub(crate) mod h2;
 pub(crate) mod handle_request;

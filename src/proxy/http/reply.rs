@@ -6,6 +6,7 @@ use super::client_connection::{ClientConnection, ConnectionAction};
 use super::encoded_message::EncodedMessage;
 use super::exchange::{Exchange, Replay, UpstreamRequest};
 use super::forward;
+use super::grpc;
 use super::h2::websocket;
 use super::local_reply::{LocalReply, StatusReply};
 use super::message::Length;
@@ -13,6 +14,7 @@ use super::response::{count_response, forward_response};
 use super::static_files::{FoundFile, send_file};
 use crate::access_log::ExchangeEnd;
 use crate::listener_counters::increment;
+use crate::stream::Framed;
 use crate::sys;
 
 /// The reply that the steps of a request have found.
@@ -41,29 +43,39 @@ pub(super) async fn send_reply(connection: &mut ClientConnection<'_>, mut reply:
     if exchange.request.is_http2 && exchange.request.upgrade {
         reply = replace_false_websocket(exchange, reply);
     }
-    let local = match reply {
-        Reply::Node(upstream) if exchange.response.status == 101 => {
-            return Box::pin(switch_protocols(connection, upstream)).await;
-        }
-        Reply::Node(upstream) => match forward_response(connection, upstream).await {
-            Ok(next) => return next,
-            Err(error) => {
-                connection.exchange.request.persistent = false;
-                LocalReply::Status(error)
+    loop {
+        let exchange = &mut connection.exchange;
+        let local = match reply {
+            Reply::Node(upstream) if exchange.response.status == 101 => {
+                return Box::pin(switch_protocols(connection, upstream)).await;
             }
-        },
-        Reply::Local(local) => local,
-        Reply::Last(error) => {
-            exchange.request.persistent = false;
-            LocalReply::Status(error)
+            Reply::Node(upstream) => match forward_response(connection, upstream).await {
+                Ok(next) => return next,
+                Err(instead) => {
+                    reply = instead;
+                    continue;
+                }
+            },
+            Reply::File(file) => return Box::pin(send_file(connection, *file)).await,
+            Reply::Local(local) => Some(local),
+            Reply::Last(error) => {
+                exchange.request.persistent = false;
+                Some(LocalReply::Status(error))
+            }
+            Reply::ClientGone => None,
+        };
+        let local = match exchange.grpc {
+            Some(call) => call.reply_after_deadline(sys::now()).or(local.map(grpc::convert_reply)),
+            None => local,
+        };
+        if let Some(local) = local {
+            return Box::pin(send_local_reply(connection, &local)).await;
         }
-        Reply::File(file) => return Box::pin(send_file(connection, *file)).await,
-        Reply::ClientGone => {
+        if exchange.download.progress() == 0 {
             exchange.record(|note| note.status = None);
-            return record_disconnect(connection);
         }
-    };
-    Box::pin(send_local_reply(connection, &local)).await
+        return record_disconnect(connection);
+    }
 }
 
 /// Replaces a reply that an HTTP/2 client would take for a WebSocket, although no node has accepted one. The node is
@@ -99,6 +111,15 @@ async fn send_local_reply(connection: &mut ClientConnection<'_>, reply: &LocalRe
     let (worker, listener, settings) = (context.worker, context.listener, context.settings);
     let may_persist = exchange.request.persistent && context.keeps_connection();
     let unread = short_unread_body(exchange).filter(|_| may_persist);
+    if let (LocalReply::Grpc(status, reason), Some(call)) = (reply, &mut exchange.grpc) {
+        call.status = Some(*status);
+        // The response of the node has begun, so the status follows it.
+        if exchange.download.bytes_written() > 0 {
+            exchange.record(|note| note.own = Some(reason));
+            let is_sent = client.io.send_end(&grpc::status_fields(*status, reason)).is_ok();
+            return if is_sent { ConnectionAction::Close } else { ConnectionAction::Abort };
+        }
+    }
     increment(&listener.counts.answers_own);
     let message = worker.with_date(sys::now(), |date| {
         let edits = exchange.routed.local_reply_edits(listener, &exchange.request, settings);

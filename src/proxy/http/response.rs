@@ -12,11 +12,12 @@ use super::client_connection::{ClientConnection, ConnectionAction, ConnectionCon
 use super::compress::{self, Codec};
 use super::exchange::{Exchange, UpstreamRequest};
 use super::forward::{self, ResponsePlan};
+use super::grpc;
 use super::h1::error::ProtocolError;
 use super::invalid_responses::{log_rejected_response, log_tolerated_response};
 use super::local_reply::StatusReply;
 use super::message::Length;
-use super::reply::record_disconnect;
+use super::reply::Reply;
 use crate::access_log::ExchangeEnd;
 use crate::client_disconnect::{ClientPresence, HALF_CLOSED_TIMEOUT, LOOK_INTERVAL};
 use crate::copy::{PumpError, PumpSide};
@@ -52,19 +53,19 @@ impl ForwardingResult {
     }
 }
 
-/// Forwards the response whose head was received. Returns the error for the client if the response fails before the
-/// client has got any of it.
+/// Forwards the response whose head was received. If it fails, returns the reply that can still take its place: the
+/// client has got none of it, or gets the status of a gRPC call after it.
 pub(super) async fn forward_response(
     connection: &mut ClientConnection<'_>,
     mut upstream: UpstreamRequest,
-) -> Result<ConnectionAction, StatusReply> {
+) -> Result<ConnectionAction, Reply> {
     let ClientConnection { context, exchange, .. } = &mut *connection;
     let upload_open = !exchange.upload.is_done();
     // A client that waits for 100 (Continue) and gets a final response may send its body or not.
     let may_persist = exchange.request.persistent
         && context.keeps_connection()
         && !(upload_open && exchange.request.expects_continue);
-    let decoder = upstream.connection.body_decoder(&upstream.picked, &exchange.response);
+    let decoder = upstream.connection.body_decoder(&upstream.picked, &exchange.response, exchange.request.is_http2);
     let now = sys::now();
     let plan = start_response(context, exchange, decoder, may_persist, now);
     // With a `Content-Length`, chunks or frames, the client detects by itself that a response is incomplete.
@@ -81,7 +82,7 @@ pub(super) async fn forward_response(
         };
         (forwarder.run().await, forwarder.progressed, forwarder.client_ended)
     };
-    count_response(connection.exchange.response.status, &upstream.picked);
+    count_response(grpc::status_for_node(&connection.exchange), &upstream.picked);
     count_bytes(&connection.context, &connection.exchange, &upstream.picked);
     if client_ended {
         connection.end_after_pipelined_requests();
@@ -95,6 +96,7 @@ pub(super) async fn forward_response(
                 // connection.
                 connection.exchange.response.persistent = false;
             }
+            grpc::record_status(&mut connection.exchange);
             return Ok(finish_request(connection, upstream, plan, ended).await);
         }
         ForwardingResult::Cut(error) => {
@@ -110,7 +112,7 @@ pub(super) async fn forward_response(
             }
             if is_malformed { StatusReply::MALFORMED } else { StatusReply::BROKEN }
         }
-        ForwardingResult::ClientGone => return Ok(record_disconnect(connection)),
+        ForwardingResult::ClientGone => return Err(Reply::ClientGone),
         ForwardingResult::Drained => {
             count_closed_by_drain(connection.context.listener, &upstream.picked.node().live);
             StatusReply::DRAINED
@@ -124,11 +126,14 @@ pub(super) async fn forward_response(
                 increment(&counts.timeouts);
                 counts.count_incomplete_response(exchange.response.status);
             }
-            return Ok(ConnectionAction::Abort);
+            if exchange.grpc.is_none() {
+                return Ok(ConnectionAction::Abort);
+            }
+            StatusReply::IDLE
         }
     };
-    if connection.exchange.download.bytes_written() == 0 {
-        return Err(error);
+    if connection.exchange.download.bytes_written() == 0 || connection.exchange.grpc.is_some() {
+        return Err(Reply::Last(error));
     }
     Ok(if cut_shows { ConnectionAction::Close } else { ConnectionAction::Abort })
 }
@@ -159,14 +164,15 @@ pub(super) fn start_response(
 /// Returns the codec for the body if it is compressed.
 fn apply_response_settings(context: &ConnectionContext<'_>, exchange: &mut Exchange) -> Option<Codec> {
     let ConnectionContext { worker, listener, settings, .. } = *context;
-    let Exchange { request, response, routed, .. } = exchange;
+    let Exchange { request, response, routed, grpc, .. } = exchange;
     let is_over_tls = routed.scheme(listener).is_secure();
     for (name, value) in routed.security_headers(settings).fields(is_over_tls) {
         if response.fields.first_value(name.as_bytes()).is_none() {
             response.fields.push(name.as_bytes(), value.as_bytes());
         }
     }
-    let compression = settings.compression.as_ref()?;
+    // gRPC has its own compression.
+    let compression = settings.compression.as_ref().filter(|_| grpc.is_none())?;
     let enabled = routed.decision.routes().filter_map(|route| route.then.compression).last();
     if enabled == Some(false) { None } else { compress::start_compression(compression, worker, request, response) }
 }

@@ -21,6 +21,8 @@ pub(crate) enum AttemptError {
     /// A reused connection was closed before the response began. The node may have closed it as idle while the request
     /// was on its way. [`AttemptError::is_node_failure`] decides whether this is a failure of the node.
     StaleConnection,
+    /// The node has refused the HTTP/2 stream, or its connection has ended before the node got the stream.
+    Unprocessed,
     /// The connection was lost before the head of the response was complete.
     Broken,
     /// The head of the response did not arrive in time.
@@ -52,7 +54,7 @@ impl AttemptError {
     /// for long enough to be closed for that. `idle_time`: how long it was idle; `None`: it was new.
     pub(crate) fn is_node_failure(self, method: &Method, is_replayable: bool, idle_time: Option<Duration>) -> bool {
         match self {
-            Self::Drained => false,
+            Self::Drained | Self::Unprocessed => false,
             Self::StaleConnection => {
                 permitted_retry(self, method, is_replayable) == RetryTarget::No
                     || idle_time.is_some_and(|idle| KEPT_OPEN.contains(&idle))
@@ -70,7 +72,8 @@ impl From<&ConnectError> for AttemptError {
             | ConnectError::Timeout(_)
             | ConnectError::Late(_)
             | ConnectError::NoAddress
-            | ConnectError::Tls(_) => Self::Connect,
+            | ConnectError::Tls(_)
+            | ConnectError::Http2(_) => Self::Connect,
         }
     }
 }
@@ -92,8 +95,8 @@ pub(crate) fn permitted_retry(failure: AttemptError, method: &Method, is_replaya
     match failure {
         AttemptError::Connect | AttemptError::LocalConnect => RetryTarget::OtherNode,
         AttemptError::Loop => RetryTarget::No,
-        _ if !method.is_idempotent() || !is_replayable => RetryTarget::No,
-        AttemptError::StaleConnection => RetryTarget::SameNode,
+        _ if !is_replayable || !(method.is_idempotent() || failure == AttemptError::Unprocessed) => RetryTarget::No,
+        AttemptError::StaleConnection | AttemptError::Unprocessed => RetryTarget::SameNode,
         AttemptError::Broken
         | AttemptError::Timeout
         | AttemptError::Malformed
@@ -109,7 +112,7 @@ mod tests {
     #[test]
     fn only_safe_retries_are_permitted() {
         use AttemptError::{
-            Broken, Connect, Drained, LocalConnect, Loop, Malformed, StaleConnection, Timeout, Unavailable,
+            Broken, Connect, Drained, LocalConnect, Loop, Malformed, StaleConnection, Timeout, Unavailable, Unprocessed,
         };
         use RetryTarget::{No, OtherNode, SameNode};
         let get = Method::Get;
@@ -122,6 +125,8 @@ mod tests {
             (LocalConnect, &post, false, OtherNode),
             (StaleConnection, &get, true, SameNode),
             (StaleConnection, &post, true, No),
+            (Unprocessed, &post, true, SameNode),
+            (Unprocessed, &get, false, No),
             (Broken, &get, true, OtherNode),
             (Broken, &get, false, No),
             (Broken, &post, true, No),

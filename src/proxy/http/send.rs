@@ -18,7 +18,7 @@ use super::local_reply::StatusReply;
 use super::retry::AttemptError;
 use super::silent_nodes::{SilenceAction, SilenceMonitor};
 use super::upload::{BodyDeadlines, prepare_upload, reply_for_body_error};
-use super::upstream_connection::reject_response;
+use super::upstream_connection::{UpstreamConnection, reject_response};
 use crate::balance::RetryPermit;
 use crate::client_disconnect::{ClientPresence, HALF_CLOSED_TIMEOUT};
 use crate::copy::{PumpError, PumpSide};
@@ -56,9 +56,12 @@ pub(super) async fn send_request(
     elsewhere: &AlternativeFinder<'_>,
     hedged: &mut HedgedRequests,
 ) -> SendResult {
+    let started = sys::now();
+    if let Some(call) = connection.exchange.grpc {
+        call.lower_timeout(&mut connection.exchange.request, started);
+    }
     prepare_upload(&connection.context, &mut connection.exchange, upstream);
     upstream.picked.count_request();
-    let started = sys::now();
     let response_timeout = upstream.picked.pool().pool.response_timeout;
     let continue_by = connection.exchange.request.expects_continue.then(|| started + response_timeout);
     let mut sending = RequestSender {
@@ -301,11 +304,13 @@ impl RequestSender<'_, '_> {
         }
     }
 
-    /// Returns true if the client must reach `body_rate_min` now.
+    /// Returns true if the client must reach `body_rate_min` now. The messages of a gRPC stream may be rare.
     fn enforces_body_rate(&self) -> bool {
-        let context = &self.connection.context;
-        context.settings.body_rate_always
-            || is_near_capacity(context.listener, &context.worker.shared.cap, &self.upstream.picked)
+        let ClientConnection { context, exchange, .. } = &*self.connection;
+        let is_stream = exchange.grpc.is_some() && self.upstream.connection.stream.io.is_http2();
+        !is_stream
+            && (context.settings.body_rate_always
+                || is_near_capacity(context.listener, &context.worker.shared.cap, &self.upstream.picked))
     }
 
     /// Handles the end of a timeout. Returns `None` if the request continues with a new timeout.
@@ -445,7 +450,8 @@ impl RequestSender<'_, '_> {
             increment(&context.listener.failures.answers_malformed);
             return SendResult::Failed(failure, StatusReply::MALFORMED);
         }
-        if let (AttemptError::StaleConnection, Some(idle_time)) = (failure, self.upstream.connection.idle_time) {
+        let UpstreamConnection { idle_time, stream, .. } = &self.upstream.connection;
+        if let (AttemptError::StaleConnection, Some(idle_time), false) = (failure, *idle_time, stream.io.is_http2()) {
             context.worker.idle.borrow_mut().record_unexpected_close(&self.upstream.picked.node().live, idle_time);
         }
         SendResult::Failed(failure, StatusReply::BROKEN)

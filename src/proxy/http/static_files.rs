@@ -250,7 +250,7 @@ fn set_response_head(exchange: &mut Exchange, head: &http::response::Parts, cach
     response.status = head.status.as_u16();
     response.reason.clear();
     response.reason.extend_from_slice(head.status.canonical_reason().unwrap_or_default().as_bytes());
-    response.persistent = true;
+    (response.persistent, response.is_http2) = (true, false);
     let mut length = None;
     for (name, value) in &head.headers {
         match *name {

@@ -2,6 +2,7 @@
 //! mirroring. The request is complete before it is sent, and the response is complete before it is used.
 
 use std::future::poll_fn;
+use std::rc::Rc;
 use std::time::Instant;
 
 use tokio::time::timeout_at;
@@ -20,7 +21,7 @@ use super::retry::AttemptError;
 use super::routing::FieldEdits;
 use super::upstream_connection::{UpstreamConnection, reject_response};
 use crate::attempts::Attempts;
-use crate::connect::{report_node_connect_failure, reuse_or_connect};
+use crate::connect::{ConnectionNeeds, report_node_connect_failure, reuse_or_connect};
 use crate::listener_counters::increment;
 use crate::model::bounds::INTERIM_ANSWERS_MAX;
 use crate::sys;
@@ -42,12 +43,12 @@ impl Subrequest {
         picked: &PickedNode,
         target: (&[u8], Option<&FieldEdits<'_>>),
     ) -> Self {
-        let is_http2 = false;
+        let is_http2 = request.goes_over_http2(&picked.pool().pool);
         let head = |out: &mut Vec<u8>| {
             forward::write_head_for_node(context, request, picked, target, HeadWriter::new(is_http2, out));
         };
         let encoded = EncodedMessage::new(head, body, Encoder::new(request.length, is_http2));
-        Self { request: RequestHead { method: request.method.clone(), ..RequestHead::default() }, encoded }
+        Self { request: RequestHead { method: request.method.clone(), is_http2, ..RequestHead::default() }, encoded }
     }
 }
 
@@ -73,7 +74,7 @@ pub(super) struct SubrequestResponse {
 /// `fresh_only` is true. Counts failures of the node. The caller counts what they mean for the client request.
 /// `alternatives`: see [`reuse_or_connect`].
 pub(super) async fn send(
-    worker: &Worker,
+    worker: &Rc<Worker>,
     picked: &PickedNode,
     message: &Subrequest,
     fresh_only: bool,
@@ -81,8 +82,9 @@ pub(super) async fn send(
     (body_handling, until): (BodyHandling, Instant),
 ) -> Result<SubrequestResponse, AttemptError> {
     let live = &picked.node().live;
-    let options = (message.request.method.is_idempotent(), fresh_only);
-    let opened = timeout_at(until.into(), reuse_or_connect(worker, picked, options, alternatives)).await;
+    let RequestHead { method, is_http2, .. } = &message.request;
+    let needs = ConnectionNeeds { is_http2: *is_http2, is_replayable: method.is_idempotent(), fresh_only };
+    let opened = timeout_at(until.into(), reuse_or_connect(worker, picked, needs, alternatives)).await;
     let mut connection = match opened {
         Ok(Ok((opened, idle_time))) => UpstreamConnection::new(picked, opened, idle_time),
         Ok(Err(error)) => {
@@ -106,6 +108,8 @@ pub(super) async fn send(
             }
             return Ok(response);
         }
+        // This is the second time, so another node gets the request.
+        Ok(Err(AttemptError::Unprocessed)) if fresh_only => AttemptError::Connect,
         Ok(Err(failure)) => failure,
         Err(_) => {
             increment(&live.counts.timeouts);
@@ -148,7 +152,7 @@ async fn exchange(
             _ => return Err(reject_response(picked, ProtocolError::TooManyInterimResponses)),
         }
     }
-    let mut decoder = connection.body_decoder(picked, &head);
+    let mut decoder = connection.body_decoder(picked, &head, false);
     let take = |data: &[u8]| match body_handling {
         BodyHandling::Bytes(max) if body.len() + data.len() > max => {
             body.clear();

@@ -9,6 +9,7 @@ use super::forward;
 use super::h1::error::ProtocolError;
 use super::head_writer::HeadWriter;
 use super::local_reply::StatusReply;
+use super::message::Length;
 use super::silent_nodes::SilenceMonitor;
 use crate::client_disconnect::LOOK_INTERVAL;
 use crate::copy::{Pump, PumpError, PumpSide};
@@ -31,7 +32,8 @@ pub(super) fn prepare_upload(context: &ConnectionContext<'_>, exchange: &mut Exc
     if edits.is_some() || routed.requires_authorization {
         upload.drop_trailers();
     }
-    let keeps_copy = routed.keeps_body_copy(request);
+    // A node may refuse any request over HTTP/2 without processing it.
+    let keeps_copy = routed.keeps_body_copy(request) || (is_http2 && request.length != Length::None);
     match replay_copy {
         Some(body) => upload.continue_body(body, keeps_copy),
         None if keeps_copy => upload.start_replay_copy(0),

@@ -28,7 +28,7 @@ use super::retry::AttemptError;
 use super::send::{self, SendResult};
 use super::upstream_connection::UpstreamConnection;
 use crate::client_disconnect::run_until_disconnect;
-use crate::connect::reuse_or_connect;
+use crate::connect::{ConnectionNeeds, reuse_or_connect};
 use crate::pick::NoNodeError;
 use crate::sys;
 use crate::upstream_target::UpstreamTarget;
@@ -97,8 +97,13 @@ async fn try_node(
 ) -> NextAttempt {
     let (worker, exchange) = (connection.context.worker, &mut connection.exchange);
     access_log_record::record_attempt(worker, exchange, &picked, request.attempts.repeated_attempts());
-    let options = (exchange.request.is_always_replayable(), request.fresh_only);
-    let opened = match reuse_or_connect(worker, &picked, options, Some(request.pick_parameters())).await {
+    let is_http2 = exchange.request.goes_over_http2(&picked.pool().pool);
+    let needs = ConnectionNeeds {
+        is_http2,
+        is_replayable: exchange.request.is_always_replayable(),
+        fresh_only: request.fresh_only,
+    };
+    let opened = match reuse_or_connect(worker, &picked, needs, Some(request.pick_parameters())).await {
         Ok((opened, idle_time)) => UpstreamConnection::new(&picked, opened, idle_time),
         Err(error) => return Box::pin(request.decide_after_connect_error(connection, picked, error)).await,
     };

@@ -11,8 +11,9 @@ use rustls::ClientConfig;
 use super::body::Decoder;
 use super::h1::error::{ProtocolError, Tolerance};
 use super::h1::response::ResponseReader;
+use super::h2::StreamError;
 use super::invalid_responses::log_rejected_response;
-use super::message::{RequestHead, ResponseHead};
+use super::message::{Length, RequestHead, ResponseHead};
 use super::retry::AttemptError;
 use crate::buffer::BufferPool;
 use crate::stream::{BufferedStream, Stream};
@@ -49,6 +50,16 @@ impl UpstreamConnection {
         request: &RequestHead,
         response: &mut ResponseHead,
     ) -> Poll<Result<(), AttemptError>> {
+        if let Stream::Http2(stream) = &mut self.stream.io {
+            let polled = ready!(stream.poll_response(cx, request, response));
+            self.has_received |= polled.is_ok();
+            return Poll::Ready(polled.map_err(|error| match error {
+                StreamError::Unprocessed if !self.has_received => AttemptError::Unprocessed,
+                StreamError::Unprocessed | StreamError::Reset => AttemptError::Broken,
+                StreamError::Lost => self.report_loss(picked),
+                StreamError::Malformed(error) => reject_response(picked, error),
+            }));
+        }
         loop {
             match self.heads.read_head(self.stream.input.filled(), request, response) {
                 Ok(Some(length)) => {
@@ -78,9 +89,14 @@ impl UpstreamConnection {
         self.heads.tolerated_error()
     }
 
-    /// Returns the decoder for the body of the response whose head was received.
-    pub(super) fn body_decoder(&self, picked: &PickedNode, response: &ResponseHead) -> Decoder {
-        Decoder::for_response(response.length, Tolerance::for_pool(&picked.pool().pool))
+    /// Returns the decoder for the body of the response whose head was received. Over HTTP/2, trailers can follow a
+    /// body with a length too, and are read if `with_trailers` is true.
+    pub(super) fn body_decoder(&self, picked: &PickedNode, response: &ResponseHead, with_trailers: bool) -> Decoder {
+        let is_http2 = self.stream.io.is_http2();
+        match response.length {
+            Length::Counted(_) if is_http2 && with_trailers => Decoder::UntilEnd(None),
+            length => Decoder::for_response(length, Tolerance::for_pool(&picked.pool().pool)),
+        }
     }
 
     /// Keeps the connection for the next request, after a complete request and a complete response that permits it.

@@ -109,11 +109,12 @@ fn server_span(trace: &RequestTrace, request: &LoggedRequest<'_>, record: &Acces
     add("server.address", (!host.is_empty()).then(|| truncated_text(host)));
     add("user_agent.original", request.fields.first_value_including_dropped(b"user-agent").map(truncated_text));
     add("http.response.status_code", note.status.map(AttributeValue::from));
+    add("rpc.grpc.status_code", note.grpc_status.map(|status| u16::from(status.code()).into()));
     add("evenkeel.route", record.route.map(RouteName::as_str).map(AttributeValue::from));
     add("evenkeel.pool", note.pool.as_ref().map(|pool| pool.as_str().into()));
     add("evenkeel.node", note.node.as_ref().map(|node| node.as_str().into()));
     add("evenkeel.own", note.own.map(AttributeValue::from));
-    let error = match (note.status, note.end) {
+    let error = match (note.server_error().or(note.status), note.end) {
         (Some(status @ 500..), _) => Some(status.to_string()),
         // A client may disconnect at any time, which is no error.
         (_, ExchangeEnd::Whole | ExchangeEnd::ClientGone) => None,

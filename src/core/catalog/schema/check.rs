@@ -156,6 +156,7 @@ fn read_check(s: &mut SectionReader<'_, '_, '_>, over: &Overrides) -> Check {
     let kind = read_kind(s, check_type);
     correct_hints(s, check_type);
     let check = s.with_condition(check_type != Some(CheckType::None), "a type other than \"none\"", |s| Check {
+        http2: false,
         name: s.read_key_with_derived_default(
             "name",
             &name_type(),

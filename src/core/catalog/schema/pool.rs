@@ -300,6 +300,7 @@ fn find_http_only_keys(s: &SectionReader<'_, '_, '_>, pool: &Pool) -> Vec<(Value
         ("avoid_silent_nodes", true),
         ("avoid_failing_nodes", true),
         ("accept_invalid_responses", true),
+        ("http2", true),
         ("max_body", true),
         ("buffer", true),
     ];

@@ -57,6 +57,13 @@ pub(super) fn read_request_handling(s: &mut SectionReader<'_, '_, '_>, pool: Poo
              timeouts, broken connections) or is far slower, and none for 30 s or longer to a node that fails most of \
              them. See docs/operating/errors.md.",
         ),
+        http2: s.read_key(
+            "http2",
+            &Bool,
+            pool.http2,
+            "Sends requests and HTTP checks to the nodes over HTTP/2, as gRPC servers need it: negotiated by ALPN over \
+             TLS, otherwise in clear text. Requests share connections. WebSockets always use HTTP/1.1.",
+        ),
         accept_invalid_responses: s.read_key(
             "accept_invalid_responses",
             &Bool,

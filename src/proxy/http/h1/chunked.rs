@@ -6,9 +6,8 @@
 use std::io::Write;
 
 use super::error::{ProtocolError, Tolerance};
-use super::head::is_field_value;
 use crate::http::body::{DecodeStep, add_trailer};
-use crate::http::fields::{Fields, is_token};
+use crate::http::fields::{Fields, is_field_value, is_token};
 use crate::http::head_writer::HeadWriter;
 use crate::model::bounds::{CHUNK_EXTENSION_BYTES_MAX, HEAD_FIELDS_MAX, TRAILER_BYTES_MAX};
 

@@ -1,4 +1,4 @@
-//! Errors in HTTP/1.1 messages. Some of them are tolerated in responses of nodes.
+//! Errors in HTTP messages. Some of them are tolerated in responses of nodes.
 
 use std::fmt;
 
@@ -59,6 +59,8 @@ pub(crate) enum ProtocolError {
     Trailer,
     TrailerTooLong,
     Incomplete,
+    /// A frame of HTTP/2 that is not allowed at this point of its stream.
+    Frames,
     /// A request body that exceeds `max_body`.
     BodyTooLarge,
     /// A transfer coding other than `chunked`, which this proxy does not decode.
@@ -100,6 +102,7 @@ impl ProtocolError {
             Self::Trailer => "malformed trailer section",
             Self::TrailerTooLong => "trailer section is too long",
             Self::Incomplete => "the connection ended before the end of the message",
+            Self::Frames => "an HTTP/2 frame is not allowed at this point of the stream",
             Self::BodyTooLarge => "the body is too large",
             Self::UnsupportedCoding => "Transfer-Encoding contains another coding than chunked",
         }

@@ -10,7 +10,7 @@ const LENGTH_DIGITS_MAX: usize = 18;
 
 /// Returns the value of `Content-Length`, if it is present. Lists, signs and repeated fields are errors, even if all
 /// values are equal: another program may use the first or the last one.
-fn content_length(fields: &Fields) -> Result<Option<u64>, ProtocolError> {
+pub(crate) fn content_length(fields: &Fields) -> Result<Option<u64>, ProtocolError> {
     let mut values = fields.values(KnownField::ContentLength);
     let Some(value) = values.next() else { return Ok(None) };
     if values.next().is_some() {
@@ -116,7 +116,7 @@ pub(crate) fn request_body_length(head: &RequestHead) -> Result<Length, RequestE
 }
 
 /// Stores the length of a response body in `head`, and returns the error that was tolerated for it.
-pub(super) fn set_response_body_length(
+pub(crate) fn set_response_body_length(
     request: &RequestHead,
     is_http10: bool,
     tolerance: Tolerance,

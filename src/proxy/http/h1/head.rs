@@ -6,7 +6,7 @@ use httparse::{Header, Status};
 
 use super::error::{ProtocolError, Tolerance};
 use super::framing;
-use crate::http::fields::{Fields, KnownField, is_token, is_token_byte, list_elements};
+use crate::http::fields::{Fields, KnownField, is_field_value, is_token, is_token_byte, list_elements};
 use crate::http::message::{Method, RequestError, RequestHead};
 use crate::model::bounds::{HEAD_BYTES_MAX, HEAD_FIELDS_MAX, HOST_BYTES_MAX, TARGET_BYTES_MAX};
 
@@ -205,11 +205,6 @@ pub(super) fn copy_fields(parsed: &[Header<'_>], fields: &mut Fields) -> Result<
         fields.push(field.name.as_bytes(), field.value.trim_ascii());
     }
     Ok(())
-}
-
-/// Returns true if every byte is allowed in the value of a header field (RFC 9110 section 5.5).
-pub(crate) fn is_field_value(value: &[u8]) -> bool {
-    value.iter().all(|&byte| (byte >= 0x20 && byte != 0x7f) || byte == b'\t')
 }
 
 /// Parses the request target (RFC 9112 section 3.2), and determines the host that the request is for.

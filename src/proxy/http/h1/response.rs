@@ -7,8 +7,8 @@ use httparse::{ParserConfig, Status};
 
 use super::error::{ProtocolError, Tolerance};
 use super::framing;
-use super::head::{HeadScanner, ScanResult, copy_fields, downgrade_to_http11, is_field_value};
-use crate::http::fields::{KnownField, is_token, list_elements};
+use super::head::{HeadScanner, ScanResult, copy_fields, downgrade_to_http11};
+use crate::http::fields::{KnownField, is_field_value, is_token, list_elements};
 use crate::http::message::{RequestHead, ResponseHead};
 use crate::model::Pool;
 use crate::model::bounds::HEAD_FIELDS_MAX;
@@ -169,7 +169,7 @@ fn parse_lines_and_version(bytes: &[u8], head: &mut ResponseHead) -> Result<u8, 
     if !bytes.starts_with(b"HTTP/1.") || status < 100 {
         return Err(ProtocolError::StatusLine);
     }
-    head.status = status;
+    (head.status, head.is_http2) = (status, false);
     head.reason.clear();
     head.reason.extend_from_slice(parsed.reason.unwrap_or_default().as_bytes());
     copy_fields(parsed.headers, &mut head.fields)?;

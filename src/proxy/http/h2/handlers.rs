@@ -9,6 +9,7 @@ use std::task::{Context, Poll, Waker};
 
 use tokio::task::JoinSet;
 
+use super::block::HeaderBlock;
 use super::head;
 use super::stream::H2Stream;
 use crate::http::access_log_record;
@@ -150,9 +151,13 @@ async fn handle_streams(stream: H2Stream, mut busy: BusyGuard) {
 async fn handle_stream(connection: &mut ClientConnection<'_>) -> ConnectionAction {
     let ClientConnection { context, client, exchange, .. } = &mut *connection;
     let Stream::Http2(stream) = &mut client.io else { return ConnectionAction::Abort };
-    let Some((parts, has_ended)) = stream.take_head() else { return ConnectionAction::Abort };
-    let parsed = head::parse_head(&parts, has_ended, &mut context.worker.rng.borrow_mut(), &mut exchange.request);
-    drop(parts);
+    let parse = |block: &mut HeaderBlock| {
+        head::parse_request(block, &mut context.worker.rng.borrow_mut(), &mut exchange.request)
+    };
+    // A stream is accepted together with its head.
+    let Poll::Ready(Ok(parsed)) = stream.poll_head(&Context::from_waker(Waker::noop()), parse) else {
+        return ConnectionAction::Abort;
+    };
     if let Err(refusal) = parsed {
         increment(&context.listener.counts.requests_refused);
         let next = Box::pin(send_reply(connection, Reply::Last(refusal.into()))).await;

@@ -1,23 +1,21 @@
-//! Converts the head of an HTTP/2 request (RFC 9113 section 8) to a [`RequestHead`].
+//! Converts a received head of HTTP/2 (RFC 9113 section 8) to the common model.
 //!
-//! The h2 crate has already checked the frames, the case of names, the pseudo-header fields and connection-specific
-//! fields. This module applies the rules of HTTP/1.1 to everything that a node or a route could read in two ways.
+//! `block.rs` has already checked the names, the pseudo-header fields and connection-specific fields. This module
+//! applies the rules of HTTP/1.1 to everything that a node or a route could read in two ways.
 
-use ::http::Method as WireMethod;
-use ::http::request::Parts;
-use h2::ext::Protocol;
-
+use super::block::{HeaderBlock, Pseudo};
 use super::websocket;
-use crate::http::fields::KnownField;
+use crate::http::fields::{Field, KnownField};
+use crate::http::h1::error::{ProtocolError, Tolerance};
 use crate::http::h1::{framing, head as h1};
-use crate::http::message::{Length, Method, RequestError, RequestHead};
+use crate::http::local_reply::reason_phrase;
+use crate::http::message::{Length, Method, RequestError, RequestHead, ResponseHead};
 use crate::model::bounds::{HEAD_FIELDS_MAX, TARGET_BYTES_MAX};
 use crate::sys::Rng;
 
-/// Parses the head of an HTTP/2 request. `has_ended` is true if no body follows.
-pub(super) fn parse_head(
-    parts: &Parts,
-    has_ended: bool,
+/// Parses the head of a request into `head`, which gets the memory of its fields.
+pub(super) fn parse_request(
+    block: &mut HeaderBlock,
     rng: &mut Rng,
     head: &mut RequestHead,
 ) -> Result<(), RequestError> {
@@ -25,30 +23,31 @@ pub(super) fn parse_head(
     let RequestHead { mut target, mut authority, mut fields, .. } = std::mem::take(head);
     target.clear();
     authority.clear();
-    fields.clear();
-    let method = Method::from_token(parts.method.as_str().as_bytes());
+    std::mem::swap(&mut fields, &mut block.fields);
+    let method = Method::from_token(block.get(Pseudo::Method).unwrap_or(b"GET"));
     *head = RequestHead { is_http2: true, method, target, authority, fields, ..RequestHead::default() };
-    let is_websocket = match parts.method {
-        WireMethod::TRACE => return Err(RequestError::new(405, "TRACE is not allowed")),
-        WireMethod::CONNECT => {
-            // The node gets a GET request. The client reads an error response like one to GET.
-            head.method = Method::Get;
-            let protocol = parts.extensions.get::<Protocol>();
-            let protocol = protocol.ok_or(RequestError::new(405, "CONNECT is not allowed"))?;
-            // RFC 9220 section 3 defines this status for an unknown protocol.
-            if protocol.as_str() != "websocket" {
-                return Err(RequestError::new(501, "the protocol is not supported"));
-            }
-            if has_ended {
-                return Err(RequestError::bad_request("the stream of a WebSocket request must stay open"));
-            }
-            true
+    if block.is_too_large() {
+        return Err(RequestError::new(431, "request head is too large"));
+    }
+    if block.was_padded {
+        return Err(RequestError::bad_request("malformed field value"));
+    }
+    let is_websocket = head.method == Method::Connect;
+    match (&head.method, block.get(Pseudo::Protocol)) {
+        (Method::Trace, _) => return Err(RequestError::new(405, "TRACE is not allowed")),
+        (Method::Connect, None) => return Err(RequestError::new(405, "CONNECT is not allowed")),
+        (Method::Connect, Some(b"websocket")) if block.ends_stream => {
+            return Err(RequestError::bad_request("the stream of a WebSocket request must stay open"));
         }
-        _ => false,
-    };
-    parse_target(parts, head)?;
-    parse_fields(parts, head)?;
-    set_body_length(has_ended, is_websocket, head)?;
+        // The node gets a GET request. The client reads an error response like one to GET.
+        (Method::Connect, Some(b"websocket")) => head.method = Method::Get,
+        // RFC 9220 section 3 defines this status for an unknown protocol.
+        (Method::Connect, Some(_)) => return Err(RequestError::new(501, "the protocol is not supported")),
+        _ => {}
+    }
+    parse_target(block, head)?;
+    complete_fields(head)?;
+    set_body_length(block.ends_stream, is_websocket, head)?;
     if is_websocket {
         websocket::add_handshake(head, rng);
     }
@@ -57,13 +56,13 @@ pub(super) fn parse_head(
 }
 
 /// Parses the target and the host of an HTTP/2 request (RFC 9113 section 8.3.1).
-fn parse_target(parts: &Parts, head: &mut RequestHead) -> Result<(), RequestError> {
+fn parse_target(block: &HeaderBlock, head: &mut RequestHead) -> Result<(), RequestError> {
     // Some proxies that terminate TLS before this peer send the scheme of their client, others their own. So
     // `RequestOrigin` determines the scheme.
-    if parts.uri.scheme_str().is_some_and(|scheme| !matches!(scheme, "http" | "https")) {
+    if !matches!(block.get(Pseudo::Scheme), Some(b"http" | b"https")) {
         return Err(RequestError::bad_request("the scheme is neither http nor https"));
     }
-    let target = parts.uri.path_and_query().map_or("", |path| path.as_str()).as_bytes();
+    let target = block.get(Pseudo::Path).unwrap_or_default();
     if target.len() > TARGET_BYTES_MAX {
         return Err(RequestError::new(414, "request target is too long"));
     }
@@ -73,14 +72,14 @@ fn parse_target(parts: &Parts, head: &mut RequestHead) -> Result<(), RequestErro
     }
     head.target.extend_from_slice(target);
 
-    let mut hosts = parts.headers.get_all(::http::header::HOST).iter().map(::http::HeaderValue::as_bytes);
+    let mut hosts = head.fields.values(KnownField::Host);
     let host = hosts.next();
     if hosts.next().is_some() {
         return Err(RequestError::bad_request("more than one Host header"));
     }
-    let authority = parts.uri.authority().map(|authority| authority.as_str().as_bytes());
+    let authority = block.get(Pseudo::Authority);
     // A host with the default port of the scheme is the same one (RFC 9110 section 4.2.3).
-    let default_port: &[u8] = if parts.uri.scheme_str() == Some("https") { b":443" } else { b":80" };
+    let default_port: &[u8] = if block.get(Pseudo::Scheme) == Some(b"https") { b":443" } else { b":80" };
     let without_port = |host| <[u8]>::strip_suffix(host, default_port).unwrap_or(host);
     match (authority, host) {
         (None, None) => return Err(RequestError::bad_request("the request has no host")),
@@ -97,36 +96,24 @@ fn parse_target(parts: &Parts, head: &mut RequestHead) -> Result<(), RequestErro
     Ok(())
 }
 
-fn parse_fields(parts: &Parts, head: &mut RequestHead) -> Result<(), RequestError> {
-    // All `cookie` fields count as one. The maximum size of a head limits them.
-    let crumbs = parts.headers.get_all(::http::header::COOKIE).iter().count();
-    if parts.headers.len() - crumbs.saturating_sub(1) > HEAD_FIELDS_MAX {
+/// Gives a request the fields that it would have in HTTP/1.1: a `Host` with its authority, and a single `Cookie`, of
+/// which several are parts (RFC 9113 section 8.2.3).
+fn complete_fields(head: &mut RequestHead) -> Result<(), RequestError> {
+    let is_cookie = |field: &Field<'_>| field.name == b"cookie";
+    if head.fields.iter().filter(is_cookie).count() > 1 || head.fields.values(KnownField::Host).next().is_some() {
+        let received = std::mem::take(&mut head.fields);
+        for field in received.iter().filter(|field| !is_cookie(field) && field.known != KnownField::Host) {
+            head.fields.push(field.name, field.value);
+        }
+        let cookies: Vec<&[u8]> = received.iter().filter(is_cookie).map(|field| field.value).collect();
+        if !cookies.is_empty() {
+            head.fields.push(b"cookie", &cookies.join(&b"; "[..]));
+        }
+    }
+    if head.fields.iter().count() > HEAD_FIELDS_MAX {
         return Err(RequestError::new(431, "request head has too many fields"));
     }
-    // Code that looks for the host in the fields finds it there in every version of HTTP.
     head.fields.push(b"host", &head.authority);
-    let mut cookies: Vec<u8> = Vec::new();
-    for (name, value) in &parts.headers {
-        let (name, value) = (name.as_str().as_bytes(), value.as_bytes());
-        // RFC 9113 section 8.2.1 forbids white space at the start and end of a value.
-        if value.trim_ascii().len() != value.len() {
-            return Err(RequestError::bad_request("malformed field value"));
-        }
-        match name {
-            b"host" => {}
-            b"cookie" => {
-                // Several `cookie` fields are parts of a single one (RFC 9113 section 8.2.3).
-                if !cookies.is_empty() {
-                    cookies.extend_from_slice(b"; ");
-                }
-                cookies.extend_from_slice(value);
-            }
-            _ => head.fields.push(name, value),
-        }
-    }
-    if !cookies.is_empty() {
-        head.fields.push(b"cookie", &cookies);
-    }
     Ok(())
 }
 
@@ -145,6 +132,24 @@ fn set_body_length(has_ended: bool, is_tunnel: bool, head: &mut RequestHead) -> 
         (false, declared) => declared,
     };
     Ok(())
+}
+
+/// Parses the head of the response to this request into `head`, which gets the memory of its fields.
+pub(super) fn parse_response(
+    block: &mut HeaderBlock,
+    request: &RequestHead,
+    head: &mut ResponseHead,
+) -> Result<(), ProtocolError> {
+    head.status = block.status().filter(|status| *status < 600).ok_or(ProtocolError::StatusCode)?;
+    head.reason.clear();
+    head.reason.extend_from_slice(reason_phrase(head.status).as_bytes());
+    std::mem::swap(&mut head.fields, &mut block.fields);
+    if head.fields.iter().count() > HEAD_FIELDS_MAX {
+        return Err(ProtocolError::TooManyFields);
+    }
+    // A stream is not used again.
+    (head.is_http2, head.persistent) = (true, false);
+    framing::set_response_body_length(request, false, Tolerance::Unambiguous, head).map(drop)
 }
 
 #[cfg(test)]

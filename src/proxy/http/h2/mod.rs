@@ -1,17 +1,26 @@
-//! HTTP/2 for clients (RFC 9113), with the h2 crate. Each stream is handled as one request, by the same code as an
-//! HTTP/1.1 request.
+//! HTTP/2 (RFC 9113). Each stream is handled as one request, by the same code as an HTTP/1.1 request.
 //!
-//! `connection.rs` drives one connection, and `handlers.rs` has the tasks for its streams. `stream.rs` is such a stream.
-//! `wire.rs` and `floods.rs` see the bytes before the h2 crate does.
+//! The codec does no I/O: `session.rs` has the state of a connection, `frame.rs` and `hpack.rs` the formats, `block.rs`
+//! the checks of heads, and `floods.rs` a limit for frames without content. `transport.rs` connects a session to its
+//! socket, and `stream.rs` to a request.
+//!
+//! `connection.rs` serves the connection of a client, and `handlers.rs` has the tasks for its streams. `node.rs`
+//! is a connection to a node.
 
+mod block;
 mod connection;
 mod floods;
+mod frame;
 mod handlers;
 mod head;
 pub(super) mod hpack;
+mod node;
+mod session;
 mod stream;
+mod transport;
 pub(super) mod websocket;
-mod wire;
 
 pub(crate) use connection::{PREFACE_HEAD, serve};
+pub(crate) use node::SharedConnection;
+pub(crate) use session::StreamError;
 pub(crate) use stream::H2Stream;

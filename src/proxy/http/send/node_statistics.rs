@@ -1,6 +1,7 @@
 //! Records the result of a request in the statistics of its node.
 
 use super::{RequestSender, SendResult, UploadState};
+use crate::http::grpc;
 use crate::http::invalid_responses::log_tolerated_response;
 use crate::http::retry::AttemptError;
 use crate::listener_counters::increment;
@@ -30,7 +31,7 @@ impl RequestSender<'_, '_> {
             (SendResult::Answered, UploadState::Ended(ended)) => {
                 let now = sys::now();
                 let time = now.saturating_duration_since(*ended);
-                node.live.record_response_time(self.connection.exchange.response.status, time);
+                node.live.record_response_time(grpc::status_for_node(&self.connection.exchange), time);
                 node.live.note_response(*ended, now);
                 self.upstream.picked.pool().live.times.note(time);
             }

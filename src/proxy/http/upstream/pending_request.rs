@@ -16,6 +16,7 @@ use crate::http::local_reply::{LocalReply, StatusReply};
 use crate::http::pick_inputs::PickInputs;
 use crate::http::reply::Reply;
 use crate::http::retry::{self, AttemptError, RetryTarget};
+use crate::listener_counters::increment;
 use crate::pick::{NoNodeError, pick_next_now, pick_now, pick_or_wait};
 use crate::sys;
 use crate::upstream_target::UpstreamTarget;
@@ -24,6 +25,9 @@ use crate::view::{AttemptedNodes, PickRequest, PickedNode, UnavailableError};
 /// Minimum and maximum pause before a request is sent again. There is no pause if nothing was sent and a healthy node
 /// is available.
 const RETRY_PAUSE: (Duration, Duration) = (Duration::from_millis(25), Duration::from_millis(250));
+/// Number of times that a request is sent to the same node again because it was not processed. Some servers end each
+/// connection after a number of requests, so a request may meet several ends in a row.
+const REFUSALS_MAX: u8 = 8;
 
 /// A request to which the client has no response yet.
 pub(super) struct PendingRequest<'w> {
@@ -33,6 +37,8 @@ pub(super) struct PendingRequest<'w> {
     pub(super) attempts: Attempts,
     /// True if the next attempt needs a new connection, because the node has closed an idle one.
     pub(super) fresh_only: bool,
+    /// Number of times that nodes have not processed the HTTP/2 stream of the request.
+    refusals: u8,
 }
 
 /// The decision about the response of a node.
@@ -50,7 +56,7 @@ impl<'w> PendingRequest<'w> {
     /// Creates a request to the pool of `target` that no node has received yet.
     pub(super) fn new(target: &'w UpstreamTarget<'w>, inputs: &'w PickInputs) -> Self {
         let pick_request = inputs.pick_request(target);
-        Self { target, inputs, pick_request, attempts: Attempts::default(), fresh_only: false }
+        Self { target, inputs, pick_request, attempts: Attempts::default(), fresh_only: false, refusals: 0 }
     }
 
     /// Prepares the search for another node, in case this one responds to no request.
@@ -177,10 +183,17 @@ impl<'w> PendingRequest<'w> {
         &mut self,
         connection: &mut ClientConnection<'_>,
         picked: PickedNode,
-        failure: AttemptError,
+        mut failure: AttemptError,
         reply: StatusReply,
     ) -> NextAttempt {
         let exchange = &mut connection.exchange;
+        if failure == AttemptError::Unprocessed && exchange.replay.is_replayable() {
+            self.refusals = self.refusals.saturating_add(1);
+            if self.refusals > REFUSALS_MAX {
+                increment(&picked.node().live.counts.connect_failures);
+                failure = AttemptError::Connect;
+            }
+        }
         exchange.record(|note| note.record_failed_attempt(reply.reason));
         let failed = Break(PoolOutcome::Failed(failure, reply));
         match retry::permitted_retry(failure, &exchange.request.method, exchange.replay.is_replayable()) {

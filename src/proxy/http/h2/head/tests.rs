@@ -1,5 +1,3 @@
-use ::http::Request;
-
 use super::*;
 
 /// A request; `has_ended`: the stream ends with the head.
@@ -18,16 +16,23 @@ impl Default for TestRequest<'_> {
 }
 
 fn read(request: &TestRequest<'_>) -> Result<RequestHead, u16> {
-    let mut builder = Request::builder().method(request.method).uri(request.uri);
-    for (name, value) in request.fields {
-        builder = builder.header(*name, *value);
-    }
-    let (mut parts, ()) = builder.body(()).unwrap().into_parts();
-    if let Some(protocol) = request.protocol {
-        parts.extensions.insert(Protocol::from_static(protocol));
+    let (scheme, rest) = request.uri.split_once("://").unwrap_or(("https", request.uri));
+    let (authority, path) = rest.split_at(rest.find(['/', '*']).unwrap_or(rest.len()));
+    let protocol = request.protocol.unwrap_or_default();
+    let pseudo = [
+        (":method", request.method),
+        (":scheme", scheme),
+        (":authority", authority),
+        (":path", path),
+        (":protocol", protocol),
+    ];
+    let mut block = HeaderBlock::default();
+    block.ends_stream = request.has_ended;
+    for (name, value) in pseudo.iter().filter(|(_, value)| !value.is_empty()).chain(request.fields) {
+        block.add(name.as_bytes(), value.as_bytes()).unwrap();
     }
     let mut head = RequestHead::default();
-    parse_head(&parts, request.has_ended, &mut Rng::from_seed(1), &mut head).map_err(|error| error.status)?;
+    parse_request(&mut block, &mut Rng::from_seed(1), &mut head).map_err(|error| error.status)?;
     Ok(head)
 }
 
@@ -48,7 +53,7 @@ fn a_head_is_converted_to_http1_fields() {
         ..TestRequest::default()
     };
     let head = read(&request).unwrap();
-    assert_eq!(fields(&head), ["host: x.test:8443", "accept: */*", "te: trailers", "cookie: a=1; b=2; c=3"]);
+    assert_eq!(fields(&head), ["accept: */*", "te: trailers", "cookie: a=1; b=2; c=3", "host: x.test:8443"]);
     assert_eq!((&head.target[..], &head.authority[..]), (&b"/a/b?c=d%20"[..], &b"x.test:8443"[..]));
     assert_eq!((head.method, head.length, head.is_http2), (Method::Get, Length::None, true));
     assert!(!head.upgrade && !head.expects_continue);
@@ -94,24 +99,15 @@ fn invalid_targets_and_unsupported_methods_are_rejected() {
         ("GET", &long, Some(414)),
         ("TRACE", "https://x.test/", Some(405)),
         ("CONNECT", "x.test:443", Some(405)),
+        ("OPTIONS", "https://x.test*", None),
+        ("GET", "https://x.test*", Some(400)),
     ] {
-        let Ok(_) = uri.parse::<::http::Uri>() else { continue };
         assert_eq!(
             rejection_status(&TestRequest { method, uri, ..TestRequest::default() }),
             status,
             "{method} {uri:.40}"
         );
     }
-    let parse_asterisk = |method| {
-        let mut parts = Request::new(()).into_parts().0;
-        parts.method = method;
-        parts.uri = "*".parse().unwrap();
-        parts.headers.insert("host", "x.test".parse().unwrap());
-        let mut head = RequestHead::default();
-        parse_head(&parts, true, &mut Rng::from_seed(1), &mut head).map(|_| head.target).map_err(|error| error.status)
-    };
-    assert_eq!(parse_asterisk(WireMethod::OPTIONS), Ok(b"*".to_vec()));
-    assert_eq!(parse_asterisk(WireMethod::GET), Err(400));
 }
 
 #[test]

@@ -1,0 +1,301 @@
+//! Handles the frames that arrive on a connection. An error in one message resets its stream. An error in the frames
+//! themselves ends the connection.
+
+use std::time::Instant;
+
+use super::{Phase, Role, SHUTDOWN_PING, Session, StreamError};
+use crate::http::h1::error::ProtocolError;
+use crate::http::h1::framing;
+use crate::http::h2::block::HeaderBlock;
+use crate::http::h2::frame::{ErrorCode, Frame, PAYLOAD_BYTES_MAX, PREFACE, U31_MAX, flag, kind, setting};
+use crate::model::bounds::{H2_CONNECTION_WINDOW_BYTES, H2_STREAMS_MAX, HEAD_BYTES_MAX, INTERIM_ANSWERS_MAX};
+
+/// Maximum size of an encoded header block in bytes. Up to this size, a head that is too large fails only its request.
+const BLOCK_BYTES_MAX: usize = 4 * HEAD_BYTES_MAX;
+
+/// The first frames of a header block.
+#[derive(Debug)]
+pub(super) struct PartialBlock {
+    id: u32,
+    ends_stream: bool,
+    bytes: Vec<u8>,
+}
+
+/// What a received frame has done.
+enum Effect {
+    /// It has carried a part of a message, or permits more of one.
+    Useful,
+    /// It has only cost work.
+    Idle,
+}
+
+impl Session {
+    /// Handles the complete frames at the start of `input`, and returns their length. An error ends the connection.
+    pub(crate) fn receive(&mut self, input: &[u8], now: Instant) -> Result<usize, ErrorCode> {
+        let mut rest = input;
+        if self.phase == Phase::Preface {
+            if !input.starts_with(&PREFACE[..input.len().min(PREFACE.len())]) {
+                return Err(ErrorCode::Protocol);
+            }
+            let Some(frames) = input.get(PREFACE.len()..) else { return Ok(0) };
+            (rest, self.phase) = (frames, Phase::Settings);
+        }
+        while let Some(frame) = Frame::take(&mut rest)? {
+            if let Effect::Idle = self.receive_frame(frame)? {
+                self.idle_frames.count(now)?;
+            }
+        }
+        Ok(input.len() - rest.len())
+    }
+
+    fn receive_frame(&mut self, frame: Frame<'_>) -> Result<Effect, ErrorCode> {
+        let is_known_stream = frame.id % 2 == 1 && frame.id <= self.last_id;
+        let is_in_place = match frame.kind {
+            _ if self.phase == Phase::Settings => {
+                frame.kind == kind::SETTINGS && frame.id == 0 && !frame.has(flag::ACK)
+            }
+            kind::CONTINUATION => self.partial_block.as_ref().is_some_and(|block| block.id == frame.id),
+            _ if self.partial_block.is_some() => false,
+            kind::HEADERS => is_known_stream || (self.role == Role::Server && frame.id % 2 == 1),
+            kind::DATA | kind::RST_STREAM => is_known_stream,
+            kind::WINDOW_UPDATE => is_known_stream || frame.id == 0,
+            kind::SETTINGS | kind::PING | kind::GOAWAY => frame.id == 0,
+            kind::PRIORITY => frame.id != 0,
+            kind::PUSH_PROMISE => false,
+            _ => true,
+        };
+        if !is_in_place {
+            return Err(ErrorCode::Protocol);
+        }
+        match frame.kind {
+            kind::DATA => return self.receive_data(frame),
+            kind::HEADERS | kind::CONTINUATION => return self.receive_fragment(frame),
+            kind::WINDOW_UPDATE => return self.receive_window_update(frame),
+            kind::RST_STREAM => self.receive_reset(frame)?,
+            kind::SETTINGS => self.receive_settings(frame)?,
+            kind::PING => self.receive_ping(frame)?,
+            kind::GOAWAY => self.receive_goaway(frame)?,
+            // Priorities are deprecated, and unknown frames must be ignored (RFC 9113 sections 5.3.2 and 5.5).
+            _ => {}
+        }
+        Ok(Effect::Idle)
+    }
+
+    /// Resets a stream because of an error of the other side.
+    fn reject_stream(&mut self, slot: usize, code: ErrorCode, error: ProtocolError) -> Effect {
+        self.reset_stream(slot, code, StreamError::Malformed(error));
+        Effect::Idle
+    }
+
+    fn receive_data(&mut self, frame: Frame<'_>) -> Result<Effect, ErrorCode> {
+        let (data, length) = (frame.content()?, u32::try_from(frame.payload.len()).unwrap_or(u32::MAX));
+        // The windows of the streams limit the memory, so a slow stream need not hold up the others.
+        self.unacknowledged += length;
+        if self.unacknowledged >= H2_CONNECTION_WINDOW_BYTES / 8 {
+            let more = std::mem::take(&mut self.unacknowledged);
+            self.write_frame(kind::WINDOW_UPDATE, 0, 0, &more.to_be_bytes());
+        }
+        let effect = if data.is_empty() { Effect::Idle } else { Effect::Useful };
+        // The other side may have sent this before it got the reset of the stream.
+        let Some(slot) = self.find_stream(frame.id) else { return Ok(effect) };
+        let stream = &mut self.slots[slot];
+        if stream.has_received_end {
+            return Ok(self.reject_stream(slot, ErrorCode::StreamClosed, ProtocolError::Frames));
+        }
+        if !stream.has_final_head {
+            return Ok(self.reject_stream(slot, ErrorCode::Protocol, ProtocolError::Frames));
+        }
+        if length > stream.receive_window {
+            return Ok(self.reject_stream(slot, ErrorCode::FlowControl, ProtocolError::Frames));
+        }
+        if stream.missing.is_some_and(|missing| missing < data.len() as u64) {
+            return Ok(self.reject_stream(slot, ErrorCode::Protocol, ProtocolError::Length));
+        }
+        stream.missing = stream.missing.map(|missing| missing - data.len() as u64);
+        stream.receive_window -= length;
+        stream.data.extend(data);
+        stream.wake();
+        if frame.has(flag::END_STREAM) {
+            return Ok(self.receive_end(slot));
+        }
+        // Padding takes a part of the window too, and nobody reads it.
+        self.raise_receive_window(slot);
+        Ok(effect)
+    }
+
+    fn receive_end(&mut self, slot: usize) -> Effect {
+        let stream = &mut self.slots[slot];
+        // A response to HEAD has a length and no body, so only the reader of a response can tell that data is missing.
+        if self.role == Role::Server && stream.missing.is_some_and(|missing| missing > 0) {
+            return self.reject_stream(slot, ErrorCode::Protocol, ProtocolError::Length);
+        }
+        stream.has_received_end = true;
+        self.close_stream_if_complete(slot);
+        Effect::Useful
+    }
+
+    /// Handles HEADERS and CONTINUATION.
+    fn receive_fragment(&mut self, frame: Frame<'_>) -> Result<Effect, ErrorCode> {
+        let (mut block, fragment) = match self.partial_block.take() {
+            Some(block) => (block, frame.payload),
+            None if frame.has(flag::END_HEADERS) => {
+                return self.receive_block(frame.id, frame.content()?, frame.has(flag::END_STREAM));
+            }
+            None => {
+                let block = PartialBlock { id: frame.id, ends_stream: frame.has(flag::END_STREAM), bytes: Vec::new() };
+                (block, frame.content()?)
+            }
+        };
+        block.bytes.extend_from_slice(fragment);
+        if block.bytes.len() > BLOCK_BYTES_MAX {
+            return Err(ErrorCode::EnhanceYourCalm);
+        }
+        if frame.has(flag::END_HEADERS) {
+            return self.receive_block(block.id, &block.bytes, block.ends_stream);
+        }
+        self.partial_block = Some(block);
+        Ok(Effect::Idle)
+    }
+
+    /// Handles a complete header block. It is decoded even if its stream is closed, because it may change the table.
+    fn receive_block(&mut self, id: u32, encoded: &[u8], ends_stream: bool) -> Result<Effect, ErrorCode> {
+        let mut block = self.spare_blocks.pop().unwrap_or_default();
+        block.ends_stream = ends_stream;
+        self.decoder.decode(encoded, |name, value| block.add(name, value)).ok_or(ErrorCode::Compression)?;
+        let slot = if id > self.last_id { self.receive_new_stream(id) } else { self.find_stream(id) };
+        let Some(slot) = slot else { return Ok(Effect::Idle) };
+        if let Err(error) = self.add_block(slot, block) {
+            return Ok(self.reject_stream(slot, ErrorCode::Protocol, error));
+        }
+        self.slots[slot].wake();
+        Ok(if ends_stream { self.receive_end(slot) } else { Effect::Useful })
+    }
+
+    /// Returns the slot for a new stream of the client, unless it is refused.
+    fn receive_new_stream(&mut self, id: u32) -> Option<usize> {
+        self.last_id = id;
+        if self.phase >= Phase::Draining || self.open_streams >= H2_STREAMS_MAX || self.requests >= 2 * H2_STREAMS_MAX {
+            self.write_frame(kind::RST_STREAM, 0, id, &(ErrorCode::RefusedStream as u32).to_be_bytes());
+            return None;
+        }
+        self.last_accepted_id = id;
+        let slot = self.add_stream(id);
+        self.accepted.push_back(slot);
+        Some(slot)
+    }
+
+    /// Adds a head or the trailers to the received message of a stream.
+    fn add_block(&mut self, slot: usize, block: Box<HeaderBlock>) -> Result<(), ProtocolError> {
+        let stream = &mut self.slots[slot];
+        if stream.has_final_head {
+            if block.is_too_large() {
+                return Err(ProtocolError::TrailerTooLong);
+            }
+            if stream.has_received_end || !block.is_trailer_section() {
+                return Err(ProtocolError::Trailer);
+            }
+            stream.trailers = Some(block);
+            return Ok(());
+        }
+        stream.has_final_head = match (self.role, block.status()) {
+            (Role::Server, _) if block.is_request() => true,
+            (Role::Client, _) if block.is_too_large() => return Err(ProtocolError::HeadTooLong),
+            (Role::Client, _) if stream.heads.len() > INTERIM_ANSWERS_MAX => {
+                return Err(ProtocolError::TooManyInterimResponses);
+            }
+            (Role::Client, Some(101)) => return Err(ProtocolError::UnexpectedUpgrade),
+            (Role::Client, Some(status)) if status >= 200 || !block.ends_stream => status >= 200,
+            _ => return Err(ProtocolError::Head),
+        };
+        // The reader of the head rejects a malformed length.
+        stream.missing = framing::content_length(&block.fields).ok().flatten();
+        stream.heads.push_back(block);
+        Ok(())
+    }
+
+    fn receive_window_update(&mut self, frame: Frame<'_>) -> Result<Effect, ErrorCode> {
+        let more = i64::from(u32::from_be_bytes(frame.fixed_payload()?) & U31_MAX);
+        if more == 0 {
+            return Err(ErrorCode::Protocol);
+        }
+        if frame.id == 0 {
+            let was_empty = self.send_window <= 0;
+            self.send_window = checked_window(self.send_window + more)?;
+            if was_empty {
+                self.wake_blocked_streams();
+            }
+        } else if let Some(slot) = self.find_stream(frame.id) {
+            let stream = &mut self.slots[slot];
+            let Ok(window) = checked_window(stream.send_window + more) else {
+                return Ok(self.reject_stream(slot, ErrorCode::FlowControl, ProtocolError::Frames));
+            };
+            stream.send_window = window;
+            stream.wake_if_blocked();
+        }
+        Ok(Effect::Useful)
+    }
+
+    fn receive_reset(&mut self, frame: Frame<'_>) -> Result<(), ErrorCode> {
+        let is_refused = u32::from_be_bytes(frame.fixed_payload()?) == ErrorCode::RefusedStream as u32;
+        if let Some(slot) = self.find_stream(frame.id) {
+            self.close_stream(slot, Some(if is_refused { StreamError::Unprocessed } else { StreamError::Reset }));
+        }
+        Ok(())
+    }
+
+    fn receive_settings(&mut self, frame: Frame<'_>) -> Result<(), ErrorCode> {
+        if frame.has(flag::ACK) {
+            return frame.fixed_payload::<0>().map(drop);
+        }
+        let (settings, []) = frame.payload.as_chunks::<6>() else { return Err(ErrorCode::FrameSize) };
+        let mut initial_window = self.initial_window;
+        for &[high, low, value @ ..] in settings {
+            match (u16::from_be_bytes([high, low]), u32::from_be_bytes(value)) {
+                (setting::HEADER_TABLE_SIZE, size) => self.must_clear_table |= size < 4_096,
+                (setting::MAX_CONCURRENT_STREAMS, streams) => self.streams_max = streams.min(H2_STREAMS_MAX),
+                (setting::INITIAL_WINDOW_SIZE, bytes) => initial_window = checked_window(bytes.into())?,
+                (setting::ENABLE_PUSH, 2..) => return Err(ErrorCode::Protocol),
+                (setting::MAX_FRAME_SIZE, bytes) if !(PAYLOAD_BYTES_MAX..1 << 24).contains(&(bytes as usize)) => {
+                    return Err(ErrorCode::Protocol);
+                }
+                _ => {}
+            }
+        }
+        let change = initial_window - std::mem::replace(&mut self.initial_window, initial_window);
+        for stream in self.slots.iter_mut().filter(|stream| stream.is_open) {
+            stream.send_window = checked_window(stream.send_window + change)?;
+            stream.wake_if_blocked();
+        }
+        self.phase = self.phase.max(Phase::Open);
+        self.write_frame(kind::SETTINGS, flag::ACK, 0, &[]);
+        Ok(())
+    }
+
+    fn receive_ping(&mut self, frame: Frame<'_>) -> Result<(), ErrorCode> {
+        let payload = frame.fixed_payload::<8>()?;
+        if !frame.has(flag::ACK) {
+            self.write_frame(kind::PING, flag::ACK, 0, &payload);
+        } else if payload == SHUTDOWN_PING && self.phase == Phase::Announced {
+            self.write_goaway(self.last_accepted_id, ErrorCode::NoError);
+            self.drain();
+        }
+        Ok(())
+    }
+
+    fn receive_goaway(&mut self, frame: Frame<'_>) -> Result<(), ErrorCode> {
+        let &[last_id @ .., _, _, _, _] = frame.payload.first_chunk::<8>().ok_or(ErrorCode::FrameSize)?;
+        let processed = 1..=u32::from_be_bytes(last_id) & U31_MAX;
+        for slot in 0..self.slots.len() {
+            if self.role == Role::Client && !processed.contains(&self.ids[slot]) {
+                self.close_stream(slot, Some(StreamError::Unprocessed));
+            }
+        }
+        self.drain();
+        Ok(())
+    }
+}
+
+/// Returns a flow-control window if it has a permitted size.
+fn checked_window(bytes: i64) -> Result<i64, ErrorCode> {
+    if bytes <= U31_MAX.into() { Ok(bytes) } else { Err(ErrorCode::FlowControl) }
+}

@@ -1,0 +1,93 @@
+//! Adds the frames of messages to the output of a connection, as far as flow control and the limits of memory permit.
+
+use super::slot::QueuedFrames;
+use super::{Session, StreamError};
+use crate::http::h2::frame::{FLAGS_AT, PAYLOAD_BYTES_MAX, flag, kind};
+use crate::http::h2::hpack;
+use crate::model::bounds::{H2_OUTPUT_BYTES_MAX, H2_SEND_BUFFER_BYTES, H2_STREAM_WINDOW_BYTES};
+
+impl Session {
+    /// Returns the id of a stream on which a message can go on.
+    fn sending_id(&self, slot: usize) -> Result<u32, StreamError> {
+        let stream = &self.slots[slot];
+        if stream.is_open && !stream.has_sent_end {
+            Ok(self.ids[slot])
+        } else {
+            Err(stream.error.unwrap_or(StreamError::Reset))
+        }
+    }
+
+    /// Returns the frames of a stream that are still in the output.
+    fn queued_frames(&self, slot: usize) -> Option<QueuedFrames> {
+        self.slots[slot].queued.filter(|queued| queued.batch == self.batch)
+    }
+
+    /// Notes that the next frame in the output is the last one of this stream so far.
+    fn note_next_frame(&mut self, slot: usize, data_bytes: usize) {
+        let data_bytes = data_bytes + self.queued_frames(slot).map_or(0, |queued| queued.data_bytes);
+        self.slots[slot].queued = Some(QueuedFrames { batch: self.batch, data_bytes, last_at: self.output.len() });
+        self.idle_frames.raise_for_sent_frame();
+    }
+
+    /// Sends an encoded head or trailer section.
+    pub(crate) fn send_block(&mut self, slot: usize, block: &[u8]) -> Result<(), StreamError> {
+        if self.sending_id(slot)? == 0 {
+            self.last_id = (self.last_id + 1) | 1;
+            (self.ids[slot], self.slots[slot].first_batch) = (self.last_id, Some(self.batch));
+        }
+        let id = self.ids[slot];
+        if std::mem::take(&mut self.must_clear_table) {
+            return self.send_block(slot, &[&[hpack::CLEAR_TABLE], block].concat());
+        }
+        self.note_next_frame(slot, 0);
+        let mut fragments = block.chunks(PAYLOAD_BYTES_MAX).peekable();
+        let mut kind = kind::HEADERS;
+        while let Some(fragment) = fragments.next() {
+            self.write_frame(kind, if fragments.peek().is_none() { flag::END_HEADERS } else { 0 }, id, fragment);
+            kind = kind::CONTINUATION;
+        }
+        Ok(())
+    }
+
+    /// Sends the beginning of `data`, and returns its length. If that is 0, the stream is woken when it can send more.
+    pub(crate) fn send_data(&mut self, slot: usize, data: &[u8]) -> Result<usize, StreamError> {
+        let id = self.sending_id(slot)?;
+        let window = usize::try_from(self.send_window.min(self.slots[slot].send_window)).unwrap_or(0);
+        let of_stream = H2_SEND_BUFFER_BYTES - self.queued_frames(slot).map_or(0, |queued| queued.data_bytes);
+        let count = data.len().min(window).min(of_stream).min(H2_OUTPUT_BYTES_MAX.saturating_sub(self.output.len()));
+        if count == 0 {
+            (self.slots[slot].is_blocked, self.has_blocked_streams) = (true, true);
+        }
+        for payload in data[..count].chunks(PAYLOAD_BYTES_MAX) {
+            self.note_next_frame(slot, payload.len());
+            self.write_frame(kind::DATA, 0, id, payload);
+        }
+        self.send_window -= count as i64;
+        self.slots[slot].send_window -= count as i64;
+        Ok(count)
+    }
+
+    /// Ends the message that is sent. If its last frame is still in the output, that frame ends it: so a head alone
+    /// remains a message without a body, which gRPC needs.
+    pub(crate) fn send_end(&mut self, slot: usize) -> Result<(), StreamError> {
+        let id = self.sending_id(slot)?;
+        match self.queued_frames(slot) {
+            Some(queued) => self.output[queued.last_at + FLAGS_AT] |= flag::END_STREAM,
+            None => self.write_frame(kind::DATA, flag::END_STREAM, id, &[]),
+        }
+        self.slots[slot].has_sent_end = true;
+        self.close_stream_if_complete(slot);
+        Ok(())
+    }
+
+    /// Lets the other side send more, once a quarter of the window of a stream was read.
+    pub(crate) fn raise_receive_window(&mut self, slot: usize) {
+        let stream = &mut self.slots[slot];
+        let unread = u32::try_from(stream.data.len()).unwrap_or(u32::MAX);
+        let read = (H2_STREAM_WINDOW_BYTES - stream.receive_window).saturating_sub(unread);
+        if read >= H2_STREAM_WINDOW_BYTES / 4 && stream.is_open && !stream.has_received_end {
+            stream.receive_window += read;
+            self.write_frame(kind::WINDOW_UPDATE, 0, self.ids[slot], &read.to_be_bytes());
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! Moves the bytes of an HTTP/2 connection between its socket and its [`Session`].
+//!
+//! Requests only add their frames to the session and wake the task of the connection. That task runs after all other
+//! requests that are ready, so one system call writes the frames of many.
+
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use tokio::io::{AsyncWrite, AsyncWriteExt};
+use tokio::time::timeout;
+
+use super::frame::ErrorCode;
+use super::session::{Role, Session};
+use crate::buffer::BufferPool;
+use crate::stream::{BufferedStream, Stream};
+use crate::sys;
+
+/// Maximum time for writing the last frames of a connection, and for the other side to close it too.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// An HTTP/2 connection. Dropping it ends its streams.
+pub(super) struct Transport {
+    pub(super) session: Rc<RefCell<Session>>,
+    socket: BufferedStream<Stream>,
+    /// The frames that are being written, from `written` on.
+    batch: Vec<u8>,
+    written: usize,
+    /// True until the socket has taken all frames, also those that TLS holds back.
+    is_writing: bool,
+    /// Number of bytes written so far. It grows while the other side reads.
+    pub(super) bytes_written: u64,
+}
+
+impl Transport {
+    /// Begins HTTP/2 on a connection. `socket` contains the bytes that were already read.
+    pub(super) fn new(role: Role, socket: BufferedStream<Stream>) -> Self {
+        let session = Rc::new(RefCell::new(Session::new(role)));
+        Self { session, socket, batch: Vec::new(), written: 0, is_writing: false, bytes_written: 0 }
+    }
+
+    /// Reads and writes what is possible now. Ready once the connection has ended, with the error of the other side if
+    /// that is the reason.
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>, buffers: &BufferPool) -> Poll<Result<(), ErrorCode>> {
+        self.session.borrow_mut().set_writer(None);
+        loop {
+            if let Poll::Ready(ended) = self.poll_read(cx, buffers) {
+                self.session.borrow_mut().close(ended.err().unwrap_or(ErrorCode::NoError));
+                return Poll::Ready(ended);
+            }
+            let has_paused = !self.session.borrow().wants_input();
+            // After an error, the input may still say which requests the other side has processed. It ends soon.
+            self.is_writing = self.poll_write(cx).is_pending();
+            let session = &mut *self.session.borrow_mut();
+            if session.has_ended() && !self.is_writing {
+                return Poll::Ready(Ok(()));
+            }
+            if !has_paused || !session.wants_input() {
+                session.set_writer(Some(cx.waker().clone()));
+                return Poll::Pending;
+            }
+        }
+    }
+
+    /// Passes the input to the session. Ready once the input has ended.
+    fn poll_read(&mut self, cx: &mut Context<'_>, buffers: &BufferPool) -> Poll<Result<(), ErrorCode>> {
+        let session = &mut *self.session.borrow_mut();
+        while session.wants_input() {
+            if !self.socket.input.is_empty() {
+                let count = session.receive(self.socket.input.filled(), sys::now())?;
+                self.socket.input.consume(count);
+            }
+            if !matches!(ready!(self.socket.poll_fill(cx, buffers)), Ok(1..)) {
+                return Poll::Ready(Ok(()));
+            }
+        }
+        Poll::Pending
+    }
+
+    /// Writes the output of the session. Ready once there is no more.
+    fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        loop {
+            if self.written == self.batch.len() {
+                self.batch.clear();
+                self.written = 0;
+                let session = &mut *self.session.borrow_mut();
+                if !session.has_output() {
+                    return Pin::new(&mut self.socket.io).poll_flush(cx);
+                }
+                session.take_output(&mut self.batch);
+            }
+            let count = ready!(Pin::new(&mut self.socket.io).poll_write(cx, &self.batch[self.written..]))?;
+            if count == 0 {
+                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+            }
+            self.written += count;
+            self.bytes_written += count as u64;
+        }
+    }
+
+    /// Returns true if frames wait for the other side to read.
+    pub(super) fn is_writing(&self) -> bool {
+        self.is_writing
+    }
+
+    /// Frees the memory that only requests need.
+    pub(super) fn shrink(&mut self) {
+        self.batch.shrink_to_fit();
+        self.session.borrow_mut().shrink();
+    }
+
+    /// Ends the open streams, writes GOAWAY and closes the connection. Further input is discarded: otherwise the kernel
+    /// would respond to it with a reset that overtakes the last frames.
+    pub(super) async fn close(mut self, buffers: &BufferPool) {
+        self.session.borrow_mut().close(ErrorCode::NoError);
+        let closed = async {
+            poll_fn(|cx| self.poll_write(cx)).await?;
+            self.socket.io.shutdown().await?;
+            loop {
+                self.socket.input.consume(self.socket.input.len());
+                if poll_fn(|cx| self.socket.poll_fill(cx, buffers)).await? == 0 {
+                    return io::Result::Ok(());
+                }
+            }
+        };
+        // Best effort: the connection is of no further use.
+        let _ = timeout(CLOSE_TIMEOUT, closed).await;
+    }
+}
+
+impl Drop for Transport {
+    fn drop(&mut self) {
+        self.session.borrow_mut().close(ErrorCode::NoError);
+    }
+}
