@@ -1,9 +1,11 @@
 """A gRPC server that speaks the standard health protocol: arguments are its address, and with TLS a certificate and its key.
 
-It has the services `shop`, which serves, and `cart`, which does not; SIGUSR1 turns both around."""
+It has the services `shop`, which serves, and `cart`, which does not; SIGUSR1 turns both around. Its service `test.Calls`
+has each kind of call, with plain bytes as messages. SIGUSR2 stops it gracefully."""
 
 import signal
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import grpc
@@ -26,10 +28,48 @@ def turn_around():
     tell()
 
 
+def echo(message, context):
+    """Returns the message, the metadata `x-note`, and the address of this server."""
+    context.send_initial_metadata([(key, value) for key, value in context.invocation_metadata() if key.startswith("x-note")])
+    context.set_trailing_metadata([("x-server", address)])
+    return message
+
+
+def fail(message, context):
+    """Ends the call with the status that the message names."""
+    context.abort(grpc.StatusCode[message.decode()], "as requested: ")
+
+
+def wait(_message, context):
+    """Never responds, and says when the call has ended."""
+    print("time left", round(min(context.time_remaining(), 99)), flush=True)
+    while context.is_active():
+        time.sleep(0.01)
+    print("call ended", flush=True)
+    return b""
+
+
+def count(message, _context):
+    """Sends the address of this server as often as the message says."""
+    for _ in range(int(message)):
+        yield address.encode()
+        time.sleep(0.01)
+
+
+CALLS = {
+    "Echo": grpc.unary_unary_rpc_method_handler(echo),
+    "Fail": grpc.unary_unary_rpc_method_handler(fail),
+    "Wait": grpc.unary_unary_rpc_method_handler(wait),
+    "Count": grpc.unary_stream_rpc_method_handler(count),
+    "Join": grpc.stream_unary_rpc_method_handler(lambda messages, _: b"".join(messages)),
+    "Chat": grpc.stream_stream_rpc_method_handler(lambda messages, _: (message.upper() for message in messages)),
+}
+
 tell()
 # Before the library starts threads, which inherit it: the signal waits until `sigwait` takes it.
-signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
-server = grpc.server(ThreadPoolExecutor(max_workers=4))
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1, signal.SIGUSR2])
+handlers = [grpc.method_handlers_generic_handler("test.Calls", CALLS)]
+server = grpc.server(ThreadPoolExecutor(max_workers=16), handlers, options=[("grpc.max_receive_message_length", -1)])
 health_pb2_grpc.add_HealthServicer_to_server(health_service, server)
 if tls:
     certificate, key = (open(file, "rb").read() for file in tls)
@@ -38,6 +78,6 @@ else:
     server.add_insecure_port(address)
 server.start()
 print("ready", flush=True)
-while True:
-    signal.sigwait([signal.SIGUSR1])
+while signal.sigwait([signal.SIGUSR1, signal.SIGUSR2]) == signal.SIGUSR1:
     turn_around()
+server.stop(grace=30).wait()

@@ -1,4 +1,4 @@
-//! Runs a gRPC server with the standard health protocol and the most widespread library (`apps/grpc_server.py`).
+//! Runs gRPC servers and clients with the most widespread library (`apps/grpc_server.py`, `apps/grpc_client.py`).
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -31,8 +31,19 @@ impl Grpc {
         self.address
     }
 
+    /// Returns the process of the server. SIGUSR2 stops it gracefully.
+    pub fn process(&mut self) -> &mut Process {
+        &mut self.process
+    }
+
     /// Inverts the health of each service.
     pub fn invert_health(&self) {
         self.process.signal(Signal::USR1);
     }
+}
+
+/// Starts a client with a scenario of `apps/grpc_client.py`. If the library is not installed, reports it and returns
+/// `None`.
+pub fn start_client(scenario: &str, peers: &[SocketAddr]) -> Option<Process> {
+    python::start("grpc_client.py", std::iter::once(scenario.to_owned()).chain(peers.iter().map(ToString::to_string)))
 }

@@ -221,7 +221,7 @@ pub(super) fn read_upstream(s: &mut SectionReader<'_, '_, '_>) -> ConnectionPool
             "idle_connections",
             &integer(0, 65_536),
             default.connections_max,
-            "Maximum number of idle connections to a node from each worker. 0 keeps none.",
+            "Maximum number of idle HTTP/1.1 connections to a node from each worker. 0 keeps none.",
         ),
         idle_timeout: s.read_key(
             "idle_timeout",

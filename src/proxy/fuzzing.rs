@@ -7,12 +7,14 @@ use super::http::fields::Fields;
 use super::http::h1::error::{ProtocolError, Tolerance};
 use super::http::h1::head::{self, HeadScanner, ScanResult};
 use super::http::h1::response::ResponseReader;
+use super::http::h2::fuzzing as h2;
 use super::http::message::{Length, RequestHead, ResponseHead};
 
 /// All decoders under test.
-pub const TARGETS: [Target; 2] = [
+pub const TARGETS: [Target; 3] = [
     Target { name: "h1_head", run: check_head, samples: sample_heads },
     Target { name: "chunked", run: check_chunked_body, samples: sample_chunked_bodies },
+    Target { name: "h2_frames", run: h2::check_frames, samples: h2::sample_frames },
 ];
 
 /// Checks that the head of a request or response is parsed alike whether it arrives at once or byte by byte.

@@ -38,7 +38,7 @@ fn wait_lines(file: &Path, count: usize) -> Vec<String> {
 }
 
 #[track_caller]
-fn wait_records(file: &Path, count: usize) -> Vec<Value> {
+pub(super) fn wait_records(file: &Path, count: usize) -> Vec<Value> {
     let parse = |line: &String| serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"));
     wait_lines(file, count).iter().map(parse).collect()
 }

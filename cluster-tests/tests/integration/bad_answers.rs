@@ -10,6 +10,7 @@
 use std::time::Duration;
 
 use cluster_tests::front::Front;
+use cluster_tests::http2::{self, Http2};
 use cluster_tests::node::{Behavior, TestNode, Then};
 use cluster_tests::peer::Peer;
 use cluster_tests::raw::{End, RawClient, ResponseError};
@@ -285,7 +286,19 @@ fn try_row(row: &Row, front: &Front, node: &TestNode, other_client: &mut RawClie
             "connection {row_connection:?} to the node served the row, {next_connection:?} the next request"
         ));
     }
-    Ok(())
+    if front.is_peer() { try_row_over_http2(row, front) } else { Ok(()) }
+}
+
+/// Returns an error if a client with HTTP/2 gets another result for this row.
+fn try_row_over_http2(row: &Row, front: &Front) -> Result<(), String> {
+    let client = Http2::connect(front.listener("web"));
+    match (&row.expected, client.run(http2::send_request(client.sender(), http2::request(row.method, "/row"), &[]))) {
+        (LocalReply(status), Ok(response)) if response.status == *status => Ok(()),
+        (Forwarded(status, body), Ok(response)) if response.status == *status && response.text() == *body => Ok(()),
+        (Incomplete, Ok(response)) if response.status == 502 => Ok(()),
+        (Incomplete, Err(error)) if error.is_reset() => Ok(()),
+        (_, found) => Err(format!("got {found:?} over HTTP/2")),
+    }
 }
 
 fn check_next_request(client: &mut RawClient, connection: &str) -> Result<(), String> {

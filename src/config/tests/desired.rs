@@ -186,7 +186,6 @@ fn pool(number: usize) -> impl Strategy<Value = String> {
         key("retries", &["0", "+3"]),
         key("avoid_silent_nodes", &["true", "false"]),
         key("avoid_failing_nodes", &["true", "false"]),
-        key("http2", &["true", "false"]),
         key("accept_invalid_responses", &["true", "false"]),
         key("host", &["\"node\""]),
         key(

@@ -11,6 +11,8 @@ mod block;
 mod connection;
 mod floods;
 mod frame;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzzing;
 mod handlers;
 mod head;
 pub(super) mod hpack;

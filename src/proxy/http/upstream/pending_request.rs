@@ -27,7 +27,7 @@ use crate::view::{AttemptedNodes, PickRequest, PickedNode, UnavailableError};
 const RETRY_PAUSE: (Duration, Duration) = (Duration::from_millis(25), Duration::from_millis(250));
 /// Number of times that a request is sent to the same node again because it was not processed. Some servers end each
 /// connection after a number of requests, so a request may meet several ends in a row.
-const REFUSALS_MAX: u8 = 8;
+const REFUSALS_MAX: u8 = 32;
 
 /// A request to which the client has no response yet.
 pub(super) struct PendingRequest<'w> {
