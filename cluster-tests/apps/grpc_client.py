@@ -31,7 +31,7 @@ def unary(channel, method):
 
 def server_of(channel):
     _, call = unary(channel, "Echo").with_call(b"x", timeout=30)
-    return dict(call.trailing_metadata())["x-server"]
+    return dict(call.trailing_metadata())["authorization"]
 
 
 def metadata(channel):
@@ -40,12 +40,12 @@ def metadata(channel):
     return message, all(field in call.initial_metadata() for field in sent)
 
 
-def chat(channel):
+def chat(channel, *sent):
     """Sends each message only after the response to the last one."""
     messages = queue.Queue()
     responses = channel.stream_stream("/test.Calls/Chat")(iter(messages.get, None), timeout=30)
     heard = []
-    for message in (b"a", b"b", b"c"):
+    for message in sent:
         messages.put(message)
         heard.append(next(responses))
     messages.put(None)
@@ -65,13 +65,14 @@ def kinds(channel):
     show("large", lambda: unary(channel, "Echo")(large) == large)
     show("server stream", lambda: len(list(channel.unary_stream("/test.Calls/Count")(b"20"))))
     show("client stream", lambda: channel.stream_unary("/test.Calls/Join")(iter([b"a", large, b"c"])) == b"a" + large + b"c")
-    show("both streams", lambda: chat(channel))
+    show("both streams", lambda: chat(channel, b"a", b"b", b"c"))
     show("error", lambda: unary(channel, "Fail")(b"NOT_FOUND"))
     show("deadline", lambda: unary(channel, "Wait")(b"", timeout=2))
     show("cancel", lambda: cancel(channel))
     show("servers", lambda: len({server_of(channel) for _ in range(12)}))
     show("blocked", lambda: unary(channel, "Blocked")(b""))
     show("too large", lambda: unary(channel, "Echo")(large * 2))
+    show("too large later", lambda: chat(channel, b"a", large, large))
     show("no node", lambda: unary(channel, "Nowhere")(b""))
 
 

@@ -31,7 +31,8 @@ def turn_around():
 def echo(message, context):
     """Returns the message, the metadata `x-note`, and the address of this server."""
     context.send_initial_metadata([(key, value) for key, value in context.invocation_metadata() if key.startswith("x-note")])
-    context.set_trailing_metadata([("x-server", address)])
+    # Over HTTP/1.1, a trailer with this name would be dropped.
+    context.set_trailing_metadata([("authorization", address)])
     return message
 
 

@@ -79,7 +79,7 @@ fn configuration(settings: &Settings) -> String {
         let listener = settings.listeners.iter().find(|listener| listener.pool == pool.name);
         let mode = listener.map_or("http", |listener| listener.protocol);
         let _ = writeln!(text, "backend {}\n mode {mode}", pool.name);
-        if mode == "http" && pool.is_checked() {
+        if mode == "http" && pool.is_checked() && !pool.uses_http2() {
             let _ = writeln!(text, " option httpchk GET /health");
         }
         let check = if pool.is_checked() { " check inter 250ms fall 2 rise 1" } else { "" };

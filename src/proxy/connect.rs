@@ -34,6 +34,9 @@ const CONNECT_TIMES: u32 = 10;
 /// Number of times that a request waits for an HTTP/2 connection that another one opens, and finds it full. Then it
 /// opens its own: the node may permit very few streams.
 const OPENING_WAITS_MAX: u32 = 3;
+/// Maximum size of a request head on a shared HTTP/2 connection. nginx responds to a field of 8 KiB by closing the
+/// connection, which would fail the requests of other clients.
+const SHARED_HEAD_BYTES_MAX: usize = 7 * 1024;
 
 /// The reason why a connection to a node could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -125,9 +128,10 @@ fn relayed_protocol(pool: &Pool, node: &Node) -> InnerProtocol {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ConnectionNeeds {
     pub(crate) is_http2: bool,
+    pub(crate) head_bytes: usize,
     /// True if the request may be sent again if the node is just closing the connection.
     pub(crate) is_replayable: bool,
-    /// True if the request has lost a connection already. It gets a new one of HTTP/1.1, and a shared one counts as new.
+    /// True if the request has lost a connection already, so it gets no idle one. A shared one counts as new.
     pub(crate) fresh_only: bool,
 }
 
@@ -136,17 +140,18 @@ pub(crate) struct ConnectionNeeds {
 pub(crate) async fn reuse_or_connect(
     worker: &Rc<Worker>,
     picked: &PickedNode,
-    ConnectionNeeds { is_http2, is_replayable, fresh_only }: ConnectionNeeds,
+    ConnectionNeeds { is_http2, head_bytes, is_replayable, fresh_only }: ConnectionNeeds,
     alternatives: Option<(&PickRequest<'_>, &Attempts)>,
 ) -> Result<(NodeConnection, Option<Duration>), ConnectError> {
     let (node, settings) = (picked.node(), &worker.shared.settings.idle);
     let protocol = if is_http2 { InnerProtocol::Http2 } else { InnerProtocol::Http };
     let tls = UpstreamTls::for_picked_node(worker, picked, protocol)?;
     let config = tls.as_ref().map(|tls| &tls.config);
+    let may_share = head_bytes <= SHARED_HEAD_BYTES_MAX;
     let reused = match (is_http2, fresh_only) {
-        (true, _) => worker.idle.borrow_mut().open_stream(node, config, sys::now(), settings),
+        (true, _) if may_share => worker.idle.borrow_mut().open_stream(node, config, sys::now(), settings),
         (false, false) => worker.idle.borrow_mut().take_reusable(node, config, sys::now(), is_replayable, settings),
-        (false, true) => None,
+        _ => None,
     };
     if let Some((connection, idle_time)) = reused {
         return Ok((connection, (!fresh_only).then_some(idle_time)));
@@ -155,7 +160,7 @@ pub(crate) async fn reuse_or_connect(
     let connecting = Box::pin(async {
         let within = picked.pool().pool.connect_timeout;
         if is_http2 {
-            let opened = timeout(within, open_shared_connection(worker, node, within, tls.as_ref())).await;
+            let opened = timeout(within, open_http2_connection(worker, node, within, tls.as_ref(), may_share)).await;
             return opened.unwrap_or(Err(ConnectError::Timeout(within)));
         }
         increment(&node.live.counts.connections);
@@ -170,18 +175,20 @@ pub(crate) async fn reuse_or_connect(
     Ok((connection?, None))
 }
 
-/// Returns a stream on a new HTTP/2 connection. Requests that arrive together wait for one that opens it.
-async fn open_shared_connection(
+/// Returns a stream on a new HTTP/2 connection. Requests that arrive together and may share it wait for one that
+/// opens it.
+async fn open_http2_connection(
     worker: &Rc<Worker>,
     node: &NodeView,
     connect_timeout: Duration,
     tls: Option<&UpstreamTls>,
+    may_share: bool,
 ) -> Result<NodeConnection, ConnectError> {
     let mut waits = 0;
     let _opening = loop {
-        let opening = worker.idle.borrow_mut().begin_opening(&node.live);
+        let opening = may_share.then(|| worker.idle.borrow_mut().begin_opening(&node.live));
         match opening {
-            Err(mut other) if waits < OPENING_WAITS_MAX => drop(other.changed().await),
+            Some(Err(mut other)) if waits < OPENING_WAITS_MAX => drop(other.changed().await),
             opening => break opening,
         }
         waits += 1;
@@ -196,7 +203,9 @@ async fn open_shared_connection(
     let connection = NodeConnection { stream, address, opened, tls };
     let stream = connection.open_stream().ok_or_else(|| io::Error::other("the node permits no HTTP/2 stream"));
     let stream = stream.map_err(ConnectError::Http2)?;
-    worker.idle.borrow_mut().share(&node.live, connection);
+    if may_share {
+        worker.idle.borrow_mut().share(&node.live, connection);
+    }
     Ok(stream)
 }
 

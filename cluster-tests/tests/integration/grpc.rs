@@ -130,6 +130,7 @@ fn each_kind_of_call_gets_its_response_or_the_right_status_at_every_peer() {
             ("servers", "3"),
             ("blocked", "PERMISSION_DENIED blocked by a routing rule"),
             ("too large", "RESOURCE_EXHAUSTED the request body is too large"),
+            ("too large later", "RESOURCE_EXHAUSTED the request body is too large"),
             ("no node", "UNAVAILABLE no upstream server is available"),
         ] {
             let found = result(&mut client, call);
@@ -153,7 +154,7 @@ fn each_kind_of_call_gets_its_response_or_the_right_status_at_every_peer() {
 }
 
 #[test]
-fn no_call_is_lost_to_a_drain_a_restart_or_a_stop_and_a_killed_node_ends_its_streams() {
+fn no_call_is_lost_to_a_drain_or_a_restart_and_a_killed_node_ends_its_streams() {
     let Some(mut setup) = Setup::start() else { return };
     let mut load = setup.client("load", &[0, 1, 2]);
     let (mut stream, server) = setup.begin_stream(1);
@@ -163,13 +164,14 @@ fn no_call_is_lost_to_a_drain_a_restart_or_a_stop_and_a_killed_node_ends_its_str
     let (mut stream, _) = setup.begin_stream(0);
     setup.command(&["restart"]);
     assert_eq!(result(&mut stream, "end"), "500", "a stream at a peer that restarts");
+    // A server of grpcio that stops cancels the calls that it has not begun yet.
+    load.signal(Signal::USR1);
+    assert_eq!(result(&mut load, "end"), "OK");
+    report::line(&format!("{} calls, none failed", result(&mut load, "calls")));
 
     let (mut stream, server) = setup.begin_stream(2);
     setup.servers[server].process().signal(Signal::USR2);
     assert_eq!(result(&mut stream, "end"), "500", "a stream at a node that stops");
-    load.signal(Signal::USR1);
-    assert_eq!(result(&mut load, "end"), "OK");
-    report::line(&format!("{} calls, none failed", result(&mut load, "calls")));
 
     let (mut stream, server) = setup.begin_stream(1);
     setup.servers[server].process().kill();
@@ -202,6 +204,7 @@ fn the_status_of_a_call_is_logged_and_counts_for_its_node() {
             .listener_line(format!("access_log = {{ to = \"file:{}\" }}", file.display())),
     );
     let client = Http2::connect(peer.listener("web"));
+    let large = "x".repeat(33_000);
     let errors = || {
         let metrics = peer.get("/metrics").text();
         let line = metrics.lines().find(|line| line.starts_with("evenkeel_node_answers_total") && line.contains("5xx"));
@@ -212,6 +215,7 @@ fn the_status_of_a_call_is_logged_and_counts_for_its_node() {
         ("Fail", "NOT_FOUND", &[], 5, None, 0.0),
         ("Fail", "INTERNAL", &[], 13, None, 1.0),
         ("Fail", "UNAVAILABLE", &[], 14, None, 2.0),
+        ("Echo", "", &[("x-note", large.as_str())], 8, Some("request head is too large"), 2.0),
         ("Wait", "", &[], 14, Some("the upstream server did not respond in time"), 2.0),
         // This client does not watch its deadline. The node does too, and may be faster on a busy machine.
         ("Wait", "", &[("grpc-timeout", "200m")], 4, Some("the deadline of the call has passed"), 2.0),

@@ -82,6 +82,19 @@ fn no_post_fails_at_a_node_that_ends_each_connection_after_some_requests() {
 }
 
 #[test]
+fn a_head_that_makes_nginx_close_its_connection_fails_no_other_request() {
+    let address = ports::free();
+    let server = format!("server {{ listen {address} http2; return 200 done; }}");
+    let Some(_node) = Nginx::start_http(&server, address) else { return };
+    let peer = Peer::start(&settings(Pool::new("web").unchecked().line("retries = 0"), [address]));
+    for (bytes, status) in [(10, 200), (7_500, 200), (9_000, 502), (10, 200)] {
+        let request = format!("GET / HTTP/1.1\r\nHost: test\r\nCookie: {}\r\n\r\n", "x".repeat(bytes));
+        assert_eq!(RawClient::connect(peer.listener("web")).request(request).expect("a response").status, status);
+    }
+    assert_eq!(node_counter(&peer, "evenkeel_node_connections_total"), 3.0, "the small heads share one");
+}
+
+#[test]
 fn websockets_use_http_1_and_a_node_without_http_2_is_named() {
     let node = TestNode::start("a");
     let mut peer = Peer::start(&settings(Pool::new("web").unchecked(), [node.address()]));

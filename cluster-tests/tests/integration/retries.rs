@@ -229,10 +229,10 @@ fn start_with_backup() -> (NodeProcess, NodeProcess, Peer) {
     start_with_check("{ type = \"http\", path = \"/health\" }")
 }
 
-/// Does the same with this health check.
+/// Does the same with this health check. Uploads are not buffered, so that they reach the node while it is frozen.
 fn start_with_check(health: &str) -> (NodeProcess, NodeProcess, Peer) {
     let (node, backup) = (NodeProcess::start("node"), NodeProcess::start("backup"));
-    let pool = Pool::new("web").checked(health).nodes([node.address()]);
+    let pool = Pool::new("web").checked(health).line("buffer = 0").nodes([node.address()]);
     let pool = pool.node(&backup.address().to_string(), &["backup = true"]);
     let peer = Peer::start(&Settings::default().serve("http", pool));
     (node, backup, peer)

@@ -258,7 +258,9 @@ fn slow_uploads_keep_nobody_else_from_their_node() {
     let node = TestNode::start("a");
     let pool = Pool::new("web").unchecked().node(&node.address().to_string(), &["max_connections = 1"]);
     let peer = Peer::start(&Settings::default().serve("http", pool));
-    let mut slow = [begin_upload(&peer, "web"), begin_upload(&peer, "web")];
+    let mut slow = [begin_upload(&peer, "web"), RawClient::connect(peer.listener("web"))];
+    slow[1].send("POST /digest HTTP/1.1\r\nHost: test\r\nExpect: 100-continue\r\nContent-Length: 20\r\n\r\n").unwrap();
+    assert_eq!(slow[1].head().expect("an interim response").status(), Ok(100));
     for client in &mut slow {
         client.send("0123456789").expect("the peer reads the first half");
     }

@@ -248,7 +248,8 @@ fn a_client_that_waits_for_100_continue_is_not_blamed_for_a_frozen_node() {
         // 408.
         let pool = |name: &str| {
             let lines = ["strategy = \"round_robin\"", "response_timeout = \"1s\"", "avoid_silent_nodes = false"];
-            lines.into_iter().fold(Pool::new(name).unchecked().line("avoid_failing_nodes = false"), Pool::line)
+            let pool = Pool::new(name).unchecked().line("avoid_failing_nodes = false").line("buffer = 0");
+            lines.into_iter().fold(pool, Pool::line)
         };
         let body_limits = ["body_rate_grace = \"700ms\"", "stream_idle_timeout = \"800ms\""];
         let mut settings = Settings::default().serve("http", pool("one").nodes([frozen.address()]));

@@ -23,6 +23,7 @@ async fn a_scrape_has_every_metric_exactly_once() {
     front.failures.timeouts_connect.store(4, Relaxed);
     front.failures.no_node.store(3, Relaxed);
     front.counts.bytes_sent.store(2, Relaxed);
+    front.counts.grpc_calls[14].store(3, Relaxed);
     let view = handles.view.load();
     let (_, node) = view.node(&"web-1".parse().unwrap()).unwrap();
     node.live.note_response_time(Duration::from_millis(2));

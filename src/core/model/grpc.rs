@@ -61,8 +61,8 @@ impl GrpcStatus {
         }
     }
 
-    /// Returns the HTTP status of the same meaning if the server has failed; `None`: it is a success, or an answer about
-    /// the call itself, such as `NOT_FOUND`.
+    /// Returns the HTTP status of the same meaning if the server has failed; `None`: it is a success, or an answer
+    /// about the call itself, such as `NOT_FOUND`.
     pub fn server_error(self) -> Option<u16> {
         match self {
             Self::UNKNOWN | Self::INTERNAL | Self::DATA_LOSS => Some(500),

@@ -2,23 +2,22 @@
 
 use super::NoRetryReason;
 use crate::http::message::{Length, RequestHead};
-use crate::http::retry::{AttemptError, RetryTarget, permitted_retry};
+use crate::http::retry::{AttemptError, RetryTarget};
 use crate::model::Pool;
 use crate::model::bounds::REPLAY_BYTES_MAX;
 
 /// Returns the reason why this request never leaves a node of the pool that does not respond. `None`: it is sent to
 /// another node if one is available.
 pub(super) fn find_no_retry_reason(request: &RequestHead, pool: &Pool) -> Option<NoRetryReason> {
-    let is_permitted = |is_replayable| {
-        permitted_retry(AttemptError::Timeout, &request.method, is_replayable) == RetryTarget::OtherNode
-    };
+    let is_permitted =
+        |is_replayable| AttemptError::Timeout.permitted_retry(&request.method, is_replayable) == RetryTarget::OtherNode;
     // Only the real request shows whether a body without `Content-Length` is too long.
     let is_too_long = matches!(request.length, Length::Counted(length) if length > REPLAY_BYTES_MAX as u64);
     if !pool.avoid_silent_nodes {
         Some(NoRetryReason::Disabled)
     } else if pool.retries == 0 {
         Some(NoRetryReason::NoRetries)
-    } else if request.expects_continue {
+    } else if request.expects_continue && !request.may_buffer_body(pool.buffer) {
         // The client sends its body only after 100 (Continue), so a node that does not respond has nothing of it.
         None
     } else if !is_permitted(true) {
@@ -49,9 +48,10 @@ mod tests {
             (Method::Put, short, false, &usual, None),
             (Method::Put, Length::Chunked, false, &usual, None),
             (Method::Put, long, false, &usual, Some(Body)),
-            (Method::Put, long, true, &usual, None),
+            (Method::Put, long, true, &usual, Some(Body)),
             (Method::Post, Length::None, false, &usual, Some(NoRetryReason::Method)),
-            (Method::Post, short, true, &usual, None),
+            (Method::Post, short, true, &usual, Some(NoRetryReason::Method)),
+            (Method::Post, Length::Counted(usual.buffer + 1), true, &usual, None),
             (Method::Get, Length::None, false, &pool(false, 2), Some(Disabled)),
             (Method::Get, Length::None, false, &pool(true, 0), Some(NoRetries)),
         ] {

@@ -105,8 +105,8 @@ impl Decoder {
 }
 
 /// Adds a received trailer field to those that are forwarded. Fields that control the processing of a message or the
-/// access to it have no effect in a trailer, and are dropped (RFC 9110 section 6.5.1). Fields for framing or routing are
-/// an error, because no legitimate sender puts them there.
+/// access to it have no effect in a trailer, and are dropped (RFC 9110 section 6.5.1). Fields for framing or routing
+/// are an error, because no legitimate sender puts them there.
 pub(crate) fn add_trailer(name: &[u8], value: &[u8], trailers: &mut Fields) -> Result<(), ProtocolError> {
     const DROPPED: [&[u8]; 6] =
         [b"authorization", b"cache-control", b"content-encoding", b"content-type", b"cookie", b"set-cookie"];

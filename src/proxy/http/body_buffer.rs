@@ -11,9 +11,11 @@ use tokio::io::sink;
 
 use super::body::{Decoder, Encoder};
 use super::client_connection::ClientConnection;
+use super::encoded_message::EncodedMessage;
 use super::exchange::{Exchange, Replay};
+use super::forward::write_interim_head;
 use super::local_reply::StatusReply;
-use super::message::Length;
+use super::message::{Length, ResponseHead};
 use super::reply::Reply;
 use super::upload::{BodyDeadlines, reply_for_body_error};
 use crate::listener_counters::increment;
@@ -77,17 +79,18 @@ pub(super) async fn read_body_ahead(
         Length::Counted(length) => (client.input.len() as u64) < length,
         Length::Chunked => true,
     };
-    let waits_for_node = request.expects_continue || request.upgrade || grpc.is_some();
-    if !is_missing || waits_for_node || !matches!(replay, Replay::Whole) {
+    if !is_missing || grpc.is_some() || !matches!(replay, Replay::Whole) {
         return Continue(());
     }
     let of_pool = |view: &View| view.pool(&target.pool).map(|pool| (pool.pool.buffer, pool.pool.http2));
     let (max, is_http2) = context.worker.with_view(of_pool).unwrap_or_default();
-    let is_too_long = matches!(request.length, Length::Counted(length) if length > max);
-    if is_too_long || BUFFERED.load(Relaxed) >= BODY_BUFFERS_BYTES_MAX {
+    if !request.may_buffer_body(max) || BUFFERED.load(Relaxed) >= BODY_BUFFERS_BYTES_MAX {
         return Continue(());
     }
     // On the heap, so that other requests do not need the memory.
+    if request.expects_continue {
+        Box::pin(ask_for_body(connection)).await?;
+    }
     Box::pin(read_body(connection, usize::try_from(max).unwrap_or(usize::MAX), is_http2)).await?;
     let ClientConnection { client, exchange, .. } = connection;
     // Some applications know no chunks, and take a body without a length for an empty one.
@@ -97,6 +100,15 @@ pub(super) async fn read_body_ahead(
     }
     exchange.stop_upload(client);
     Continue(())
+}
+
+/// Sends 100 (Continue) to a client that waits for it. The node is then not asked for one.
+async fn ask_for_body(connection: &mut ClientConnection<'_>) -> ControlFlow<Reply> {
+    let request = &mut connection.exchange.request;
+    request.expects_continue = false;
+    let response = ResponseHead { status: 100, reason: b"Continue".to_vec(), ..ResponseHead::default() };
+    let message = EncodedMessage::new(|out| write_interim_head(request, &response, out), &[], Encoder::Plain);
+    if message.send_without_end(&mut connection.client.io).await { Continue(()) } else { Break(Reply::ClientGone) }
 }
 
 /// Reads the body of the request, until it ends or has more than `max` bytes, or there is no memory left for it. The

@@ -13,7 +13,7 @@ use super::fields::Fields;
 use super::local_reply::{LocalReply, StatusReply};
 use super::pick_inputs::PickInputs;
 use super::reply::Reply;
-use super::retry::{self, AttemptError, RetryTarget};
+use super::retry::{AttemptError, RetryTarget};
 use super::subrequest::{self, BodyHandling, Subrequest, SubrequestResponse};
 use crate::attempts::{Attempts, RetryDecision};
 use crate::client_disconnect::run_until_disconnect;
@@ -130,7 +130,7 @@ async fn send_with_retries(
                 Ok(response) => AttemptError::from_status(response.head.status),
                 Err(failure) => failure,
             };
-            match retry::permitted_retry(failure, &message.request.method, true) {
+            match failure.permitted_retry(&message.request.method, true) {
                 RetryTarget::SameNode => fresh_only = true,
                 RetryTarget::OtherNode => {
                     let now = sys::now();

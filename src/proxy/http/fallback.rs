@@ -4,7 +4,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 
 use super::client_connection::ClientConnection;
 use super::reply::Reply;
-use super::retry::{self, RetryTarget};
+use super::retry::RetryTarget;
 use super::upstream::{PoolOutcome, forward_with_retries};
 use crate::upstream_target::UpstreamTarget;
 
@@ -29,9 +29,7 @@ pub(super) async fn forward_with_fallback(
                     return Continue(());
                 }
                 let is_for = current.fallback.is_some_and(|fallback| fallback.is_for(reply.status));
-                if !is_for
-                    || retry::permitted_retry(failure, &exchange.request.method, is_replayable) == RetryTarget::No
-                {
+                if !is_for || failure.permitted_retry(&exchange.request.method, is_replayable) == RetryTarget::No {
                     return Break(reply.into());
                 }
             }

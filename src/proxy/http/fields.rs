@@ -192,6 +192,11 @@ impl Fields {
         self.bytes.capacity() + self.places.capacity() * size_of::<FieldPosition>()
     }
 
+    /// Returns the size of all names and values in bytes.
+    pub(crate) fn text_bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
     /// Returns true if there is no field.
     pub(crate) fn is_empty(&self) -> bool {
         self.places.is_empty()

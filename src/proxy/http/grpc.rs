@@ -81,7 +81,7 @@ pub(super) fn convert_reply(reply: LocalReply) -> LocalReply {
         300..400 if matches!(reply, LocalReply::Checked(_)) => GrpcStatus::UNAUTHENTICATED,
         ..400 => return reply,
         408 | 508 => GrpcStatus::UNAVAILABLE,
-        413 | 429 => GrpcStatus::RESOURCE_EXHAUSTED,
+        413 | 429 | 431 => GrpcStatus::RESOURCE_EXHAUSTED,
         status => GrpcStatus::from_http(status),
     };
     LocalReply::Grpc(status, reply.reason())
@@ -95,7 +95,7 @@ pub(super) fn status_fields(status: GrpcStatus, reason: &str) -> Fields {
     fields
 }
 
-/// Returns the status in the response to a call, as far as that has arrived: in its trailers, or in a head without a body.
+/// Returns the status of a call if it has arrived: in the trailers of its response, or in a head without a body.
 fn find_status(exchange: &Exchange) -> Option<GrpcStatus> {
     exchange.grpc?;
     let in_head = || exchange.response.fields.first_value(STATUS);

@@ -11,7 +11,7 @@ use std::time::Instant;
 use super::exchange::{Exchange, UpstreamRequest};
 use super::invalid_responses::log_tolerated_response;
 use super::message::{RequestHead, ResponseHead};
-use super::retry::{self, AttemptError, RetryTarget};
+use super::retry::{AttemptError, RetryTarget};
 use crate::attempts::{Attempts, is_healthy};
 use crate::balance::RetryPermit;
 use crate::pick::pick_next_now;
@@ -152,7 +152,7 @@ impl<'r> AlternativeFinder<'r> {
     /// the whole request, so it may still carry it out.
     pub(super) fn may_use_other_node(&self, exchange: &Exchange, silent: &PickedNode, was_fully_sent: bool) -> bool {
         let again = || {
-            retry::permitted_retry(AttemptError::Timeout, &exchange.request.method, exchange.is_upload_replayable())
+            AttemptError::Timeout.permitted_retry(&exchange.request.method, exchange.is_upload_replayable())
                 == RetryTarget::OtherNode
         };
         (!was_fully_sent || again()) && self.attempts.has_retry_left(silent.pool())

@@ -114,6 +114,15 @@ impl RequestHead {
         self.length = if bytes == 0 { Length::None } else { Length::Counted(bytes) };
     }
 
+    /// Returns true if the body may be read into a buffer of this size before a node is picked.
+    pub(crate) fn may_buffer_body(&self, buffer: u64) -> bool {
+        match self.length {
+            _ if self.upgrade => false,
+            Length::Counted(length) => length <= buffer,
+            _ => !self.expects_continue,
+        }
+    }
+
     /// Returns true if the request can be sent again whenever an attempt fails: its method permits that, and its whole
     /// body is kept in memory until then.
     pub(crate) fn is_always_replayable(&self) -> bool {

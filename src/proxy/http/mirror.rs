@@ -10,7 +10,7 @@ use super::client_connection::ConnectionContext;
 use super::exchange::Exchange;
 use super::message::Length;
 use super::pick_inputs::PickInputs;
-use super::retry::{self, RetryTarget};
+use super::retry::RetryTarget;
 use super::subrequest::{self, BodyHandling, Subrequest};
 use crate::listener_counters::increment;
 use crate::model::Mirror;
@@ -85,7 +85,7 @@ fn try_start_copy(context: &ConnectionContext<'_>, exchange: &Exchange, mirror: 
             subrequest::send(worker, &picked, &message, fresh_only, None, (BodyHandling::Nothing, until)).await
         };
         let Err(failure) = ask(false).await else { return };
-        let again = retry::permitted_retry(failure, &message.request.method, true);
+        let again = failure.permitted_retry(&message.request.method, true);
         if again != RetryTarget::SameNode || ask(true).await.is_err() {
             increment(&listener.failures.mirrors_failed);
         }

@@ -5,10 +5,10 @@
 //!
 //! 1. `h1/` or `h2/` reads its head into the common model in `message.rs`.
 //! 2. `handle_request.rs` has the list of its steps. Each step lets the request go on, or returns its reply.
-//! 3. The last step is `fallback.rs`. With `upstream.rs` it picks nodes until one responds or `retry.rs` permits no more
-//!    attempts. `send.rs` sends the request (`upload.rs`) and waits for the head of the response. `silent_nodes.rs`
-//!    detects nodes that respond to no request, and `hedging.rs` keeps the request open there while another node has it
-//!    too. `hang_probe.rs` finds out when a node that hangs responds again.
+//! 3. The last step is `fallback.rs`. With `upstream.rs` it picks nodes until one responds or `retry.rs` permits no
+//!    more attempts. `send.rs` sends the request (`upload.rs`) and waits for the head of the response.
+//!    `silent_nodes.rs` detects nodes that respond to no request, and `hedging.rs` keeps the request open there while
+//!    another node has it too. `hang_probe.rs` finds out when a node that hangs responds again.
 //! 4. `reply.rs` sends the reply: one of `local_reply.rs`, a static file, or with `response.rs` the response of the
 //!    node, while the rest of the request may still be on its way there. After a change of protocol, `tunnel.rs` relays
 //!    the bytes.
@@ -51,6 +51,7 @@ mod pick_inputs;
 pub(crate) mod rate_limit;
 mod reply;
 pub(crate) mod response;
+mod response_head;
 pub(crate) mod retry;
 pub(crate) mod routing;
 pub(crate) mod send;

@@ -6,18 +6,19 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 use std::time::Instant;
 
-use super::body::{Decoder, Encoder};
+use super::body::Encoder;
 use super::body_reader::drain_body;
 use super::client_connection::{ClientConnection, ConnectionAction, ConnectionContext};
-use super::compress::{self, Codec};
 use super::exchange::{Exchange, UpstreamRequest};
-use super::forward::{self, ResponsePlan};
+use super::forward::ResponsePlan;
 use super::grpc;
 use super::h1::error::ProtocolError;
 use super::invalid_responses::{log_rejected_response, log_tolerated_response};
 use super::local_reply::StatusReply;
 use super::message::Length;
 use super::reply::Reply;
+use super::response_head::start_response;
+use super::upload::reply_for_body_error;
 use crate::access_log::ExchangeEnd;
 use crate::client_disconnect::{ClientPresence, HALF_CLOSED_TIMEOUT, LOOK_INTERVAL};
 use crate::copy::{PumpError, PumpSide};
@@ -34,6 +35,8 @@ enum ForwardingResult {
     Cut(PumpError),
     /// The client has disconnected.
     ClientGone,
+    /// The rest of the request body is malformed or too large, as the reply says.
+    ClientFault(StatusReply),
     /// No bytes moved in either direction for `stream_idle_timeout`.
     Idle,
     /// The node was drained, and the time limit for its active requests has expired.
@@ -46,7 +49,7 @@ impl ForwardingResult {
         match self {
             Self::Whole => ExchangeEnd::Whole,
             Self::Cut(_) => ExchangeEnd::NodeCut,
-            Self::ClientGone => ExchangeEnd::ClientGone,
+            Self::ClientGone | Self::ClientFault(_) => ExchangeEnd::ClientGone,
             Self::Idle => ExchangeEnd::Idle,
             Self::Drained => ExchangeEnd::Drained,
         }
@@ -113,6 +116,7 @@ pub(super) async fn forward_response(
             if is_malformed { StatusReply::MALFORMED } else { StatusReply::BROKEN }
         }
         ForwardingResult::ClientGone => return Err(Reply::ClientGone),
+        ForwardingResult::ClientFault(reply) => reply,
         ForwardingResult::Drained => {
             count_closed_by_drain(connection.context.listener, &upstream.picked.node().live);
             StatusReply::DRAINED
@@ -136,45 +140,6 @@ pub(super) async fn forward_response(
         return Err(Reply::Last(error));
     }
     Ok(if cut_shows { ConnectionAction::Close } else { ConnectionAction::Abort })
-}
-
-/// Writes the head of a response for the client, and prepares the download of its body, which `decoder` reads.
-/// `may_persist` is true if client and peer both want to keep the connection open.
-pub(super) fn start_response(
-    context: &ConnectionContext<'_>,
-    exchange: &mut Exchange,
-    decoder: Decoder,
-    may_persist: bool,
-    now: Instant,
-) -> ResponsePlan {
-    let codec = apply_response_settings(context, exchange);
-    let Exchange { request, response, routed, download, .. } = exchange;
-    let plan = ResponsePlan::new(request, response, may_persist);
-    let edits = routed.response_edits(context.listener, request);
-    download.restart(decoder, plan.encoder, |out| {
-        context.worker.with_date(now, |date| {
-            forward::write_response_head(request, response, plan, (date, edits.as_ref()), out);
-        });
-    });
-    codec.into_iter().for_each(|codec| download.enable_compression(codec));
-    plan
-}
-
-/// Adapts the head of a response to the settings of the listener: adds security headers and prepares compression.
-/// Returns the codec for the body if it is compressed.
-fn apply_response_settings(context: &ConnectionContext<'_>, exchange: &mut Exchange) -> Option<Codec> {
-    let ConnectionContext { worker, listener, settings, .. } = *context;
-    let Exchange { request, response, routed, grpc, .. } = exchange;
-    let is_over_tls = routed.scheme(listener).is_secure();
-    for (name, value) in routed.security_headers(settings).fields(is_over_tls) {
-        if response.fields.first_value(name.as_bytes()).is_none() {
-            response.fields.push(name.as_bytes(), value.as_bytes());
-        }
-    }
-    // gRPC has its own compression.
-    let compression = settings.compression.as_ref().filter(|_| grpc.is_none())?;
-    let enabled = routed.decision.routes().filter_map(|route| route.then.compression).last();
-    if enabled == Some(false) { None } else { compress::start_compression(compression, worker, request, response) }
 }
 
 /// Ends a request whose response was forwarded completely. Keeps both connections open where possible.
@@ -270,7 +235,10 @@ impl ResponseForwarder<'_, '_> {
             match upload.poll(cx, client, &mut stream.io, buffers, 0) {
                 // A node that has responded may stop reading the request. Its response is still valid.
                 Poll::Ready(Err(PumpError::Write(_))) => self.upstream.upload_broken = true,
-                Poll::Ready(Err(_)) => return Poll::Ready(ForwardingResult::ClientGone),
+                Poll::Ready(Err(error)) => {
+                    let reply = reply_for_body_error(context, &error);
+                    return Poll::Ready(reply.map_or(ForwardingResult::ClientGone, ForwardingResult::ClientFault));
+                }
                 Poll::Ready(Ok(())) | Poll::Pending => {}
             }
         }

@@ -39,6 +39,20 @@ pub(crate) enum AttemptError {
 }
 
 impl AttemptError {
+    /// Returns the retry that is permitted after this failure. `is_replayable` is true if everything that was sent
+    /// of the request can be sent again.
+    pub(crate) fn permitted_retry(self, method: &Method, is_replayable: bool) -> RetryTarget {
+        match self {
+            Self::Connect | Self::LocalConnect => RetryTarget::OtherNode,
+            Self::Loop => RetryTarget::No,
+            _ if !is_replayable || !(method.is_idempotent() || self == Self::Unprocessed) => RetryTarget::No,
+            Self::StaleConnection | Self::Unprocessed => RetryTarget::SameNode,
+            Self::Broken | Self::Timeout | Self::Malformed | Self::Drained | Self::Unavailable => {
+                RetryTarget::OtherNode
+            }
+        }
+    }
+
     /// Returns the failure that a response with this status means.
     pub(crate) fn from_status(status: u16) -> Self {
         if status == StatusReply::LOOP.status { Self::Loop } else { Self::Unavailable }
@@ -56,7 +70,7 @@ impl AttemptError {
         match self {
             Self::Drained | Self::Unprocessed => false,
             Self::StaleConnection => {
-                permitted_retry(self, method, is_replayable) == RetryTarget::No
+                self.permitted_retry(method, is_replayable) == RetryTarget::No
                     || idle_time.is_some_and(|idle| KEPT_OPEN.contains(&idle))
             }
             _ => true,
@@ -87,22 +101,6 @@ pub(crate) enum RetryTarget {
     SameNode,
     /// A retry at another node.
     OtherNode,
-}
-
-/// Returns the retry that is permitted after a failure. `is_replayable` is true if everything that was sent of the
-/// request can be sent again.
-pub(crate) fn permitted_retry(failure: AttemptError, method: &Method, is_replayable: bool) -> RetryTarget {
-    match failure {
-        AttemptError::Connect | AttemptError::LocalConnect => RetryTarget::OtherNode,
-        AttemptError::Loop => RetryTarget::No,
-        _ if !is_replayable || !(method.is_idempotent() || failure == AttemptError::Unprocessed) => RetryTarget::No,
-        AttemptError::StaleConnection | AttemptError::Unprocessed => RetryTarget::SameNode,
-        AttemptError::Broken
-        | AttemptError::Timeout
-        | AttemptError::Malformed
-        | AttemptError::Drained
-        | AttemptError::Unavailable => RetryTarget::OtherNode,
-    }
 }
 
 #[cfg(test)]
@@ -141,7 +139,7 @@ mod tests {
             (Loop, &get, true, No),
         ] {
             assert_eq!(
-                permitted_retry(failure, method, is_replayable),
+                failure.permitted_retry(method, is_replayable),
                 expected,
                 "{failure:?} {method:?} {is_replayable}"
             );

@@ -24,7 +24,7 @@ use super::head_writer::capitalize;
 use super::local_reply::StatusReply;
 use super::message::{Length, Method, RequestHead};
 use super::reply::record_disconnect;
-use super::response::start_response;
+use super::response_head::start_response;
 use crate::access_log::ExchangeEnd;
 use crate::client_disconnect::ClientPresence;
 use crate::copy::PumpError;

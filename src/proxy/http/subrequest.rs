@@ -83,7 +83,8 @@ pub(super) async fn send(
 ) -> Result<SubrequestResponse, AttemptError> {
     let live = &picked.node().live;
     let RequestHead { method, is_http2, .. } = &message.request;
-    let needs = ConnectionNeeds { is_http2: *is_http2, is_replayable: method.is_idempotent(), fresh_only };
+    let head_bytes = message.encoded.head().len();
+    let needs = ConnectionNeeds { is_http2: *is_http2, head_bytes, is_replayable: method.is_idempotent(), fresh_only };
     let opened = timeout_at(until.into(), reuse_or_connect(worker, picked, needs, alternatives)).await;
     let mut connection = match opened {
         Ok(Ok((opened, idle_time))) => UpstreamConnection::new(picked, opened, idle_time),

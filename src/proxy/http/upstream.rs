@@ -100,6 +100,7 @@ async fn try_node(
     let is_http2 = exchange.request.goes_over_http2(&picked.pool().pool);
     let needs = ConnectionNeeds {
         is_http2,
+        head_bytes: exchange.request.target.len() + exchange.request.fields.text_bytes(),
         is_replayable: exchange.request.is_always_replayable(),
         fresh_only: request.fresh_only,
     };

@@ -73,8 +73,8 @@ pub(crate) async fn serve(
     }
     let H2Connection { transport, handlers, .. } = connection;
     transport.close(&worker.buffers).await;
-    // Requests notice the end of their stream the next time that they use it. Those that wait for a connection to a node
-    // are dropped with their handlers.
+    // Requests notice the end of their stream the next time that they use it. Those that wait for a connection to a
+    // node are dropped with their handlers.
     let _ = timeout(WIND_UP_TIMEOUT, poll_fn(|cx| handlers.poll_idle(cx))).await;
 }
 

@@ -1,5 +1,5 @@
-//! Limits the number of idle frames on a connection: frames that cost work but carry no part of a message, such as PING,
-//! and those that make a stream fail.
+//! Limits the number of idle frames on a connection: frames that cost work but carry no part of a message, such as
+//! PING, and those that make a stream fail.
 //!
 //! Ordinary programs send idle frames too, and the more data they receive, the more of them: gRPC sends PING to measure
 //! the connection while data arrives. So each frame of a message that they get raises the limit.
@@ -22,8 +22,8 @@ impl IdleFrameAllowance {
         Self { left: H2_IDLE_FRAMES_MAX, refilled: None }
     }
 
-    /// Raises the allowance for a frame of a message that was sent. Received ones do not raise it, because a flood could
-    /// contain them.
+    /// Raises the allowance for a frame of a message that was sent. Received ones do not raise it, because a flood
+    /// could contain them.
     pub(super) fn raise_for_sent_frame(&mut self) {
         self.raise(H2_IDLE_FRAMES_PER_RESPONSE_FRAME);
     }

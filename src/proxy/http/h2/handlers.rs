@@ -14,6 +14,7 @@ use super::head;
 use super::stream::H2Stream;
 use crate::http::access_log_record;
 use crate::http::client_connection::{ClientConnection, ConnectionAction, ConnectionContext};
+use crate::http::grpc;
 use crate::http::handle_request::handle_request;
 use crate::http::origin::RequestOrigin;
 use crate::http::reply::{Reply, send_reply};
@@ -22,6 +23,7 @@ use crate::listen::OpenListener;
 use crate::listener_counters::increment;
 use crate::settings::Protocol;
 use crate::stream::{BufferedStream, Stream};
+use crate::sys;
 use crate::worker::Worker;
 
 /// The handlers of one HTTP/2 connection. Dropping this aborts their requests.
@@ -160,7 +162,10 @@ async fn handle_stream(connection: &mut ClientConnection<'_>) -> ConnectionActio
     };
     if let Err(refusal) = parsed {
         increment(&context.listener.counts.requests_refused);
+        exchange.began = sys::now();
+        grpc::begin_call(connection);
         let next = Box::pin(send_reply(connection, Reply::Last(refusal.into()))).await;
+        grpc::end_call(&connection.context.listener.counts, &mut connection.exchange);
         access_log_record::record_unreadable_request(&connection.context, &mut connection.exchange);
         return next;
     }

@@ -1,8 +1,9 @@
-//! The state of one HTTP/2 connection, with a client or with a node. Does no I/O: `receive.rs` takes the received bytes,
-//! and `send.rs` adds the frames of messages to the output.
+//! The state of one HTTP/2 connection, with a client or with a node. Does no I/O: `receive.rs` takes the received
+//! bytes, `control.rs` handles the frames that carry no message, and `send.rs` adds frames of messages to the output.
 //!
 //! Each stream has a slot, which stays the same from its beginning until its request has given it back.
 
+mod control;
 mod receive;
 mod send;
 mod slot;
@@ -86,6 +87,8 @@ pub(super) struct Session {
     output: Vec<u8>,
     /// Number of the batch in `output`.
     batch: usize,
+    /// The value of `batch` when the last frame arrived.
+    batch_at_input: usize,
     /// True if a stream may wait for the next batch or for the window of the connection.
     has_blocked_streams: bool,
     /// The task that writes the output; `None`: it runs or was woken.
@@ -131,6 +134,7 @@ impl Session {
             idle_frames: IdleFrameAllowance::new(),
             output,
             batch: 0,
+            batch_at_input: 0,
             has_blocked_streams: false,
             writer: None,
         }
@@ -294,12 +298,17 @@ impl Session {
         }
         stream.discard_input();
         self.requests -= 1;
+        // The node has sent nothing at all since this request, so the connection may be stuck.
+        let may_be_stuck = stream.first_batch.is_some_and(|batch| batch >= self.batch_at_input);
         let code = match self.role {
             Role::Client => ErrorCode::Cancel,
             Role::Server if stream.has_sent_end => ErrorCode::NoError,
             Role::Server => ErrorCode::Internal,
         };
         self.reset_stream(slot, code, StreamError::Reset);
+        if may_be_stuck {
+            self.drain();
+        }
     }
 
     /// Finishes the request of a stream, and frees its slot.

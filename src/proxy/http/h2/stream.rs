@@ -12,9 +12,9 @@ use tokio::time::{Sleep, sleep_until};
 
 use super::block::HeaderBlock;
 use super::head;
-use super::session::{Session, StreamError};
+use super::session::{Role, Session, StreamError};
 use crate::http::body::add_trailer;
-use crate::http::fields::Fields;
+use crate::http::fields::{Fields, KnownField};
 use crate::http::h1::error::ProtocolError;
 use crate::http::head_writer::HeadWriter;
 use crate::http::message::{RequestHead, ResponseHead};
@@ -108,7 +108,14 @@ impl H2Stream {
     pub(crate) fn take_trailers(&mut self, trailers: &mut Fields) -> Result<(), ProtocolError> {
         let session = &mut *self.session.borrow_mut();
         let Some(block) = session.slots[self.slot].trailers.take() else { return Ok(()) };
-        block.fields.iter().try_for_each(|field| add_trailer(field.name, field.value, trailers))?;
+        for field in block.fields.iter() {
+            // The metadata at the end of a gRPC response can have any name.
+            if session.role == Role::Client && field.known == KnownField::Other {
+                trailers.push(field.name, field.value);
+            } else {
+                add_trailer(field.name, field.value, trailers)?;
+            }
+        }
         session.recycle(block);
         Ok(())
     }

@@ -15,7 +15,7 @@ use crate::http::hedging::AlternativeFinder;
 use crate::http::local_reply::{LocalReply, StatusReply};
 use crate::http::pick_inputs::PickInputs;
 use crate::http::reply::Reply;
-use crate::http::retry::{self, AttemptError, RetryTarget};
+use crate::http::retry::{AttemptError, RetryTarget};
 use crate::listener_counters::increment;
 use crate::pick::{NoNodeError, pick_next_now, pick_now, pick_or_wait};
 use crate::sys;
@@ -123,8 +123,7 @@ impl<'w> PendingRequest<'w> {
         let is_unavailable = matches!(status, 502 | 503);
         let is_for_other = self.has_fallback_for(status);
         let method = &exchange.request.method;
-        let permitted =
-            || retry::permitted_retry(AttemptError::from_status(status), method, exchange.is_upload_replayable());
+        let permitted = || AttemptError::from_status(status).permitted_retry(method, exchange.is_upload_replayable());
         if !(is_unavailable || is_for_other) || permitted() != RetryTarget::OtherNode {
             return None;
         }
@@ -196,7 +195,7 @@ impl<'w> PendingRequest<'w> {
         }
         exchange.record(|note| note.record_failed_attempt(reply.reason));
         let failed = Break(PoolOutcome::Failed(failure, reply));
-        match retry::permitted_retry(failure, &exchange.request.method, exchange.replay.is_replayable()) {
+        match failure.permitted_retry(&exchange.request.method, exchange.replay.is_replayable()) {
             RetryTarget::No => return failed,
             RetryTarget::SameNode => return Continue(self.pick_for_reconnect(&connection.context, picked)),
             RetryTarget::OtherNode => self.fresh_only = false,

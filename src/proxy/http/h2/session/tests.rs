@@ -116,3 +116,18 @@ fn a_request_that_crosses_the_announcement_of_a_shutdown_is_served() {
     server.release(accepted);
     assert!(server.has_ended());
 }
+
+#[test]
+fn a_connection_gets_no_more_requests_after_one_that_its_node_met_with_silence() {
+    for is_silent in [true, false] {
+        let (mut client, mut server) = connect();
+        let slot = begin_request(&mut client, 1);
+        deliver(&mut client, &mut server);
+        if !is_silent {
+            server.write_frame(kind::PING, 0, 0, &[0; 8]);
+            deliver(&mut server, &mut client);
+        }
+        client.release(slot);
+        assert_eq!(client.open_stream().is_none(), is_silent);
+    }
+}

@@ -1,0 +1,95 @@
+//! Handles the frames that carry no message: flow control, resets, settings, pings and the end of the connection.
+
+use super::receive::Effect;
+use super::{Phase, Role, SHUTDOWN_PING, Session, StreamError};
+use crate::http::h1::error::ProtocolError;
+use crate::http::h2::frame::{ErrorCode, Frame, PAYLOAD_BYTES_MAX, U31_MAX, flag, kind, setting};
+use crate::model::bounds::H2_STREAMS_MAX;
+
+impl Session {
+    pub(super) fn receive_window_update(&mut self, frame: Frame<'_>) -> Result<Effect, ErrorCode> {
+        let more = i64::from(u32::from_be_bytes(frame.fixed_payload()?) & U31_MAX);
+        if more == 0 {
+            return Err(ErrorCode::Protocol);
+        }
+        if frame.id == 0 {
+            let was_empty = self.send_window <= 0;
+            self.send_window = checked_window(self.send_window + more)?;
+            if was_empty {
+                self.wake_blocked_streams();
+            }
+        } else if let Some(slot) = self.find_stream(frame.id) {
+            let stream = &mut self.slots[slot];
+            let Ok(window) = checked_window(stream.send_window + more) else {
+                return Ok(self.reject_stream(slot, ErrorCode::FlowControl, ProtocolError::Frames));
+            };
+            stream.send_window = window;
+            stream.wake_if_blocked();
+        }
+        Ok(Effect::Useful)
+    }
+
+    pub(super) fn receive_reset(&mut self, frame: Frame<'_>) -> Result<(), ErrorCode> {
+        let is_refused = u32::from_be_bytes(frame.fixed_payload()?) == ErrorCode::RefusedStream as u32;
+        if let Some(slot) = self.find_stream(frame.id) {
+            self.close_stream(slot, Some(if is_refused { StreamError::Unprocessed } else { StreamError::Reset }));
+        }
+        Ok(())
+    }
+
+    pub(super) fn receive_settings(&mut self, frame: Frame<'_>) -> Result<(), ErrorCode> {
+        if frame.has(flag::ACK) {
+            return frame.fixed_payload::<0>().map(drop);
+        }
+        let (settings, []) = frame.payload.as_chunks::<6>() else { return Err(ErrorCode::FrameSize) };
+        let mut initial_window = self.initial_window;
+        for &[high, low, value @ ..] in settings {
+            match (u16::from_be_bytes([high, low]), u32::from_be_bytes(value)) {
+                (setting::HEADER_TABLE_SIZE, size) => self.must_clear_table |= size < 4_096,
+                (setting::MAX_CONCURRENT_STREAMS, streams) => self.streams_max = streams.min(H2_STREAMS_MAX),
+                (setting::INITIAL_WINDOW_SIZE, bytes) => initial_window = checked_window(bytes.into())?,
+                (setting::ENABLE_PUSH, 2..) => return Err(ErrorCode::Protocol),
+                (setting::MAX_FRAME_SIZE, bytes) if !(PAYLOAD_BYTES_MAX..1 << 24).contains(&(bytes as usize)) => {
+                    return Err(ErrorCode::Protocol);
+                }
+                _ => {}
+            }
+        }
+        let change = initial_window - std::mem::replace(&mut self.initial_window, initial_window);
+        for stream in self.slots.iter_mut().filter(|stream| stream.is_open) {
+            stream.send_window = checked_window(stream.send_window + change)?;
+            stream.wake_if_blocked();
+        }
+        self.phase = self.phase.max(Phase::Open);
+        self.write_frame(kind::SETTINGS, flag::ACK, 0, &[]);
+        Ok(())
+    }
+
+    pub(super) fn receive_ping(&mut self, frame: Frame<'_>) -> Result<(), ErrorCode> {
+        let payload = frame.fixed_payload::<8>()?;
+        if !frame.has(flag::ACK) {
+            self.write_frame(kind::PING, flag::ACK, 0, &payload);
+        } else if payload == SHUTDOWN_PING && self.phase == Phase::Announced {
+            self.write_goaway(self.last_accepted_id, ErrorCode::NoError);
+            self.drain();
+        }
+        Ok(())
+    }
+
+    pub(super) fn receive_goaway(&mut self, frame: Frame<'_>) -> Result<(), ErrorCode> {
+        let &[last_id @ .., _, _, _, _] = frame.payload.first_chunk::<8>().ok_or(ErrorCode::FrameSize)?;
+        let processed = 1..=u32::from_be_bytes(last_id) & U31_MAX;
+        for slot in 0..self.slots.len() {
+            if self.role == Role::Client && !processed.contains(&self.ids[slot]) {
+                self.close_stream(slot, Some(StreamError::Unprocessed));
+            }
+        }
+        self.drain();
+        Ok(())
+    }
+}
+
+/// Returns a flow-control window if it has a permitted size.
+fn checked_window(bytes: i64) -> Result<i64, ErrorCode> {
+    if bytes <= U31_MAX.into() { Ok(bytes) } else { Err(ErrorCode::FlowControl) }
+}

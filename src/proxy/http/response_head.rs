@@ -1,0 +1,48 @@
+//! The start of a response with a body, from a node or a file: its head for the client, and its compression.
+
+use std::time::Instant;
+
+use super::body::Decoder;
+use super::client_connection::ConnectionContext;
+use super::compress::{self, Codec};
+use super::exchange::Exchange;
+use super::forward::{self, ResponsePlan};
+
+/// Writes the head of a response for the client, and prepares the download of its body, which `decoder` reads.
+/// `may_persist` is true if client and peer both want to keep the connection open.
+pub(super) fn start_response(
+    context: &ConnectionContext<'_>,
+    exchange: &mut Exchange,
+    decoder: Decoder,
+    may_persist: bool,
+    now: Instant,
+) -> ResponsePlan {
+    let codec = apply_response_settings(context, exchange);
+    let Exchange { request, response, routed, download, .. } = exchange;
+    let plan = ResponsePlan::new(request, response, may_persist);
+    let edits = routed.response_edits(context.listener, request);
+    download.restart(decoder, plan.encoder, |out| {
+        context.worker.with_date(now, |date| {
+            forward::write_response_head(request, response, plan, (date, edits.as_ref()), out);
+        });
+    });
+    codec.into_iter().for_each(|codec| download.enable_compression(codec));
+    plan
+}
+
+/// Adapts the head of a response to the settings of the listener: adds security headers and prepares compression.
+/// Returns the codec for the body if it is compressed.
+fn apply_response_settings(context: &ConnectionContext<'_>, exchange: &mut Exchange) -> Option<Codec> {
+    let ConnectionContext { worker, listener, settings, .. } = *context;
+    let Exchange { request, response, routed, grpc, .. } = exchange;
+    let is_over_tls = routed.scheme(listener).is_secure();
+    for (name, value) in routed.security_headers(settings).fields(is_over_tls) {
+        if response.fields.first_value(name.as_bytes()).is_none() {
+            response.fields.push(name.as_bytes(), value.as_bytes());
+        }
+    }
+    // gRPC has its own compression.
+    let compression = settings.compression.as_ref().filter(|_| grpc.is_none())?;
+    let enabled = routed.decision.routes().filter_map(|route| route.then.compression).last();
+    if enabled == Some(false) { None } else { compress::start_compression(compression, worker, request, response) }
+}

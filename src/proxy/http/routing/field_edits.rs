@@ -1,0 +1,114 @@
+//! The fields that routes add to a message head and remove from it.
+
+use super::HttpRequestFacts;
+use crate::http::fields::eq_ignore_case_and_separator;
+use crate::http::head_writer::HeadWriter;
+use crate::model::{Actions, FieldChanges, FieldValue, SecurityHeaders};
+use crate::route::{RouteDecision, render};
+
+/// The changes that routes make to the fields of a message head, in order. A later route overrides the fields that an
+/// earlier one set.
+pub(crate) struct FieldEdits<'a> {
+    pub(super) decision: &'a RouteDecision,
+    pub(super) of: fn(&Actions) -> &FieldChanges,
+    pub(super) facts: HttpRequestFacts<'a>,
+    /// Values of `Set-Cookie` fields that are always added.
+    pub(super) cookies: [&'a [Vec<u8>]; 2],
+    /// Security headers to add unless a route changes them, and true if the client uses TLS.
+    pub(super) more: (SecurityHeaders, bool),
+}
+
+pub(super) const NO_COOKIES: [&[Vec<u8>]; 2] = [&[], &[]];
+pub(super) const NO_MORE: (SecurityHeaders, bool) = (SecurityHeaders::Off, false);
+
+impl FieldEdits<'_> {
+    /// Returns true if routes remove fields with this name.
+    pub(crate) fn removes(&self, name: &[u8]) -> bool {
+        self.decision.routes().any(|route| removes_field((self.of)(&route.then), name))
+    }
+
+    /// Writes the fields that routes add to a message head.
+    pub(crate) fn write_added_fields(&self, out: &mut HeadWriter<'_>) {
+        if self.cookies != NO_COOKIES {
+            self.cookies.into_iter().flatten().for_each(|cookie| out.field(b"Set-Cookie", cookie));
+            // A shared cache could send the cookies of this response to every client.
+            out.field(b"Cache-Control", b"private");
+        }
+        let (more, over_tls) = self.more;
+        for (name, value) in more.fields(over_tls).filter(|(name, _)| !self.removes(name.as_bytes())) {
+            out.field(name.as_bytes(), value.as_bytes());
+        }
+        for route in self.decision.routes() {
+            let changes = (self.of)(&route.then);
+            let stays = |field: &&FieldValue| {
+                let mut later = self.decision.routes().skip_while(|other| other.name != route.name).skip(1);
+                !later.any(|other| removes_field((self.of)(&other.then), field.name.as_bytes()))
+            };
+            for FieldValue { name, value } in changes.set.iter().chain(&changes.add).filter(stays) {
+                out.field_with(name.as_bytes(), |out| render(value, &self.facts, &route.name, out));
+            }
+        }
+    }
+}
+
+fn removes_field(changes: &FieldChanges, name: &[u8]) -> bool {
+    changes.remove.iter().any(|gone| eq_ignore_case_and_separator(gone.as_str().as_bytes(), name))
+        || changes.set.iter().any(|set| eq_ignore_case_and_separator(set.name.as_bytes(), name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::http::local_reply::{LocalReply, StatusReply};
+    use crate::http::message::RequestHead;
+    use crate::http::routing::RoutingResult;
+    use crate::listen;
+    use crate::model::{Conditions, Route};
+    use crate::route::Table;
+    use crate::settings::{HttpSettings, ListenerSettings, Protocol};
+    use crate::sys::Rng;
+
+    #[test]
+    fn a_route_can_replace_the_allow_field_of_a_local_reply() {
+        let settings = ListenerSettings {
+            name: "web".parse().unwrap(),
+            address: "127.0.0.1:0".parse().unwrap(),
+            pool: "web".parse().unwrap(),
+            connections_max: 10,
+            connections_per_client_max: None,
+            protocol: Protocol::Http(HttpSettings::default()),
+            access_log: None,
+            tls: None,
+        };
+        let listeners = listen::bind(&[settings], 1, &[]).unwrap();
+        let allow = FieldValue { name: "Allow".into(), value: "GET".parse().unwrap() };
+        let answer_fields = FieldChanges { set: vec![allow], ..FieldChanges::default() };
+        let route = Route {
+            name: "read-only".parse().unwrap(),
+            priority: Route::PRIORITY_DEFAULT,
+            enabled: true,
+            when: Conditions::default(),
+            then: Actions { answer_fields, ..Actions::default() },
+        };
+        let request = RequestHead { target: b"/".to_vec(), ..RequestHead::default() };
+        let routed = RoutingResult::default();
+        let facts = routed.facts(&listeners[0], &request);
+        let decision = Table::of(&[route]).find(&facts, &mut Rng::from_seed(1)).decision();
+        let edits = FieldEdits {
+            decision: &decision,
+            of: |then| &then.answer_fields,
+            facts,
+            cookies: NO_COOKIES,
+            more: NO_MORE,
+        };
+        for (edits, allowed) in
+            [(None, "Allow: GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS"), (Some(&edits), "Allow: GET")]
+        {
+            let reply = LocalReply::Status(StatusReply::for_blocked_request(405));
+            let message = reply.encode(&request, true, &crate::ErrorPages::default(), ("", edits));
+            let written = String::from_utf8_lossy(message.head());
+            let lines: Vec<&str> = written.lines().filter(|line| line.starts_with("Allow: ")).collect();
+            assert_eq!(lines, [allowed]);
+        }
+    }
+}
