@@ -559,7 +559,8 @@ fn websockets_over_http_2_reach_http_1_nodes() {
 fn all_10000_requests_of_h2load_succeed() {
     let Some(h2load) = need::program("h2load") else { return };
     let node = TestNode::start("a");
-    let (peer, _authority, _folder) = start_tls_peer(settings_for(&[&node]));
+    // 800 connections at once overflow the accept queue of the node, and the kernel tries again after seconds.
+    let (peer, _authority, _folder) = start_tls_peer(settings_for(&[&node]).pool_line("connect_timeout = \"1m\""));
     let url = format!("https://{}/bytes/2000", peer.listener("web"));
     let output =
         Command::new(h2load).args(["-n", "10000", "-c", "8", "-m", "100", &url]).output().expect("h2load runs");

@@ -23,7 +23,6 @@ use crate::settings::HttpSettings;
 use crate::sys::{self, Rng};
 use crate::view::{Regions, View};
 pub(crate) use field_edits::FieldEdits;
-use field_edits::{NO_COOKIES, NO_MORE};
 
 /// The result of matching a request against the routes. Without routes it is empty and costs nothing.
 #[derive(Debug)]
@@ -169,66 +168,10 @@ impl RoutingResult {
         self.target.as_deref().unwrap_or(&request.target)
     }
 
-    /// Returns the changes to the request fields, or `None` if there are none.
-    pub(crate) fn request_edits<'a>(
-        &'a self,
-        listener: &'a OpenListener,
-        request: &'a RequestHead,
-    ) -> Option<FieldEdits<'a>> {
-        self.edits_request.then(|| FieldEdits {
-            decision: &self.decision,
-            of: |then| &then.request_fields,
-            facts: self.facts(listener, request),
-            cookies: NO_COOKIES,
-            more: NO_MORE,
-        })
-    }
-
     /// Returns the security headers for the response.
     pub(crate) fn security_headers(&self, settings: &HttpSettings) -> SecurityHeaders {
         let of_route = self.decision.routes().filter_map(|route| route.then.security_headers).last();
         of_route.unwrap_or(settings.security_headers)
-    }
-
-    /// Returns the changes to the fields of a local reply. Unlike those of [`Self::response_edits`], they include the
-    /// security headers, which a local reply does not have yet.
-    pub(crate) fn local_reply_edits<'a>(
-        &'a self,
-        listener: &'a OpenListener,
-        request: &'a RequestHead,
-        settings: &HttpSettings,
-    ) -> Option<FieldEdits<'a>> {
-        let more = self.security_headers(settings);
-        if more == SecurityHeaders::Off {
-            return self.response_edits(listener, request);
-        }
-        Some(FieldEdits {
-            decision: &self.decision,
-            of: |then| &then.answer_fields,
-            facts: self.facts(listener, request),
-            cookies: self.cookies(),
-            more: (more, self.scheme(listener).is_secure()),
-        })
-    }
-
-    /// Returns the changes to the response fields, or `None` if there are none.
-    pub(crate) fn response_edits<'a>(
-        &'a self,
-        listener: &'a OpenListener,
-        request: &'a RequestHead,
-    ) -> Option<FieldEdits<'a>> {
-        (self.edits_response || self.cookies() != NO_COOKIES).then(|| FieldEdits {
-            decision: &self.decision,
-            of: |then| &then.answer_fields,
-            facts: self.facts(listener, request),
-            cookies: self.cookies(),
-            more: NO_MORE,
-        })
-    }
-
-    /// Returns the cookies that authorization servers and this peer set.
-    fn cookies(&self) -> [&[Vec<u8>]; 2] {
-        [&self.authorization_cookies, self.cookie.as_slice()]
     }
 }
 

@@ -1,25 +1,86 @@
 //! The fields that routes add to a message head and remove from it.
 
-use super::HttpRequestFacts;
+use super::{HttpRequestFacts, RoutingResult};
 use crate::http::fields::eq_ignore_case_and_separator;
 use crate::http::head_writer::HeadWriter;
+use crate::http::message::RequestHead;
+use crate::listen::OpenListener;
 use crate::model::{Actions, FieldChanges, FieldValue, SecurityHeaders};
 use crate::route::{RouteDecision, render};
+use crate::settings::HttpSettings;
 
 /// The changes that routes make to the fields of a message head, in order. A later route overrides the fields that an
 /// earlier one set.
 pub(crate) struct FieldEdits<'a> {
-    pub(super) decision: &'a RouteDecision,
-    pub(super) of: fn(&Actions) -> &FieldChanges,
-    pub(super) facts: HttpRequestFacts<'a>,
+    decision: &'a RouteDecision,
+    of: fn(&Actions) -> &FieldChanges,
+    facts: HttpRequestFacts<'a>,
     /// Values of `Set-Cookie` fields that are always added.
-    pub(super) cookies: [&'a [Vec<u8>]; 2],
+    cookies: [&'a [Vec<u8>]; 2],
     /// Security headers to add unless a route changes them, and true if the client uses TLS.
-    pub(super) more: (SecurityHeaders, bool),
+    more: (SecurityHeaders, bool),
 }
 
-pub(super) const NO_COOKIES: [&[Vec<u8>]; 2] = [&[], &[]];
-pub(super) const NO_MORE: (SecurityHeaders, bool) = (SecurityHeaders::Off, false);
+const NO_COOKIES: [&[Vec<u8>]; 2] = [&[], &[]];
+const NO_MORE: (SecurityHeaders, bool) = (SecurityHeaders::Off, false);
+
+impl RoutingResult {
+    /// Returns the changes to the request fields, or `None` if there are none.
+    pub(crate) fn request_edits<'a>(
+        &'a self,
+        listener: &'a OpenListener,
+        request: &'a RequestHead,
+    ) -> Option<FieldEdits<'a>> {
+        self.edits_request.then(|| FieldEdits {
+            decision: &self.decision,
+            of: |then| &then.request_fields,
+            facts: self.facts(listener, request),
+            cookies: NO_COOKIES,
+            more: NO_MORE,
+        })
+    }
+
+    /// Returns the changes to the fields of a local reply. Unlike those of [`Self::response_edits`], they include the
+    /// security headers, which a local reply does not have yet.
+    pub(crate) fn local_reply_edits<'a>(
+        &'a self,
+        listener: &'a OpenListener,
+        request: &'a RequestHead,
+        settings: &HttpSettings,
+    ) -> Option<FieldEdits<'a>> {
+        let more = self.security_headers(settings);
+        if more == SecurityHeaders::Off {
+            return self.response_edits(listener, request);
+        }
+        Some(FieldEdits {
+            decision: &self.decision,
+            of: |then| &then.answer_fields,
+            facts: self.facts(listener, request),
+            cookies: self.cookies(),
+            more: (more, self.scheme(listener).is_secure()),
+        })
+    }
+
+    /// Returns the changes to the response fields, or `None` if there are none.
+    pub(crate) fn response_edits<'a>(
+        &'a self,
+        listener: &'a OpenListener,
+        request: &'a RequestHead,
+    ) -> Option<FieldEdits<'a>> {
+        (self.edits_response || self.cookies() != NO_COOKIES).then(|| FieldEdits {
+            decision: &self.decision,
+            of: |then| &then.answer_fields,
+            facts: self.facts(listener, request),
+            cookies: self.cookies(),
+            more: NO_MORE,
+        })
+    }
+
+    /// Returns the cookies that authorization servers and this peer set.
+    fn cookies(&self) -> [&[Vec<u8>]; 2] {
+        [&self.authorization_cookies, self.cookie.as_slice()]
+    }
+}
 
 impl FieldEdits<'_> {
     /// Returns true if routes remove fields with this name.
@@ -60,12 +121,10 @@ fn removes_field(changes: &FieldChanges, name: &[u8]) -> bool {
 mod tests {
     use super::*;
     use crate::http::local_reply::{LocalReply, StatusReply};
-    use crate::http::message::RequestHead;
-    use crate::http::routing::RoutingResult;
     use crate::listen;
     use crate::model::{Conditions, Route};
     use crate::route::Table;
-    use crate::settings::{HttpSettings, ListenerSettings, Protocol};
+    use crate::settings::{ListenerSettings, Protocol};
     use crate::sys::Rng;
 
     #[test]
