@@ -196,8 +196,8 @@ fn read_http(s: &mut SectionReader<'_, '_, '_>) -> HttpSettings {
             "http2",
             &Bool,
             default.http2,
-            "Whether clients may use HTTP/2: over TLS by ALPN, without TLS by prior knowledge. Nodes get HTTP/1.1 in \
-             any case.",
+            "Whether clients may use HTTP/2: over TLS by ALPN, without TLS by prior knowledge. For nodes, see `http2` \
+             of the pool.",
         ),
         via: s.read_key(
             "via",

@@ -44,10 +44,10 @@ pub(super) fn read_request_handling(s: &mut SectionReader<'_, '_, '_>, pool: Poo
             &Bool,
             pool.avoid_silent_nodes,
             "Retries an idempotent request (GET, HEAD, OPTIONS, PUT, DELETE), and any request whose client waits for \
-             `100 Continue`, on another node if its node has stopped responding: the request has waited for eight \
-             times the usual response time of the node, at least 400 ms, and the node responds neither to other \
-             requests nor to its health check. Also avoids a node that passes its health check and still responds to \
-             no request. Needs `retries` above 0.",
+             `100 Continue` from the node, on another node if its node has stopped responding: the request has waited \
+             for eight times the usual response time of the node, at least 400 ms, and the node responds neither to \
+             other requests nor to its health check. Also avoids a node that passes its health check and still \
+             responds to no request. Needs `retries` above 0.",
         ),
         avoid_failing_nodes: s.read_key(
             "avoid_failing_nodes",
@@ -85,8 +85,8 @@ pub(super) fn read_request_handling(s: &mut SectionReader<'_, '_, '_>, pool: Poo
             &BYTES,
             pool.buffer,
             "Maximum size of a request body that is received completely before a node is selected, so that slow \
-             clients occupy no node. Larger bodies, and those without `Content-Length`, are forwarded as they arrive. \
-             With 0, all are.",
+             clients occupy no node. Larger bodies, and those without `Content-Length` that take more than 50 ms, are \
+             forwarded as they arrive. With 0, all are.",
         ),
         ..pool
     }

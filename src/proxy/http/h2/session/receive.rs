@@ -21,7 +21,7 @@ pub(super) struct PartialBlock {
     bytes: Vec<u8>,
 }
 
-/// What a received frame has done.
+/// The effect of a received frame.
 pub(super) enum Effect {
     /// It has carried a part of a message, or permits more of one.
     Useful,
