@@ -9,10 +9,12 @@ use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use evenkeel::history::{History, HistoryFilter, HistoryKind, HistoryQuery, HistoryResponse, Resolution, Settings};
 use evenkeel::model::NodeSample;
 use evenkeel::sys::{now, wall_now_ms};
-use evenkeel::telemetry::events::EventLog;
+use evenkeel_control::history::{
+    History, HistoryFilter, HistoryKind, HistoryQuery, HistoryResponse, Resolution, Settings,
+};
+use evenkeel_core::telemetry::events::EventLog;
 
 const NODES: u32 = 1_000;
 const INTERVAL_MS: u64 = 30_000;

@@ -13,8 +13,8 @@ use std::sync::{Arc, Barrier};
 use std::time::Instant;
 
 use evenkeel::model::{ConnectionLimit, Ipv6Prefix, LimitKeySource, RateLimit};
-use evenkeel::rate_limit::{CounterScope, LimitKey, Limiter};
 use evenkeel::sys::now;
+use evenkeel_core::rate_limit::{CounterScope, LimitKey, Limiter};
 
 const CHECKS: u32 = 2_000_000;
 const ROUTE: CounterScope<'_> = CounterScope::Route(7);

@@ -17,8 +17,8 @@ use evenkeel::model::{
     Actions, Conditions, HostPattern, ListenerName, Method, NamedMatcher, PathPattern, PoolName, RegionName, Route,
     Scheme, TextPattern,
 };
-use evenkeel::route::{RequestFacts, RequestTarget, Table};
 use evenkeel::sys::{Rng, now};
+use evenkeel_core::route::{RequestFacts, RequestTarget, Table};
 use jiff::Timestamp;
 
 const FEW: usize = 10;

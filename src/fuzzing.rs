@@ -15,7 +15,8 @@ pub const TARGETS: [Target; 1] =
 /// Panics if there is no such target, or if the decoder is wrong.
 #[cfg(fuzzing)]
 pub fn run(name: &str, bytes: &[u8]) {
-    let mut targets = TARGETS.iter().chain(&evenkeel_proxy::fuzzing::TARGETS).chain(&evenkeel_core::fuzzing::TARGETS);
+    let below = evenkeel_cluster::fuzzing::TARGETS.iter().chain(&evenkeel_driver::fuzzing::TARGETS);
+    let mut targets = TARGETS.iter().chain(&evenkeel_proxy::fuzzing::TARGETS).chain(below);
     let target = targets.find(|target| target.name == name);
     (target.expect("fuzz/fuzz_targets names what stands in TARGETS").run)(bytes);
 }

@@ -87,16 +87,16 @@ extern crate self as evenkeel;
 
 pub use evenkeel_core::{model, sys, view};
 
-// The parts of a peer. Programs that embed one can reach them, but rarely need them.
-#[doc(hidden)]
-pub use evenkeel_control::{alert, dns, failover, health, history, speed_test};
-#[doc(hidden)]
-pub use evenkeel_core::{
-    balance, catalog, driver, election, geo, gossip, http_client, link, probe, rate_limit, report, route, settings,
-    telemetry, tls, wire,
+// The parts of a peer are internal to the workspace. They have the same paths in all of its crates.
+use evenkeel_cluster::{
+    catalog, context, drains, election, gossip, link, part, readiness, secrets, state, supervise, view_part, wire,
 };
-#[doc(hidden)]
-pub use evenkeel_proxy as proxy;
+use evenkeel_control::{
+    addresses, alert, certificates, containers, discovery, dns, failover, health, history, problems, speed_test,
+};
+use evenkeel_core::{balance, geo, http_client, keys, rate_limit, report, route, settings, telemetry, tls};
+use evenkeel_driver as driver;
+use evenkeel_proxy as proxy;
 
 pub use start::{RunningPeer, StartError, start};
 

@@ -146,7 +146,7 @@ impl RunningPeer {
 
     /// Subscribes to the events that this peer learns of from now on, such as a node that is down or a new leader.
     pub fn events(&self) -> EventSubscription {
-        self.handles().agreed.failover.events.subscribe()
+        self.handles().context().events.subscribe()
     }
 
     /// Returns the address of the API; `None` if it listens on a Unix socket.

@@ -46,7 +46,8 @@ struct Arguments {
     /// Proxies to measure: evenkeel, nginx, new-nginx, haproxy
     #[arg(long, value_delimiter = ',', default_value = "evenkeel,nginx,new-nginx,haproxy")]
     only: Vec<Kind>,
-    /// Path of a later nginx, which is measured if it exists: micromamba create -p target/nginx -c conda-forge nginx=1.30
+    /// Path of a later nginx, which is measured if it exists: micromamba create -p target/nginx -c conda-forge
+    /// nginx=1.30
     #[arg(long, default_value = "target/nginx/sbin/nginx")]
     new_nginx: PathBuf,
     /// Number of rounds; each measures every proxy once

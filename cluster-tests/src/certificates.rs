@@ -3,7 +3,9 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
+use evenkeel_core::sys;
 use rcgen::{BasicConstraints, Certificate, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName};
@@ -75,6 +77,17 @@ impl Authority {
     pub fn issue(&self, names: &[&str]) -> (String, String) {
         let (certificate, key) = self.signed(names);
         (certificate.pem(), key.serialize_pem())
+    }
+
+    /// Issues a certificate as public authorities do, for some days from yesterday on. Returns it with its key as PEM.
+    pub fn issue_for_days(&self, names: &[&str], days: u32) -> String {
+        let names: Vec<String> = names.iter().map(|&name| name.to_owned()).collect();
+        let mut parameters = CertificateParams::new(names).expect("the names are valid host names");
+        let (day, key) = (Duration::from_secs(24 * 3_600), KeyPair::generate().expect("can generate a key"));
+        parameters.not_before = (sys::wall_now() - day).into();
+        parameters.not_after = parameters.not_before + day * days;
+        parameters.use_authority_key_identifier_extension = true;
+        parameters.signed_by(&key, &self.issuer).expect("the authority can sign").pem() + &key.serialize_pem()
     }
 
     /// Writes a certificate for `names` and its private key into a folder, as `<name>.pem` and `<name>.key`.

@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use evenkeel::link::{ClusterKey, KeyRing};
+use evenkeel_core::keys::{ClusterKey, KeyRing};
 use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -24,7 +24,8 @@ use crate::settings::{Pool, Settings};
 use crate::wait::{WAIT_TIMEOUT, wait_for};
 
 const CLUSTER_PORT: u16 = 7_940;
-const TRAFFIC_PORT: u16 = 8_000;
+/// The port at which peers accept traffic.
+pub const TRAFFIC_PORT: u16 = 8_000;
 const NODE_PORT: u16 = 9_000;
 const SPARE_PORT: u16 = 9_100;
 
@@ -58,6 +59,8 @@ pub struct ClusterOptions {
     pub pool_lines: Vec<&'static str>,
     /// Additional settings of the listener.
     pub listener_lines: Vec<String>,
+    /// True if the listener accepts IPv6 too.
+    pub has_ipv6: bool,
     /// Additional settings of the nodes, in order.
     pub node_lines: Vec<&'static str>,
     /// Additional sections of the catalog.
@@ -240,7 +243,8 @@ impl Cluster {
         if let Some(region) = self.special.peer_regions.get(peer) {
             settings = settings.peer_line(format!("region = {region:?}"));
         }
-        settings.listeners[0].listen = (IpAddr::from([0, 0, 0, 0]), TRAFFIC_PORT).into();
+        let any = if self.special.has_ipv6 { IpAddr::from([0_u16; 8]) } else { IpAddr::from([0_u8; 4]) };
+        settings.listeners[0].listen = (any, TRAFFIC_PORT).into();
         settings.listeners[0].lines.extend(self.special.listener_lines.iter().cloned());
         let seeds: Vec<String> = (0..usize::from(self.shape.peers))
             .map(|peer| format!("\"{}:{CLUSTER_PORT}\"", self.address(peer)))

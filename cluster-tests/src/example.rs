@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use evenkeel::link::ClusterKey;
+use evenkeel_core::keys::ClusterKey;
 use tempfile::TempDir;
 
 use crate::certificates::Authority;
@@ -42,29 +42,29 @@ enum Replacement {
 
 /// The files and folders in the examples: example, path, replacement.
 const REPLACEMENTS: [(&str, &str, Replacement); 23] = [
-    ("001-nginx.toml", "/etc/nginx/ssl/sysmanage.crt", Replacement::Certificate("sysmanage.example.com")),
-    ("001-nginx.toml", "/etc/nginx/ssl/sysmanage.key", Replacement::Key),
-    ("001-nginx.toml", "/var/www/sysmanage/static", Replacement::Folder),
-    ("001-nginx.toml", "/var/log/evenkeel/access.log", Replacement::Written),
-    ("001-haproxy.toml", "/etc/ssl/certs/sysmanage.pem", Replacement::Both("sysmanage.example.com")),
-    ("002-nginx.toml", "/etc/nginx/ssl/syncapp.crt", Replacement::Certificate("syncapp.example.com")),
-    ("002-nginx.toml", "/etc/nginx/ssl/syncapp.key", Replacement::Key),
-    ("002-nginx.toml", "/var/www/syncapp/static", Replacement::Folder),
-    ("002-nginx.toml", "/var/www/syncapp/media", Replacement::Folder),
-    ("002-nginx.toml", "/var/log/evenkeel/access.log", Replacement::Written),
-    ("002-haproxy.toml", "/etc/haproxy/certs/syncapp.pem", Replacement::Both("syncapp.example.com")),
-    ("002-haproxy.toml", "/etc/evenkeel/errors/400.html", Replacement::Page),
-    ("002-haproxy.toml", "/etc/evenkeel/errors/403.html", Replacement::Page),
-    ("002-haproxy.toml", "/etc/evenkeel/errors/408.html", Replacement::Page),
-    ("002-haproxy.toml", "/etc/evenkeel/errors/500.html", Replacement::Page),
-    ("002-haproxy.toml", "/etc/evenkeel/errors/502.html", Replacement::Page),
-    ("002-haproxy.toml", "/etc/evenkeel/errors/503.html", Replacement::Page),
-    ("002-haproxy.toml", "/etc/evenkeel/errors/504.html", Replacement::Page),
-    ("002-alb.toml", "/etc/evenkeel/syncapp.pem", Replacement::Certificate("syncapp.example.com")),
-    ("002-alb.toml", "/etc/evenkeel/syncapp.key", Replacement::Key),
-    ("003-dns.toml", "/etc/evenkeel/cluster.key", Replacement::ClusterKey),
-    ("003-dns.toml", "/var/lib/GeoIP/GeoLite2-Country.mmdb", Replacement::Locations),
-    ("004-dns.toml", "/var/lib/GeoIP/GeoLite2-Country.mmdb", Replacement::Locations),
+    ("nginx-app-with-api.toml", "/etc/nginx/ssl/sysmanage.crt", Replacement::Certificate("sysmanage.example.com")),
+    ("nginx-app-with-api.toml", "/etc/nginx/ssl/sysmanage.key", Replacement::Key),
+    ("nginx-app-with-api.toml", "/var/www/sysmanage/static", Replacement::Folder),
+    ("nginx-app-with-api.toml", "/var/log/evenkeel/access.log", Replacement::Written),
+    ("haproxy-app-with-api.toml", "/etc/ssl/certs/sysmanage.pem", Replacement::Both("sysmanage.example.com")),
+    ("nginx-web-app.toml", "/etc/nginx/ssl/syncapp.crt", Replacement::Certificate("syncapp.example.com")),
+    ("nginx-web-app.toml", "/etc/nginx/ssl/syncapp.key", Replacement::Key),
+    ("nginx-web-app.toml", "/var/www/syncapp/static", Replacement::Folder),
+    ("nginx-web-app.toml", "/var/www/syncapp/media", Replacement::Folder),
+    ("nginx-web-app.toml", "/var/log/evenkeel/access.log", Replacement::Written),
+    ("haproxy-web-app.toml", "/etc/haproxy/certs/syncapp.pem", Replacement::Both("syncapp.example.com")),
+    ("haproxy-web-app.toml", "/etc/evenkeel/errors/400.html", Replacement::Page),
+    ("haproxy-web-app.toml", "/etc/evenkeel/errors/403.html", Replacement::Page),
+    ("haproxy-web-app.toml", "/etc/evenkeel/errors/408.html", Replacement::Page),
+    ("haproxy-web-app.toml", "/etc/evenkeel/errors/500.html", Replacement::Page),
+    ("haproxy-web-app.toml", "/etc/evenkeel/errors/502.html", Replacement::Page),
+    ("haproxy-web-app.toml", "/etc/evenkeel/errors/503.html", Replacement::Page),
+    ("haproxy-web-app.toml", "/etc/evenkeel/errors/504.html", Replacement::Page),
+    ("aws-alb.toml", "/etc/evenkeel/syncapp.pem", Replacement::Certificate("syncapp.example.com")),
+    ("aws-alb.toml", "/etc/evenkeel/syncapp.key", Replacement::Key),
+    ("regions-dns.toml", "/etc/evenkeel/cluster.key", Replacement::ClusterKey),
+    ("regions-dns.toml", "/var/lib/GeoIP/GeoLite2-Country.mmdb", Replacement::Locations),
+    ("mqtt-dns.toml", "/var/lib/GeoIP/GeoLite2-Country.mmdb", Replacement::Locations),
 ];
 
 /// An example adapted to the test machine.

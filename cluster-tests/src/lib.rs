@@ -3,6 +3,7 @@
 //!
 //! No test sleeps for a fixed time: [`wait`] polls a condition until a deadline, and its panic names the condition.
 
+pub mod acme;
 pub mod alertmanager;
 pub mod api;
 pub mod binary;
@@ -22,6 +23,7 @@ pub mod front;
 pub mod grpc;
 pub mod haproxy;
 pub mod head;
+pub mod host_engine;
 pub mod http2;
 pub mod load;
 pub mod loopback;

@@ -5,13 +5,18 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use evenkeel::link::ClusterKey;
+use chitchat::{ChitchatMessage, Deserializable};
+use evenkeel_cluster::link::{
+    self, Channel, Link, LinkTiming, MessageTarget, PeerIdentity, Protocols, QuicLink, TrustSource,
+};
+use evenkeel_core::keys::{ClusterKey, KeyRing};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::peer::{Peer, write_settings};
 use crate::ports;
 use crate::process::{Process, Spawn};
+use crate::wait::WAIT_TIMEOUT;
 
 /// The settings that all peers of a cluster share.
 #[derive(Debug)]
@@ -55,6 +60,35 @@ impl Loopback {
     /// Returns the data folder of a peer.
     pub fn data_folder(&self, peer: usize) -> PathBuf {
         self.folder.path().join(self.id(peer))
+    }
+
+    /// Returns everything that a running peer knows by gossip, as it tells it to a new peer.
+    pub fn gossip_state(&self, peer: usize) -> String {
+        let key = std::fs::read_to_string(self.folder.path().join("cluster.key")).expect("the key can be read");
+        let [cluster, id, region] = ["evenkeel", "observer", "default"];
+        let settings = link::Settings {
+            own: PeerIdentity {
+                cluster: cluster.parse().expect("a name"),
+                id: id.parse().expect("a name"),
+                region: region.parse().expect("a name"),
+                incarnation: 1,
+            },
+            listen: ports::free(),
+            advertise: None,
+            trust: TrustSource::Keys(KeyRing::parse(&key).expect("a key")),
+            timing: LinkTiming::LAN,
+            protocols: Protocols::OWN,
+        };
+        // The first message of chitchat: its magic number, version and type, an empty digest, and the cluster's name.
+        let request = [&[0x53, 0xb0, 0, 0, 0, 0, 8, 0], cluster.as_bytes()].concat();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        runtime.block_on(async {
+            let (link, mut inboxes) = QuicLink::start(&settings).expect("the link starts");
+            link.send(MessageTarget::Address(self.addresses[peer]), Channel::Gossip, request.into());
+            let response = tokio::time::timeout(WAIT_TIMEOUT, inboxes.gossip.recv()).await;
+            let response = response.ok().flatten().expect("the peer responds");
+            format!("{:?}", ChitchatMessage::deserialize(&mut &response.bytes[..]).expect("a message of chitchat"))
+        })
     }
 
     /// Returns the settings file of a peer with these additional sections, which must not contain `[peer]` or

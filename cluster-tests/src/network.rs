@@ -114,6 +114,12 @@ impl Network {
         });
     }
 
+    /// Disconnects a host from all others, for ARP too, or connects it again. Its interface does not notice.
+    pub fn set_plugged(&self, host: usize, is_plugged: bool) {
+        let line = format!("link set port{} {}\n", host + 1, if is_plugged { "master bridge" } else { "nomaster" });
+        self.switch.run("ip", &["-batch", "-"], &line).expect("the switch has the port");
+    }
+
     /// Limits the rate at which a host sends, in Mbit/s including headers.
     pub fn limit_rate(&self, from: usize, mbit: u32) {
         let rate = format!("{mbit}mbit");
@@ -168,6 +174,14 @@ impl Host {
     /// Returns the file of the host's network namespace, which exists as long as the host.
     pub fn namespace(&self) -> PathBuf {
         self.namespace.file()
+    }
+
+    /// Runs `ip` on this host, whose interface is `wire`, and returns its output.
+    #[track_caller]
+    pub fn ip(&self, arguments: &str) -> String {
+        let output = self.within(|| Command::new("ip").args(arguments.split(' ')).output()).expect("ip runs");
+        assert!(output.status.success(), "ip {arguments}: {}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
     /// Prepares a process on this host; see [`Spawn::new`].

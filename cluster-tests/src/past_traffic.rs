@@ -5,10 +5,10 @@ use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use evenkeel::history::{History, Settings};
 use evenkeel::model::NodeSample;
 use evenkeel::sys;
-use evenkeel::telemetry::events::EventLog;
+use evenkeel_control::history::{History, Settings};
+use evenkeel_core::telemetry::events::EventLog;
 
 use crate::wait::{WAIT_TIMEOUT, wait_until};
 

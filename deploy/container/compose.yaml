@@ -4,6 +4,10 @@
 #   docker compose exec peer-1 evenkeel peers                # lists the peers of the cluster
 #   docker compose kill peer-2                               # the other peers continue to serve requests
 #
+# The dashboard is at https://localhost:8081/, with a self-signed certificate. The user is admin. To get the password, run:
+#
+#   docker cp "$(docker compose ps --quiet peer-1)":/keys/admin.password .
+#
 # `deploy/package image` builds the image. If another program uses port 8001, run: EVENKEEL_PORT_1=9001 docker compose up
 version: "3.8"
 
@@ -14,6 +18,7 @@ x-peer: &peer
   stop_grace_period: 40s
   depends_on:
     key: { condition: service_completed_successfully }
+    login: { condition: service_completed_successfully }
   environment:
     EVENKEEL_CLUSTER_LISTEN: 0.0.0.0:7940
     EVENKEEL_CLUSTER_SEEDS: peer-1:7940,peer-2:7940,peer-3:7940
@@ -38,7 +43,18 @@ services:
     command: [keygen, --if-missing, /var/lib/evenkeel/cluster.key]
     volumes: [keys:/var/lib/evenkeel]
 
-  peer-1: { <<: *peer, hostname: peer-1, ports: ["127.0.0.1:${EVENKEEL_PORT_1:-8001}:8000"] }
+  # The same for the certificate and the password of the dashboard.
+  login:
+    image: ${EVENKEEL_IMAGE:-evenkeel:latest}
+    command: [dashboard-setup, /var/lib/evenkeel]
+    volumes: [keys:/var/lib/evenkeel]
+    depends_on:
+      key: { condition: service_completed_successfully }
+
+  peer-1:
+    <<: *peer
+    hostname: peer-1
+    ports: ["127.0.0.1:${EVENKEEL_PORT_1:-8001}:8000", "127.0.0.1:${EVENKEEL_DASHBOARD_PORT:-8081}:8080"]
   peer-2: { <<: *peer, hostname: peer-2, ports: ["127.0.0.1:${EVENKEEL_PORT_2:-8002}:8000"] }
   peer-3: { <<: *peer, hostname: peer-3, ports: ["127.0.0.1:${EVENKEEL_PORT_3:-8003}:8000"] }
 

@@ -1,4 +1,4 @@
-# Alerts for Prometheus. The first rule forwards the alerts of Evenkeel (docs/operating/alerts.md). The others detect problems of single peers.
+# Alerts for Prometheus. The first rule forwards the alerts of Evenkeel (docs/reference/alerts.md). The others detect problems of single peers.
 groups:
   - name: evenkeel
     rules:

@@ -10,18 +10,18 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinHandle};
 
 use super::access::Authenticator;
-use super::dashboard::ConditionStartTimes;
+use super::problems::Problems;
 use super::router::create_router;
 use super::serve::{BoundApi, serve};
 use crate::peer::Handles;
-use crate::peer::supervise::ChildSpec;
+use crate::supervise::ChildSpec;
 
 /// Time that active API requests have to finish when the peer stops.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns the specification of the supervised child that serves the API on `bound`, with the data of `handles`, on the
 /// runtime `service`.
-pub fn child(handles: Handles, bound: BoundApi, service: runtime::Handle) -> ChildSpec {
+pub(crate) fn child(handles: Handles, bound: BoundApi, service: runtime::Handle) -> ChildSpec {
     let make = move || (ApiActor, (handles.clone(), bound.clone(), service.clone()));
     ChildSpec::new("api", make).stop_timeout(STOP_TIMEOUT)
 }
@@ -34,8 +34,8 @@ struct AcceptLoopEnded;
 struct ApiTask {
     stop: watch::Sender<()>,
     accept_loop: AbortHandle,
-    /// Task that notes since when nodes are down, for the dashboard.
-    conditions: AbortHandle,
+    /// Task that notes the beginning of each problem.
+    problem_search: AbortHandle,
     /// Task that ends when the accept loop has ended.
     watcher: JoinHandle<()>,
 }
@@ -44,7 +44,7 @@ impl Drop for ApiTask {
     /// Stops the accept loop, so that an actor that is killed or fails does not go on serving beside its successor.
     fn drop(&mut self) {
         self.accept_loop.abort();
-        self.conditions.abort();
+        self.problem_search.abort();
     }
 }
 
@@ -66,9 +66,9 @@ impl Actor for ApiActor {
         let (stop, stopped) = watch::channel(());
         let limiter = Arc::clone(&handles.limiter);
         let gate = Authenticator::new(Arc::clone(bound.settings()), Arc::clone(&limiter));
-        let times = ConditionStartTimes::default();
-        let conditions = service.spawn(times.clone().keep_updated(handles.clone())).abort_handle();
-        let router = create_router(handles, gate, bound.shown_settings(), bound.restart_cell(), times);
+        let problems = Problems::new(handles.clone());
+        let problem_search = service.spawn(problems.clone().keep_updated()).abort_handle();
+        let router = create_router(handles, gate, bound.shown_settings(), bound.restart_cell(), problems);
         let answering = service.spawn(serve(listener, router, limiter, stopped));
         let accept_loop = answering.abort_handle();
         let watcher = tokio::spawn(async move {
@@ -76,7 +76,7 @@ impl Actor for ApiActor {
             // Fails if the actor has ended, which is then what stopped the loop.
             let _ = myself.send_message(AcceptLoopEnded);
         });
-        Ok(ApiTask { stop, accept_loop, conditions, watcher })
+        Ok(ApiTask { stop, accept_loop, problem_search, watcher })
     }
 
     async fn handle(

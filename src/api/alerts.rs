@@ -9,22 +9,26 @@ use serde::Serialize;
 
 use super::error::ApiError;
 use super::list::{PageRequest, QueryParams};
+use super::problems::Problems;
 use super::silences::SilenceResponse;
 use super::timestamp::rfc3339_from_ms;
 use crate::alert::{ActiveAlert, ReceiverReply, ReceiverTest};
 use crate::model::{Alert, PeerId, PoolName, ReceiverName, RegionName};
 use crate::peer::Handles;
+use crate::problems::Problem;
 
 /// `GET /api/v1/alerts?pool=&region=`: lists the active alerts.
-pub(super) async fn list(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
+pub(super) async fn list(State(problems): State<Problems>, uri: Uri) -> Result<Response, ApiError> {
     let params = QueryParams::from_uri(&uri, &[&["pool", "region"], &PageRequest::PARAMS[..]].concat())?;
     let (pool, region) = (params.parse_name::<PoolName>("pool")?, params.parse_name::<RegionName>("region")?);
-    let mut raised = handles.agreed.alerts.raised();
+    let handles = problems.handles();
+    let (mut raised, problems) = (handles.agreed.alerts.raised(), problems.current());
     raised.retain(|raised| {
         let subject = &raised.alert.alert.subject;
         (pool.is_none() || subject.pool == pool) && (region.is_none() || subject.region == region)
     });
-    Ok(PageRequest::from_params(&params)?.paginate(raised, |raised| &raised.name, AlertResponse::from_active, &handles))
+    let show = |raised: &ActiveAlert| AlertResponse::new(raised, &problems);
+    Ok(PageRequest::from_params(&params)?.paginate(raised, |raised| &raised.name, show, handles))
 }
 
 #[derive(JsonSchema, Serialize)]
@@ -34,7 +38,10 @@ pub(super) struct AlertResponse {
     name: String,
     #[serde(flatten)]
     alert: Alert,
+    /// The time at which the alert was raised.
     raised_at: String,
+    /// The time since which the peer that responds has seen the problem.
+    since: String,
     /// The strategy to which the pool was switched while the alert is active.
     strategy: Option<String>,
     /// The silence that stops notifications of this alert.
@@ -42,10 +49,18 @@ pub(super) struct AlertResponse {
 }
 
 impl AlertResponse {
-    fn from_active(ActiveAlert { name, alert, silence }: &ActiveAlert) -> Self {
+    /// Shows an alert with the words and the beginning of the problems that it reports.
+    fn new(ActiveAlert { name, alert, silence }: &ActiveAlert, problems: &[Problem]) -> Self {
+        let reported = || problems.iter().filter(|problem| problem.alert.as_ref().is_some_and(|of| of.name == *name));
+        // A problem may have more nodes or peers than its alert, such as an elector that was shut down.
+        let named: usize = reported().map(|problem| problem.of.len()).sum();
+        let is_same = named == 0 || named == alert.alert.count as usize;
+        let summary =
+            reported().filter(|_| is_same).map(Problem::summary).reduce(|first, next| format!("{first} {next}"));
         Self {
             name: name.clone(),
-            alert: alert.alert.clone(),
+            alert: Alert { summary: summary.unwrap_or_else(|| alert.alert.summary.clone()), ..alert.alert.clone() },
+            since: rfc3339_from_ms(reported().filter_map(|problem| problem.since_ms).min().unwrap_or(alert.at_ms)),
             raised_at: rfc3339_from_ms(alert.at_ms),
             strategy: alert.strategy.clone(),
             silence: silence.as_ref().map(|(id, silence)| SilenceResponse::from_managed(id, silence)),
@@ -82,7 +97,9 @@ pub(super) async fn test_receiver(
     let named = || policies.chain([applied.catalog.alerts(None)]).flat_map(|policy| &policy.notify);
     let unknown = || ApiError::unknown("receiver", &name, named().map(ReceiverName::as_str));
     let Ok(receiver) = name.parse::<ReceiverName>() else { return Err(unknown()) };
-    let Ok(ReceiverTest { peer, reply }) = handles.test_receiver(&receiver).await else { return Err(unknown()) };
+    let Ok(ReceiverTest { peer, reply }) = handles.agreed.alerts.test_receiver(&receiver).await else {
+        return Err(unknown());
+    };
     let hint = hint_for_reply(&reply);
     let ReceiverReply { is_taken, status, text } = reply;
     Ok(Json(ReceiverTestResponse { receiver, peer, delivered: is_taken, status, answer: text, hint }).into_response())

@@ -74,8 +74,8 @@ struct CatalogFileResponse {
 
 impl CatalogFileResponse {
     fn from_handles(handles: &Handles, applied: &AppliedCatalog) -> Self {
-        let differs = encode_canonical(&handles.agreed.file.borrow()) != encode_canonical(applied.desired());
-        Self { follow: handles.agreed.followed.is_some(), differs }
+        let differs = encode_canonical(&handles.agreed.file.last_read()) != encode_canonical(applied.desired());
+        Self { follow: handles.agreed.file.is_followed, differs }
     }
 }
 

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::error::ApiError;
 use super::list::QueryParams;
-use super::router::ApiState;
+use super::state::ApiState;
 use super::timestamp::rfc3339;
 use crate::sys;
 

@@ -17,8 +17,9 @@ use super::peers::dead_peers;
 use super::timestamp::{rfc3339_from_ms, whole_ms};
 use super::write::{WriteHeaders, parse_optional_body};
 use crate::catalog::{CatalogChange, CatalogSource};
+use crate::drains::PeerDrain;
 use crate::model::{DrainProgress, NodeId, PeerId};
-use crate::peer::{Handles, PeerDrain};
+use crate::peer::Handles;
 use crate::settings::parse_duration;
 use crate::sys;
 use crate::view::View;
@@ -88,7 +89,7 @@ pub(super) async fn drain_progress(handles: &Handles, id: &NodeId) -> Option<Val
     let CatalogSource::Committed { body, .. } = &applied.source else { return None };
     let managed = body.managed.nodes.get(id).filter(|node| node.is_draining())?;
     let cut_at = handles.view.load().node(id).and_then(|(_, node)| node.drain_deadline());
-    let drains = handles.query_drain_states(id).await;
+    let drains = handles.context().query_drain_states(id).await;
     let missing: Vec<&PeerId> =
         drains.iter().filter(|(_, drain)| drain.left().is_none()).map(|(peer, _)| peer).collect();
     let unreachable: Vec<&PeerId> =

@@ -198,6 +198,8 @@ impl ApiError {
             "listener" => "unknown_listener",
             "plan" => "unknown_plan",
             "receiver" => "unknown_receiver",
+            "certificate" => "unknown_certificate",
+            "address" => "unknown_address",
             _ => "unknown_node",
         };
         let hint = match find_most_similar(name, names) {
@@ -208,11 +210,14 @@ impl ApiError {
             None if kind == "region" => {
                 "`evenkeel nodes` or GET /api/v1/nodes shows the region of each node.".to_owned()
             }
+            None if kind == "address" => {
+                "`evenkeel addresses` or GET /api/v1/addresses lists all floating addresses.".to_owned()
+            }
             None if kind == "plan" => "`evenkeel failover` or GET /api/v1/failover lists all plans.".to_owned(),
             None if kind == "receiver" => {
                 "Use the name of a [[webhook]] or [[command]] from the settings of a running peer.".to_owned()
             }
-            None if matches!(kind, "pool" | "node" | "peer") => {
+            None if matches!(kind, "pool" | "node" | "peer" | "certificate") => {
                 format!("`evenkeel {kind}s` or GET /api/v1/{kind}s lists all {kind}s.")
             }
             None => format!("`evenkeel api /api/v1/{kind}s` lists all {kind}s."),

@@ -13,16 +13,18 @@ use serde_json::{Value, json};
 
 use super::electors::LeaderResponse;
 use super::error::ApiError;
-use super::health_report::{AreaHealth, HealthArea, HealthResponse, HealthStatus};
+use super::health_report::{AreaHealth, HealthArea, HealthResponse, http_status, status_by_area};
 use super::list::QueryParams;
 use super::pools::PoolResponse;
-use super::router::ApiState;
+use super::problems::Problems;
+use super::state::ApiState;
 use super::timestamp::rfc3339;
 use super::{catalog, cluster};
 use crate::model::{ListenerName, ListenerRole, PeerId, PoolName, RegionName, Revision};
 use crate::peer::Handles;
-use crate::peer::supervise::ChildStatus;
+use crate::problems::HealthStatus;
 use crate::proxy::FailureCounts;
+use crate::supervise::ChildStatus;
 use crate::sys;
 
 /// `GET /health`: readiness, for load balancers in front of this peer.
@@ -38,21 +40,21 @@ pub(super) async fn ready(State(handles): State<Handles>, uri: Uri) -> Result<Re
 }
 
 /// `GET /api/health`: health, for operators.
-pub(super) async fn summary(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
+pub(super) async fn summary(State(problems): State<Problems>, uri: Uri) -> Result<Response, ApiError> {
     QueryParams::from_uri(&uri, &[])?;
-    let (view, children) = (handles.view.load(), handles.children.children());
-    let health = HealthResponse::from_handles(&handles, &view, &children, &LeaderResponse::from_handles(&handles));
-    Ok((health.http_status(), Json(health)).into_response())
+    let health = HealthResponse::new(problems.handles(), &problems.current());
+    Ok((http_status(health.status), Json(health)).into_response())
 }
 
 /// `GET /api/health/detailed`: returns the health of the peer, with the state of its listeners, pools, components and
 /// cluster.
 pub(super) async fn detailed(State(state): State<ApiState>, uri: Uri) -> Result<Response, ApiError> {
-    let ApiState { handles, started, .. } = state;
+    let ApiState { handles, started, problems, .. } = state;
     QueryParams::from_uri(&uri, &[])?;
     let (view, children) = (handles.view.load(), handles.children.children());
     let leader = LeaderResponse::from_handles(&handles);
-    let health = HealthResponse::from_handles(&handles, &view, &children, &leader);
+    let problems = problems.current();
+    let health = HealthResponse::new(&handles, &problems);
     let uptime = sys::now().saturating_duration_since(handles.started);
     let mut pools: Vec<_> = view.pools().map(|pool| PoolResponse::from_view(pool, &handles)).collect();
     pools.sort_by(|a, b| a.name().cmp(b.name()));
@@ -76,11 +78,11 @@ pub(super) async fn detailed(State(state): State<ApiState>, uri: Uri) -> Result<
         catalog: CatalogStatusResponse::from_handles(&handles),
         counts: sum_failures(&handles),
         children: &children,
-        checks: health.status_by_area(),
-        as_of: health.timestamp().to_owned(),
+        checks: status_by_area(&problems),
+        as_of: health.timestamp.clone(),
         health: &health,
     };
-    Ok((health.http_status(), Json(detailed)).into_response())
+    Ok((http_status(health.status), Json(detailed)).into_response())
 }
 
 /// `GET /api/health/websocket`: the number of upgraded connections on all HTTP listeners of this peer, and the limit.
@@ -107,7 +109,7 @@ pub(super) async fn websocket_capacity(State(handles): State<Handles>, uri: Uri)
         "connection_ratio": (ratio * 1_000.0).round() / 1_000.0,
         "timestamp": rfc3339(sys::wall_now()),
     });
-    Ok((status.http_status(), Json(shown)).into_response())
+    Ok((http_status(status), Json(shown)).into_response())
 }
 
 /// Returns the failure counters, summed over all listeners.

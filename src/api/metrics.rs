@@ -19,7 +19,7 @@ use prometheus_client::registry::Registry;
 
 use super::error::ApiError;
 use super::list::QueryParams;
-use super::router::ApiState;
+use super::state::ApiState;
 use writer::{EncodeResult, MetricsWriter};
 
 /// Media type of OpenMetrics 1.0, which Prometheus reads.

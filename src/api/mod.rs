@@ -1,16 +1,18 @@
 //! The HTTP API for operators. It reads the state of the peer through the handles of `peer`, without waiting for the
-//! actors.
+//! parts.
 //!
 //! `paths/` lists all operations (`operation.rs`), each with its handler, required role, parameters and response.
 //! `router.rs` builds the router from this table, and `openapi.rs` the OpenAPI document, so there is no path outside of
-//! it. `access/` authenticates the callers. `schema.rs` has the schemas of types from `health/` and `peer/`; those of
-//! lower layers are in `src/core/schema.rs` and `src/core/model/schema.rs`. `dashboard/` has the pages for browsers.
+//! it. `access/` authenticates the callers. `schema.rs` has the schemas that are not derived; other crates have a file
+//! of that name too. `problems/` finds what is wrong, and `dashboard/` has the pages for browsers.
 
 pub mod access;
 mod actor;
+mod addresses;
 mod alerts;
 mod body_error;
 mod catalog;
+mod certificates;
 mod checks;
 mod cluster;
 mod command_socket;
@@ -33,11 +35,13 @@ mod forecast;
 mod health;
 mod health_report;
 mod history;
+mod instances;
 pub(crate) mod json_text;
 mod lingering_close;
 mod list;
 mod metrics;
 mod nodes;
+mod observations;
 mod old_names;
 mod openapi;
 mod operation;
@@ -45,10 +49,13 @@ mod parameters;
 mod paths;
 mod peers;
 mod pools;
+mod problems;
+mod registration;
 mod report;
 mod request_body;
 mod resources;
 mod restart;
+mod rounding;
 mod router;
 mod schema;
 mod serve;
@@ -56,18 +63,22 @@ mod server_error_code;
 mod settings;
 mod silences;
 mod speed_tests;
+mod state;
 mod streaming;
 mod timestamp;
+mod verdict_counts;
 mod visible_catalog;
 mod write;
 
-pub use actor::child;
+pub(crate) use actor::child;
 pub(crate) use command_socket::CommandSocket;
+pub(crate) use failover::ScaleDirection;
 #[doc(hidden)]
 pub use old_names::*;
 pub(crate) use restart::{NewProcess, RestartControl, RestartError, RestartRequest, RestartStatus};
+pub use serve::BoundApi;
 pub(crate) use serve::bind_inherited;
-pub use serve::{BoundApi, bind};
+#[doc(hidden)]
 pub use server_error_code::SERVER_ERROR_CODES;
 pub use settings::{InsecureSettingsError, ListenAddress, Settings};
 

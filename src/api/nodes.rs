@@ -1,9 +1,8 @@
-//! Nodes in the API, with the observations of each peer.
+//! Nodes in the API.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::Duration;
 
 use axum::extract::{Path, State};
 use axum::http::Uri;
@@ -14,18 +13,18 @@ use serde_json::Value;
 
 use super::draining::drain_progress;
 use super::error::ApiError;
+use super::instances::{NodeSources, SourceResponse};
 use super::list::{PageRequest, QueryParams};
 use super::resources::resource_response;
+use super::rounding::{round_to_thousandths, to_ms};
 use super::timestamp::rfc3339_from_ms;
 use super::write::wait_for_current_view;
 use crate::balance::NodeCounts;
 use crate::balance::score::HealthRating;
 use crate::catalog::ResourceKind;
-use crate::model::{
-    AdminState, Health, NodeAddress, NodeId, Observation, PeerId, PoolName, RegionName, RunState, ServerId, Verdict,
-};
+use crate::model::{AdminState, NodeAddress, NodeId, PeerId, PoolName, RegionName, RunState, ServerId, Verdict};
 use crate::peer::Handles;
-use crate::view::{LocalStatus, NodeView, PeerObservation, PoolView, View};
+use crate::view::{LocalStatus, NodeView, PoolView, View};
 
 /// `GET /api/v1/nodes?pool=`: lists the nodes with their state and load.
 pub(super) async fn list(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
@@ -47,10 +46,11 @@ fn list_response(handles: &Handles, page: PageRequest, pool: Option<&str>) -> Re
         .filter(|of| pool.is_none_or(|name| of.pool.name.as_str() == name))
         .flat_map(|pool| pool.nodes.iter().map(move |node| (pool, node)))
         .collect();
+    let sources = NodeSources::new(handles);
     Ok(page.paginate(
         nodes,
         |(_, node)| node.node.id.as_str(),
-        |(pool, node)| NodeResponse::from_view(pool, node, handles),
+        |(pool, node)| NodeResponse::from_view(pool, node, handles, &sources),
         handles,
     ))
 }
@@ -76,29 +76,13 @@ pub(super) async fn get(
     let drain = drain_progress(&handles, &node_id).await;
     let (view, applied) = wait_for_current_view(&handles).await;
     let (pool, node) = find_node(&view, &id)?;
-    let shown = NodeDetailsResponse { node: NodeResponse::from_view(pool, node, &handles), drain };
+    let shown =
+        NodeDetailsResponse { node: NodeResponse::from_view(pool, node, &handles, &NodeSources::new(&handles)), drain };
     Ok(resource_response((applied.as_deref(), None), ResourceKind::Node, &id, shown))
 }
 
-/// `GET /api/v1/nodes/{node}/observations`: lists the reports of all peers about a node.
-pub(super) async fn observations(
-    State(handles): State<Handles>,
-    Path(id): Path<String>,
-    uri: Uri,
-) -> Result<Response, ApiError> {
-    let params = QueryParams::from_uri(&uri, &PageRequest::PARAMS)?;
-    let page = PageRequest::from_params(&params)?;
-    let view = handles.view.load();
-    let (_, node) = find_node(&view, &id)?;
-    let opinions = view.opinions(&node.node.id).unwrap_or_default();
-    let own = &handles.id;
-    let show = |opinion: &PeerObservation| {
-        ObservationResponse::from_opinion(opinion, node, (opinion.peer == *own).then_some(&node.observation))
-    };
-    Ok(page.paginate(opinions, |opinion| opinion.peer.as_str(), show, &handles))
-}
-
-fn find_node<'a>(view: &'a View, id: &str) -> Result<(&'a PoolView, &'a NodeView), ApiError> {
+/// Returns a node with its pool.
+pub(super) fn find_node<'a>(view: &'a View, id: &str) -> Result<(&'a PoolView, &'a NodeView), ApiError> {
     let found = id.parse::<NodeId>().ok().and_then(|id| view.node(&id));
     let ids = || view.pools().flat_map(|pool| pool.nodes.iter().map(|node| node.node.id.as_str()));
     found.map(|(pool, node)| (&**pool, &**node)).ok_or_else(|| ApiError::unknown("node", id, ids()))
@@ -116,6 +100,7 @@ pub(super) struct NodeResponse<'a> {
     addresses: &'a [SocketAddr],
     /// The server that it runs on, if known.
     server: Option<&'a ServerId>,
+    source: SourceResponse,
     weight: u16,
     effective_weight: f64,
     backup: bool,
@@ -259,7 +244,7 @@ impl TrafficTotals {
 }
 
 impl<'a> NodeResponse<'a> {
-    fn from_view(pool: &'a PoolView, view: &'a NodeView, handles: &'a Handles) -> Self {
+    fn from_view(pool: &'a PoolView, view: &'a NodeView, handles: &'a Handles, sources: &NodeSources<'_>) -> Self {
         let (node, live) = (&view.node, &view.live);
         let score = view.health_score();
         let single = Some(view).filter(|view| view.resolves_differently_at_peers());
@@ -271,6 +256,7 @@ impl<'a> NodeResponse<'a> {
             address: &node.address,
             addresses: if node.address.host.socket_path().is_some() { &[] } else { &view.addresses },
             server: node.server.as_ref(),
+            source: sources.of(node),
             weight: node.weight.get(),
             effective_weight: round_to_thousandths(view.effective_weight),
             backup: node.backup,
@@ -291,13 +277,15 @@ impl<'a> NodeResponse<'a> {
             former_primary: pool.is_outdated_primary(view),
             timeline: view.replication.map(|replication| replication.timeline),
             replication_lag_ms: view.replication.and_then(|replication| replication.role.lag_ms()),
-            speed: handles.agreed.speed.speed_of(node).map(|(peer, speed)| NodeSpeedResponse {
-                at: rfc3339_from_ms(u64::from(speed.at_s) * 1_000),
-                peer,
-                latency_ms: speed.latency_ms,
-                download_mbps: speed.download_mbps,
-                upload_mbps: speed.upload_mbps,
-                reaches_endpoints: speed.reaches_endpoints,
+            speed: handles.state().speed_of(node).map(|(peer, speed)| (peer.clone(), speed)).map(|(peer, speed)| {
+                NodeSpeedResponse {
+                    at: rfc3339_from_ms(u64::from(speed.at_s) * 1_000),
+                    peer,
+                    latency_ms: speed.latency_ms,
+                    download_mbps: speed.download_mbps,
+                    upload_mbps: speed.upload_mbps,
+                    reaches_endpoints: speed.reaches_endpoints,
+                }
             }),
             cpu_percent: view.usage.cpu_percent.map(round_to_thousandths),
             memory_mb: view.usage.memory_mb.map(round_to_thousandths),
@@ -308,68 +296,5 @@ impl<'a> NodeResponse<'a> {
     }
 }
 
-/// Report of one peer about a node. `last_result`, `checks_total` and `streak` are known only for the peer that
-/// responds.
-#[derive(JsonSchema, Serialize)]
-#[schemars(rename = "Observation")]
-pub(super) struct ObservationResponse {
-    observer: PeerId,
-    node: NodeId,
-    vote: Option<Health>,
-    reached_before: bool,
-    /// True if the observer avoids the node, whatever other peers report.
-    ejected: bool,
-    latency_ms: Option<f64>,
-    /// The role of a PostgreSQL server, as it told the observer.
-    role: Option<&'static str>,
-    timeline: Option<u32>,
-    replication_lag_ms: Option<u32>,
-    /// Active requests and connections of the observer.
-    in_flight: u32,
-    /// True if the observer is alive and has run its checks recently; otherwise its vote does not count.
-    fresh: bool,
-    /// True if the observer contradicts most other peers; its vote does not count then.
-    doubtful: bool,
-    /// True if the observer is in the region of the node, or if no peer is; otherwise its vote does not count. For a
-    /// Unix socket, only true for the peer that responds.
-    near: bool,
-    last_result: Option<String>,
-    checks_total: Option<u64>,
-    streak: Option<i32>,
-}
-
-impl ObservationResponse {
-    fn from_opinion(opinion: &PeerObservation, view: &NodeView, own: Option<&Observation>) -> Self {
-        let report = &opinion.heard;
-        Self {
-            observer: opinion.peer.clone(),
-            node: view.node.id.clone(),
-            vote: report.vote,
-            reached_before: report.reached_before,
-            ejected: report.ejected,
-            latency_ms: report.latency.map(to_ms),
-            role: report.replication.map(|replication| replication.role.name()),
-            timeline: report.replication.map(|replication| replication.timeline),
-            replication_lag_ms: report.replication.and_then(|replication| replication.role.lag_ms()),
-            in_flight: opinion.in_flight,
-            fresh: opinion.fresh,
-            doubtful: opinion.doubtful,
-            near: opinion.near,
-            last_result: own.map(|own| own.last_result.clone()),
-            checks_total: own.map(|own| own.checks_total),
-            streak: own.map(|own| own.streak),
-        }
-    }
-}
-
 /// Names of the classes of HTTP status codes, in the order of their counters.
 pub(super) const CLASSES: [&str; 5] = ["1xx", "2xx", "3xx", "4xx", "5xx"];
-
-/// Converts a duration to milliseconds, rounded to the microsecond.
-pub(super) fn to_ms(time: Duration) -> f64 {
-    round_to_thousandths(time.as_secs_f64() * 1_000.0)
-}
-
-fn round_to_thousandths(number: f64) -> f64 {
-    (number * 1_000.0).round() / 1_000.0
-}

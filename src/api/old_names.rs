@@ -1,7 +1,7 @@
 //! Earlier names in `api`, for programs that embed a peer.
 
+pub use super::ListenAddress as Listen;
 use super::{BoundApi, InsecureSettingsError, Settings};
-pub use super::{InsecureSettingsError as Unguarded, ListenAddress as Listen};
 use crate::settings::Setting;
 
 impl BoundApi {
@@ -9,12 +9,6 @@ impl BoundApi {
     #[doc(hidden)]
     pub fn tell(&self, settings: Vec<Setting>) {
         self.set_shown_settings(settings);
-    }
-
-    /// Earlier name of [`BoundApi::update_shown_settings`].
-    #[doc(hidden)]
-    pub fn tell_again(&self, settings: Vec<Setting>, keeps_old_value: impl Fn(&str) -> bool) {
-        self.update_shown_settings(settings, keeps_old_value);
     }
 
     /// Earlier name of [`BoundApi::set_users_and_tls`].

@@ -16,7 +16,7 @@ use super::access::RequiredAccess;
 use super::access::UserRole::{self, Viewer};
 use super::list::ListResponse;
 use super::parameters::{AFTER, LIMIT, QueryParameter};
-use super::router::ApiState;
+use super::state::ApiState;
 use crate::catalog::ResourceKind;
 
 /// An operation of the API: one method of one path.

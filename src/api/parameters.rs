@@ -37,6 +37,9 @@ parameters! {
     AFTER = "after" "Return the items after this one. Use the value of `next` from the previous page."
         { "type": "string", "minLength": 1 };
     POOL = "pool" "Only this pool." (name_schema());
+    INSTANCE_PORT = "port" "The registered port. Required." { "type": "integer", "minimum": 1, "maximum": 65_535 };
+    INSTANCE_ADDRESS = "address" "The registered IP address. Default: the one from which the request comes."
+        { "type": "string", "format": "ipv4" };
     NODE = "node" "Only this node." (name_schema());
     REGION = "region" "Only this region." (name_schema());
     SINCE = "since" "Start time: RFC 3339, milliseconds since 1970, or relative to now, such as -2h." (time_schema());

@@ -106,7 +106,7 @@ pub(super) fn all_peers(handles: &Handles) -> Vec<PeerResponse> {
     let (now, applied) = (sys::now(), handles.agreed.catalog.applied());
     let links = cluster.link.known();
     let mut peers = vec![own_peer(handles, Some(cluster), doubtful(&handles.id))];
-    for row in cluster.peers.borrow().iter() {
+    for row in handles.state().peers.iter() {
         let link = links.peers.iter().find(|link| link.id == row.id);
         let catalog_version = row.catalog.map(|revision| applied.change_number_at(revision));
         peers.push(PeerResponse { catalog_version, ..known_peer(row, link, doubtful(&row.id), now) });
@@ -125,16 +125,15 @@ pub(super) struct PeerOverview {
 /// Returns all peers with a known id, including this one.
 pub(super) fn peer_states(handles: &Handles) -> Vec<PeerOverview> {
     let own = PeerOverview { id: handles.id.clone(), region: Some(handles.region.clone()), state: PeerState::Alive };
-    let rows = handles.cluster.iter().flat_map(|cluster| cluster.peers.borrow().to_vec());
-    let other_peers = rows.map(|row| PeerOverview { id: row.id, region: row.region, state: row.state });
+    let state = handles.state();
+    let other_peers =
+        state.peers.iter().map(|row| PeerOverview { id: row.id.clone(), region: row.region.clone(), state: row.state });
     std::iter::once(own).chain(other_peers).collect()
 }
 
 /// Returns the ids of dead peers. Their data is missing from every list.
 pub(super) fn dead_peers(handles: &Handles) -> Vec<PeerId> {
-    let Some(cluster) = &handles.cluster else { return Vec::new() };
-    let peers = cluster.peers.borrow();
-    peers.iter().filter(|row| row.state == PeerState::Dead).map(|row| row.id.clone()).collect()
+    handles.state().peers.iter().filter(|row| row.state == PeerState::Dead).map(|row| row.id.clone()).collect()
 }
 
 /// Returns the URL of a peer's API, with the address of the peer instead of `0.0.0.0` or `[::]`, on which the API
@@ -223,7 +222,7 @@ impl LinkResponse {
                 LinkState::Lost => "lost",
             },
             since_ms: whole_ms(now.saturating_duration_since(link.since)),
-            rtt_ms: link.rtt.map(super::nodes::to_ms),
+            rtt_ms: link.rtt.map(super::rounding::to_ms),
             bytes_sent: link.bytes_sent,
             bytes_received: link.bytes_received,
             messages_dropped: link.dropped,

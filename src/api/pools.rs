@@ -1,7 +1,5 @@
 //! Pools in the API.
 
-use std::sync::Arc;
-
 use axum::Extension;
 use axum::extract::{Path, State};
 use axum::http::Uri;
@@ -13,11 +11,12 @@ use super::access::Caller;
 use super::error::ApiError;
 use super::list::{PageRequest, QueryParams};
 use super::resources::resource_response;
+use super::verdict_counts::VerdictCounts;
 use super::write::wait_for_current_view;
 use crate::catalog::ResourceKind;
-use crate::model::{AdminState, ListenerName, NodeId, PoolName, Strategy, Verdict};
+use crate::model::{ListenerName, NodeId, PoolName, Strategy};
 use crate::peer::Handles;
-use crate::view::{NodeView, PoolView};
+use crate::view::PoolView;
 
 /// `GET /api/v1/pools`: lists the pools with their state and load.
 pub(super) async fn list(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
@@ -90,46 +89,5 @@ impl<'a> PoolResponse<'a> {
             retries_total: pool.live.retries.load(Relaxed),
             retries_refused_total: pool.live.retries_refused.load(Relaxed),
         }
-    }
-}
-
-/// The number of nodes, by state.
-#[derive(Clone, Copy, Debug, Default, Eq, JsonSchema, PartialEq, Serialize)]
-#[schemars(rename = "NodeTally")]
-pub(super) struct VerdictCounts {
-    total: usize,
-    /// Nodes that are enabled, and up or degraded.
-    pub(super) usable: usize,
-    up: usize,
-    degraded: usize,
-    down: usize,
-    unknown: usize,
-}
-
-impl VerdictCounts {
-    pub(super) fn from_nodes<'a>(nodes: impl IntoIterator<Item = &'a Arc<NodeView>>) -> Self {
-        let mut tally = Self::default();
-        for node in nodes {
-            tally.total += 1;
-            *match node.state.verdict {
-                Verdict::Up => &mut tally.up,
-                Verdict::Degraded => &mut tally.degraded,
-                Verdict::Down => &mut tally.down,
-                Verdict::Unknown => &mut tally.unknown,
-            } += 1;
-            let answers = matches!(node.state.verdict, Verdict::Up | Verdict::Degraded);
-            tally.usable += usize::from(answers && node.node.admin == AdminState::Enabled);
-        }
-        tally
-    }
-
-    /// Returns the number of nodes with each health verdict, by the name of the verdict.
-    pub(super) fn by_verdict(&self) -> [(&'static str, usize); 4] {
-        [
-            (Verdict::Up.name(), self.up),
-            (Verdict::Degraded.name(), self.degraded),
-            (Verdict::Down.name(), self.down),
-            (Verdict::Unknown.name(), self.unknown),
-        ]
     }
 }

@@ -1,6 +1,7 @@
 //! Operations on single resources of the catalog: create, get, change and delete.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::body::Bytes;
@@ -9,7 +10,7 @@ use axum::http::{HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use schemars::JsonSchema;
 use serde::Serialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::access::Caller;
 use super::error::ApiError;
@@ -20,6 +21,7 @@ use crate::catalog::{
     AppliedCatalog, CatalogChange, Etag, JsonObject, PutMode, ResourceKind, ResourceName, WriteReceipt, find_resource,
     hide_pool_secrets, list_resources,
 };
+use crate::model::Server;
 use crate::peer::Handles;
 
 /// Reads the query parameter `pool` of a write to a resource. Only nodes support it.
@@ -153,8 +155,21 @@ pub(super) async fn list(kind: ResourceKind, State(handles): State<Handles>, uri
     let params = QueryParams::from_uri(&uri, &PageRequest::PARAMS)?;
     let page = PageRequest::from_params(&params)?;
     let applied = handles.agreed.catalog.applied();
-    let resources = list_resources(applied.desired(), kind);
-    Ok(page.paginate(resources, |(id, ..)| *id, |(_, _, resource)| Value::Object((*resource).clone()), &handles))
+    let written = list_resources(applied.desired(), kind).into_iter();
+    let mut resources: BTreeMap<&str, Cow<'_, JsonObject>> =
+        written.map(|(id, _, of)| (id, Cow::Borrowed(of))).collect();
+    for server in applied.catalog.servers().iter().filter(|_| kind == ResourceKind::Server) {
+        resources.entry(server.id.as_str()).or_insert_with(|| Cow::Owned(describe_discovered(server)));
+    }
+    Ok(page.paginate(resources.into_iter().collect(), |(id, _)| *id, |(_, resource)| json!(resource), &handles))
+}
+
+/// Describes a server from the list of a source with the keys of a written one.
+fn describe_discovered(Server { id, region, address, labels }: &Server) -> JsonObject {
+    let labels: BTreeMap<&str, &str> = labels.iter().map(|(name, text)| (&**name, &**text)).collect();
+    let keys = ["id", "region", "address", "labels", "discovered"].map(str::to_owned);
+    let values = [json!(id), json!(region), json!(address.to_string()), json!(labels), json!(true)];
+    keys.into_iter().zip(values).collect()
 }
 
 /// Returns one resource of a kind that has no state, as defined in the catalog.

@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::error::ApiError;
 use super::list::QueryParams;
-use super::router::ApiState;
+use super::state::ApiState;
 use super::write::WriteHeaders;
 use crate::model::PeerId;
 

@@ -2,11 +2,10 @@
 //! and time.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use arc_swap::ArcSwap;
 use axum::Router;
-use axum::extract::{DefaultBodyLimit, FromRef, Request};
+use axum::extract::{DefaultBodyLimit, Request};
 use axum::http::{HeaderValue, StatusCode, Uri, header};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::Response;
@@ -17,54 +16,29 @@ use tower_http::limit::RequestBodyLimitLayer;
 use tower_http::timeout::TimeoutLayer;
 
 use super::access::{Authenticator, RequiredAccess, UserRole, authorize, reject_cross_site_requests};
-use super::dashboard::{ConditionStartTimes, Dashboard, add_pages, redirect_browser_to_dashboard, show_error_if_page};
+use super::dashboard::{Dashboard, add_pages, redirect_browser_to_dashboard, show_error_if_page};
 use super::error::{ApiError, unify_error_format};
 use super::event_stream::EventBroadcaster;
 use super::operation::ApiOperation;
 use super::paths::operations;
+use super::problems::Problems;
 use super::request_body::read_body;
 use super::restart::RestartCell;
+use super::state::{ApiState, SettingsCell};
 use crate::model::bounds::{API_BODY_BYTES_MAX, API_STREAMS_MAX};
 use crate::peer::Handles;
-use crate::settings::Setting;
 use crate::sys;
 
 /// Time limit for a response, from the end of the request body.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// State that is shared by all handlers.
-#[derive(Clone, Debug)]
-pub(super) struct ApiState {
-    pub(super) handles: Handles,
-    /// Wall-clock time at which the peer started. It is computed once, so that it is the same in every response.
-    pub(super) started: SystemTime,
-    /// Current settings of the peer, for `/api/config`.
-    pub(super) settings: SettingsCell,
-    /// Source of new events, for event streams.
-    pub(super) live: EventBroadcaster,
-    /// Permits that limit the number of event streams.
-    pub(super) streams: Arc<Semaphore>,
-    /// The means to restart the process.
-    pub(super) restarts: RestartCell,
-}
-
-/// Settings for `/api/config`. A reload replaces them.
-pub(super) type SettingsCell = Arc<ArcSwap<Vec<Setting>>>;
-
-impl FromRef<ApiState> for Handles {
-    fn from_ref(state: &ApiState) -> Self {
-        state.handles.clone()
-    }
-}
-
-/// Creates the router of the API and the dashboard. `gate` authenticates the callers, and `conditions` has the problems
-/// that the dashboard shows.
+/// Creates the router of the API and the dashboard. `gate` authenticates the callers.
 pub(super) fn create_router(
     handles: Handles,
     gate: Authenticator,
     settings: SettingsCell,
     restarts: RestartCell,
-    conditions: ConditionStartTimes,
+    problems: Problems,
 ) -> Router {
     let uptime = sys::now().saturating_duration_since(handles.started);
     let wall_now = sys::wall_now();
@@ -75,6 +49,7 @@ pub(super) fn create_router(
         settings,
         live: EventBroadcaster::default(),
         streams,
+        problems: problems.clone(),
         restarts,
     };
     let guarded = |needs: RequiredAccess| from_fn_with_state((gate.clone(), needs), authorize);
@@ -85,7 +60,7 @@ pub(super) fn create_router(
         router.route(path, answer.route_layer(layers).layer(guarded(needs)))
     });
     let api: Router = api.with_state(state);
-    let dashboard = Dashboard::new(handles, gate.clone(), api.clone(), conditions);
+    let dashboard = Dashboard::new(handles, gate.clone(), api.clone(), problems);
     let no_path = any(path_not_found)
         // Clients that may not read anything do not learn which paths exist.
         .layer(guarded(RequiredAccess::Role(UserRole::Viewer)))
@@ -104,13 +79,13 @@ pub(super) fn create_router(
 /// Creates the router for a test.
 #[cfg(test)]
 pub(super) fn router(handles: Handles, gate: Authenticator, settings: SettingsCell) -> Router {
-    create_router(handles, gate, settings, RestartCell::default(), ConditionStartTimes::default())
+    create_router(handles.clone(), gate, settings, RestartCell::default(), Problems::new(handles))
 }
 
 /// Creates the router for a test of restarts.
 #[cfg(test)]
 pub(super) fn router_with_restarts(handles: Handles, gate: Authenticator, restarts: RestartCell) -> Router {
-    create_router(handles, gate, SettingsCell::default(), restarts, ConditionStartTimes::default())
+    create_router(handles.clone(), gate, SettingsCell::default(), restarts, Problems::new(handles))
 }
 
 async fn path_not_found(uri: Uri) -> ApiError {

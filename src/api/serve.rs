@@ -33,8 +33,8 @@ use super::command_socket::{CommandSocket, accept_command};
 use super::deadline::WriteTimeoutStream;
 use super::lingering_close::LingeringStream;
 use super::restart::{RestartCell, RestartControl};
-use super::router::SettingsCell;
 use super::settings::{InsecureSettingsError, ListenAddress, Settings};
+use super::state::SettingsCell;
 use crate::model::bounds::{API_CONNECTIONS_MAX, API_CONNECTIONS_OF_ONE_MAX, HEAD_BYTES_MAX};
 use crate::model::{ConnectionLimit, Ipv6Prefix, LIMITED_STATUS_DEFAULT, LimitKeySource};
 use crate::proxy::ListenerTls;
@@ -96,11 +96,6 @@ impl Drop for SocketPath {
     }
 }
 
-/// Binds the address of the API.
-pub fn bind(settings: &Settings) -> io::Result<BoundApi> {
-    bind_inherited(settings, &mut SharedSockets::default())
-}
-
 /// Binds the address of the API. Uses an inherited socket if there is one.
 pub(crate) fn bind_inherited(settings: &Settings, inherited: &mut SharedSockets) -> io::Result<BoundApi> {
     let (socket, listen) = match settings.listen() {
@@ -110,7 +105,6 @@ pub(crate) fn bind_inherited(settings: &Settings, inherited: &mut SharedSockets)
                 None => {
                     let socket = sys::bind_socket(*address, Type::STREAM, |_| Ok(()))?;
                     socket.listen(BACKLOG)?;
-                    sys::warn_of_missing_address(*address);
                     socket.into()
                 }
             };

@@ -1,6 +1,5 @@
 //! Requests to the whole router, with the JSON that programs rely on, and to the API on a real socket.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -11,22 +10,20 @@ use axum::http::{Method, Request, StatusCode, header};
 use axum::response::Response;
 use http_body_util::BodyExt;
 use serde_json::{Value, json};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tower::ServiceExt;
 
 use super::access::{Authenticator, UserList};
 use super::router::router;
 use super::settings::ListenAddress;
-use crate::alert::{AlertHandle, Notifier, Receivers};
-use crate::catalog::{self, CatalogHandle};
-use crate::driver::Executor;
-use crate::election;
-use crate::failover;
+use crate::catalog::{self};
+use crate::context::PeerContext;
 use crate::geo::GeoCell;
 use crate::gossip::{self, PeerRow};
 use crate::history::{self, History};
+use crate::keys::KeyRing;
 use crate::link::{
-    Channel, KeyRing, Link, LinkCounts, LinkEvents, LinkFuture, LinkState, LinksSnapshot, MessageTarget, PeerLink,
+    Channel, Link, LinkCounts, LinkEvents, LinkFuture, LinkState, LinksSnapshot, MessageTarget, PeerLink,
     PeerRequestError, SeenRefusal,
 };
 use crate::model::bounds::{API_BODY_BYTES_MAX, API_CONNECTIONS_MAX, API_CONNECTIONS_OF_ONE_MAX};
@@ -35,21 +32,22 @@ use crate::model::{
     NodeId, NodeKey, Observation, PeerId, PeerState, Pool, PoolName, PostgresRole, RateLimit, RegionName,
     ReplicationState, Route, Scaling, Weight,
 };
-use crate::peer::supervise::{ChildState, ChildStatus, ChildStatusBoard, Supervisor};
-use crate::peer::{BoundListener, ClusterHandles, ConsensusHandles, Handles, Readiness};
+use crate::peer::testing::consensus_handles;
+use crate::peer::{BoundListener, ClusterHandles, Handles};
 use crate::proxy::access_log::{self, AccessLog, SamplingRate};
 use crate::proxy::explain::{ExplainContext, Explainer};
 use crate::proxy::traces::{self, Tracer};
 use crate::proxy::{CookieKeys, CookieKeysCell};
 use crate::rate_limit::Limiter;
-use crate::speed_test;
-use crate::sys::{self, DataFolder, Rng};
-use crate::view::{self, Event, TrafficCounter, View, ViewCell, ViewChanges};
+use crate::supervise::{ChildState, ChildStatus, ChildStatusBoard, Supervisor};
+use crate::sys::{self, Rng};
+use crate::view::{self, Event, View, ViewCell, ViewChanges};
 use crate::wire::RejectReason;
 
 mod addresses;
 mod cluster;
 mod explain_dns;
+mod health;
 mod metrics;
 mod serving;
 
@@ -93,13 +91,17 @@ fn view_of(pools: Vec<Pool>, events: Vec<Event>) -> Arc<View> {
 
 /// Returns a peer with the pools `web` (`web-1` is up, `web-2` down and `web-3` unknown) and `api` (`api-1` is up).
 pub(super) fn handles() -> Handles {
-    let mut handles = empty_handles();
+    let handles = empty_handles();
     let mut first = node("web-1", 8_001);
     first.weight = Weight::new(3).unwrap();
     first.region = Some("eu-west".parse::<RegionName>().unwrap());
     let web = pool("web", vec![first, node("web-2", 8_002), node("web-3", 8_003)]);
     let pools = vec![web, pool("api", vec![node("api-1", 9_001)])];
-    handles.agreed = consensus_handles(Catalog::new(pools.clone()).unwrap());
+    set_catalog(
+        &handles,
+        catalog::CatalogSource::File { desired: Arc::default() },
+        Catalog::new(pools.clone()).unwrap(),
+    );
     let view = view_of(
         pools,
         vec![
@@ -165,11 +167,14 @@ fn access_log() -> Arc<AccessLog> {
 
 fn empty_handles() -> Handles {
     let view = ViewCell::new(Arc::unwrap_or_clone(view_of(Vec::new(), Vec::new())));
-    let dns = explain_dns::dns_handle(&view);
+    let own = Member { id: "ams-1".parse().unwrap(), region: RegionName::default() };
+    let context = PeerContext { view: view.clone(), ..PeerContext::new(own, catalog::AppliedCatalog::default()).0 };
+    let dns = explain_dns::dns_handle(&context);
     let limiter = Arc::new(Limiter::new(std::hash::RandomState::new(), sys::now()));
-    let agreed = consensus_handles(Catalog::default());
+    let (agreed, _) = consensus_handles(&context, tempfile::tempdir().unwrap().path());
+    agreed.alerts.own.send_replace(Arc::new([("no_leader".to_owned(), no_leader_alert())].into()));
     let disk = Some((history::Settings::default(), agreed.data_folder.path().join("history")));
-    let history = History::new("ams-1".parse().unwrap(), agreed.failover.events.clone(), disk);
+    let history = History::new("ams-1".parse().unwrap(), context.events.clone(), disk);
     Handles {
         id: "ams-1".parse().unwrap(),
         region: RegionName::default(),
@@ -199,75 +204,17 @@ fn empty_handles() -> Handles {
         tls: crate::tls::ClientConfigs::trusting([]).unwrap().into(),
         asker: crate::health::CheckBackend::Nodes(crate::tls::ClientConfigs::trusting([]).unwrap().into()),
         children: ChildStatusBoard::default(),
-        readiness: Readiness::default(),
+        readiness: context.readiness.clone(),
         agreed,
         dns: Some(dns),
         cluster: None,
     }
 }
 
-/// Returns the handles of a peer that uses its own file, and whose elector and catalog do not respond.
-fn consensus_handles(catalog: Catalog) -> ConsensusHandles {
-    consensus_handles_from(catalog::CatalogSource::File { desired: Arc::default() }, catalog)
-}
-
-/// Returns the handles of a peer whose catalog has this source, and whose elector and catalog do not respond.
-fn consensus_handles_from(source: catalog::CatalogSource, catalog: Catalog) -> ConsensusHandles {
-    let folder = tempfile::tempdir().unwrap();
-    let applied =
-        catalog::AppliedCatalog { source, catalog: Arc::new(catalog), warnings: Arc::default(), behind: None };
-    let ((_, election_status), _) = election::Arguments::channels();
-    let parts = catalog::CatalogHandleParts {
-        own: "ams-1".parse().unwrap(),
-        link: None,
-        standing: election_status,
-        applied: watch::channel(Arc::new(applied)).1,
-        asked: mpsc::channel(1).0,
-        elector: mpsc::channel(1).0,
-        store: Arc::new(election::ElectionStore::new(folder.path().to_path_buf())),
-        versions: catalog::VersionStore::new(folder.path().to_path_buf()),
-    };
-    let handle = CatalogHandle::new(parts);
-    let members = Arc::new(Members::alone(Member { id: "ams-1".parse().unwrap(), region: RegionName::default() }));
-    let failover = failover::FailoverHandle::new(failover::FailoverHandleParts {
-        own: "ams-1".parse().unwrap(),
-        link: None,
-        catalog: handle.clone(),
-        executor: Executor::new(BTreeMap::new(), folder.path().join("driver"), Rng::from_seed(1)),
-        view: ViewCell::new(view::first_view(&Catalog::default(), Arc::clone(&members), sys::now())),
-        asked: mpsc::channel(1).0,
-        events: crate::telemetry::events::EventLog::default(),
-    });
-    let speed = speed_test::SpeedHandle::new(speed_test::SpeedHandleParts {
-        own: "ams-1".parse().unwrap(),
-        link: None,
-        catalog: handle.clone(),
-        view: ViewCell::new(view::first_view(&Catalog::default(), Arc::clone(&members), sys::now())),
-        asked: mpsc::channel(1).0,
-        results: speed_test::Results::default(),
-        found: watch::channel(Arc::default()).1,
-        others: None,
-    });
-    ConsensusHandles {
-        alerts: AlertHandle {
-            catalog: handle.clone(),
-            own: watch::channel(Arc::new([("no_leader".to_owned(), no_leader_alert())].into())).1,
-            current: Arc::default(),
-            view: ViewCell::new(view::first_view(&Catalog::default(), Arc::clone(&members), sys::now())),
-            traffic: TrafficCounter::default(),
-            telling: Notifier::new(Receivers::default(), crate::tls::ClientConfigs::trusting([]).unwrap().into()),
-            history_failing: Arc::new(|| false),
-            writer_pools: Arc::new(BTreeSet::new),
-            certificates: crate::tls::CertificateList::default(),
-        },
-        speed,
-        catalog: handle,
-        failover,
-        founding: watch::channel(None).1,
-        followed: None,
-        file: watch::channel(Arc::default()).1,
-        data_folder: DataFolder::open_and_lock(folder.path()).unwrap(),
-    }
+/// Replaces the catalog that a peer applies.
+fn set_catalog(handles: &Handles, source: catalog::CatalogSource, catalog: Catalog) {
+    let applied = catalog::AppliedCatalog { source, catalog: Arc::new(catalog), ..Default::default() };
+    handles.context().state.update(|state| state.applied = Arc::new(applied));
 }
 
 /// Returns the alert of a peer whose cluster has no leader.
@@ -279,7 +226,14 @@ fn no_leader_alert() -> catalog::ManagedAlert {
 fn child(name: &str, state: ChildState) -> ChildStatus {
     let failed = matches!(state, ChildState::Restarting | ChildState::GivenUp);
     let last_failure = failed.then(|| "out of ideas".to_owned());
-    ChildStatus { name: name.into(), state, critical: name == "view", restarts: 0, last_failure }
+    ChildStatus {
+        state,
+        last_failure,
+        longest_step_ms: Some(1.5),
+        events: Some(7),
+        queue: Some(2),
+        ..ChildStatus::starting(name, name == "view")
+    }
 }
 
 async fn ask(handles: &Handles, request: Request<Body>) -> Response {
@@ -295,7 +249,8 @@ async fn body(response: Response) -> String {
     String::from_utf8(bytes.to_vec()).unwrap()
 }
 
-/// Returns the status and the JSON of a response, with `now` in place of times.
+/// Returns the status and the JSON of a response, with `now` in place of times, and only the code and the message of
+/// each reason.
 async fn json_of(handles: &Handles, path: &str) -> (StatusCode, Value) {
     let response = ask(handles, get(path)).await;
     let status = response.status();
@@ -305,6 +260,10 @@ async fn json_of(handles: &Handles, path: &str) -> (StatusCode, Value) {
             assert!(time.as_str().is_some_and(|text| text.ends_with('Z')), "{time}");
             *time = json!("now");
         }
+    }
+    for reason in value.get_mut("reasons").and_then(Value::as_array_mut).into_iter().flatten() {
+        assert!(reason["since"].as_str().is_some_and(|text| text.ends_with('Z')), "{reason}");
+        *reason = json!({ "code": reason["code"], "message": reason["message"] });
     }
     (status, value)
 }
@@ -322,7 +281,9 @@ async fn a_node_has_the_expected_json() {
     assert_eq!(status, StatusCode::OK);
     let expected = json!({
         "id": "web-1", "pool": "web", "region": "eu-west", "address": "10.0.0.1:8001", "addresses": ["10.0.0.1:8001"],
-        "server": null, "weight": 3, "effective_weight": 3.0, "backup": false,
+        "server": null,
+        "source": {"kind": "catalog", "peer": null, "local": false, "until": null},
+        "weight": 3, "effective_weight": 3.0, "backup": false,
         "state": {"admin": "enabled", "run": "running", "verdict": "up", "local": "admitted"},
         "health_score": 100.0, "band": "excellent", "latency_ms": 1.5, "response_ms": null,
         "connections": 0, "max_connections": 1024, "in_flight": 0, "cpu_percent": null, "memory_mb": null, "speed": null,
@@ -512,167 +473,4 @@ async fn head_gets_the_response_to_get_without_its_body() {
     let response = ask(&handles(), request).await;
     assert_eq!(response.status(), StatusCode::OK);
     assert_eq!(body(response).await, "");
-}
-
-#[tokio::test]
-async fn health_says_whether_the_peer_is_ready_and_why_not() {
-    let handles = empty_handles();
-    assert_eq!(
-        json_of(&handles, "/health").await,
-        (StatusCode::SERVICE_UNAVAILABLE, json!({"status": "not_ready", "reason": "starting"}))
-    );
-    handles.readiness.set_ready();
-    assert_eq!(json_of(&handles, "/health").await, (StatusCode::OK, json!({"status": "ready", "reason": null})));
-    handles.readiness.set_draining();
-    assert_eq!(json_of(&handles, "/health").await.1["reason"], "draining");
-}
-
-#[tokio::test]
-async fn a_peer_is_not_ready_if_a_critical_child_has_given_up() {
-    for (name, state, code, reason) in [
-        ("api", ChildState::GivenUp, 200, Value::Null),
-        ("view", ChildState::Restarting, 200, Value::Null),
-        ("view", ChildState::GivenUp, 503, json!("part_given_up")),
-    ] {
-        let handles = handles();
-        handles.children.add(child(name, state));
-        let (status, health) = json_of(&handles, "/health").await;
-        assert_eq!((status.as_u16(), &health["reason"]), (code, &reason), "{name} {state:?}");
-        let (_, report) = json_of(&handles, "/api/health").await;
-        assert_eq!(report["ready"], code == 200, "{name} {state:?}");
-        let page = body(ask(&handles, get("/metrics")).await).await;
-        assert!(
-            page.contains(if code == 200 { "evenkeel_ready 1.0" } else { "evenkeel_ready 0.0" }),
-            "{name} {state:?}"
-        );
-    }
-}
-
-#[tokio::test]
-async fn pools_without_usable_nodes_make_the_health_degraded_or_unhealthy() {
-    let handles = healthy_handles();
-    let healthy = json!({
-        "status": "healthy", "timestamp": "now", "ready": true, "reasons": [], "pools_total": 2, "pools_without_usable_nodes": [],
-        "children_given_up": []
-    });
-    assert_eq!(json_of(&handles, "/api/health").await, (StatusCode::OK, healthy));
-
-    let dead = || pool("dead", vec![node("dead-1", 1), node("dead-2", 2)]);
-    handles.view.store(view_of(
-        vec![pool("web", vec![node("web-1", 3)]), dead()],
-        vec![observed(&node("web-1", 3), Health::Degraded), observed(&node("dead-1", 1), Health::Down)],
-    ));
-    let (status, health) = json_of(&handles, "/api/health").await;
-    assert_eq!((status, &health["status"]), (StatusCode::OK, &json!("degraded")));
-    assert_eq!(health["pools_without_usable_nodes"], json!(["dead"]));
-    let message =
-        "Pool dead has no usable node. Requests are still sent to its nodes, and fail if none of them responds.";
-    let reason = json!([{"code": "pool_without_usable_nodes", "message": message}]);
-    assert_eq!(health["reasons"], reason);
-
-    handles.view.store(view_of(vec![dead()], vec![observed(&node("dead-1", 1), Health::Down)]));
-    let (status, health) = json_of(&handles, "/api/health").await;
-    assert_eq!((status, &health["status"]), (StatusCode::SERVICE_UNAVAILABLE, &json!("unhealthy")));
-
-    // No request goes to the nodes of `spare`.
-    handles.view.store(view_of(
-        vec![pool("web", vec![node("web-1", 3)]), pool("spare", vec![node("spare-1", 4)])],
-        vec![observed(&node("web-1", 3), Health::Down), observed(&node("spare-1", 4), Health::Up)],
-    ));
-    let (status, health) = json_of(&handles, "/api/health").await;
-    assert_eq!((status, &health["status"]), (StatusCode::SERVICE_UNAVAILABLE, &json!("unhealthy")));
-}
-
-#[tokio::test]
-async fn a_pool_without_nodes_that_gets_no_requests_does_not_affect_the_health() {
-    let mut handles = healthy_handles();
-    // One of its names has the addresses of the pool.
-    handles.dns = None;
-    let view_with_route = |listener: &str| {
-        let when = Conditions { listeners: vec![listener.parse().unwrap()], ..Conditions::default() };
-        let then = Actions { end: Some(FinalAction::Refuse(404)), ..Actions::default() };
-        let route = Route { name: "all".parse().unwrap(), priority: 1, enabled: true, when, then };
-        let pools = vec![pool("web", Vec::new())];
-        let catalog = Catalog::of(CatalogParts { pools, routes: vec![route], ..CatalogParts::default() }).unwrap();
-        let own = Member { id: "ams-1".parse().unwrap(), region: RegionName::default() };
-        Arc::new(view::first_view(&catalog, Arc::new(Members::alone(own)), sys::now()))
-    };
-    let message = "Pool web has no usable node. New requests are rejected.";
-    let reason = json!([{"code": "pool_without_usable_nodes", "message": message}]);
-    for (listener, code, status, reasons) in [
-        ("front", StatusCode::OK, "healthy", json!([])),
-        ("other", StatusCode::SERVICE_UNAVAILABLE, "unhealthy", reason),
-    ] {
-        handles.view.store(view_with_route(listener));
-        let (found, health) = json_of(&handles, "/api/health").await;
-        assert_eq!((found, &health["status"], &health["reasons"]), (code, &json!(status), &reasons), "{listener}");
-        assert_eq!(health["pools_without_usable_nodes"], json!(["web"]), "{listener}");
-    }
-}
-
-#[tokio::test]
-async fn a_failed_child_makes_the_health_degraded_or_unhealthy() {
-    for (name, state, status, code) in [
-        ("api", ChildState::Running, "healthy", 200),
-        ("api", ChildState::Restarting, "degraded", 200),
-        ("api", ChildState::GivenUp, "degraded", 200),
-        ("view", ChildState::Restarting, "degraded", 200),
-        ("view", ChildState::GivenUp, "unhealthy", 503),
-    ] {
-        let handles = healthy_handles();
-        handles.children.add(child(name, state));
-        for path in ["/api/health", "/api/health/detailed"] {
-            let (actual, health) = json_of(&handles, path).await;
-            assert_eq!((actual.as_u16(), health["status"].as_str()), (code, Some(status)), "{name} {state:?}");
-            assert_eq!(
-                health["children_given_up"].as_array().unwrap().len(),
-                usize::from(state == ChildState::GivenUp)
-            );
-        }
-    }
-}
-
-#[tokio::test]
-async fn the_detailed_health_names_unavailable_nodes() {
-    let handles = healthy_handles();
-    let nodes: Vec<Node> = (1..=20).map(|number| node(&format!("web-{number:02}"), 8_000 + number)).collect();
-    for (down, expected) in [
-        (1, "1 of 19 nodes of pool web is unavailable: web-01 (down)."),
-        (2, "2 of 19 nodes of pool web are unavailable: web-01 (down), web-02 (down)."),
-        (12, "web-10 (down) and 2 more."),
-    ] {
-        let mut nodes = nodes.clone();
-        // An operator disabled this node, so it does not count as unavailable.
-        nodes[19].admin = AdminState::Disabled;
-        let vote = |(index, node)| observed(node, if index < down || index == 19 { Health::Down } else { Health::Up });
-        let votes = nodes.iter().enumerate().map(vote).collect();
-        handles.view.store(view_of(vec![pool("web", nodes)], votes));
-        let (status, report) = json_of(&handles, "/api/health/detailed").await;
-        assert_eq!((status, &report["status"]), (StatusCode::OK, &json!("degraded")));
-        let message = report["reasons"][0]["message"].as_str().unwrap();
-        assert!(message.ends_with(expected), "{message}");
-        let checks = &report["checks"];
-        assert_eq!(checks["nodes"], json!({"status": "degraded", "error": message}));
-        assert_eq!(checks["listeners"], json!({"status": "healthy", "error": null}));
-        assert_eq!(checks.as_object().unwrap().len(), 7);
-        assert_eq!(json_of(&handles, "/health").await.0, StatusCode::OK, "the peer itself is ready");
-    }
-}
-
-#[tokio::test]
-async fn the_detailed_health_shows_the_peer_children_listeners_and_pools() {
-    let handles = handles();
-    handles.listeners.now()[0].failures.no_node.store(3, Relaxed);
-    let (status, report) = json_of(&handles, "/api/health/detailed").await;
-    assert_eq!(status, StatusCode::OK);
-    assert_eq!(report["peer"], json!({"id": "ams-1", "region": "default", "version": env!("CARGO_PKG_VERSION")}));
-    let view = json!({"name": "view", "state": "running", "critical": true, "restarts": 0, "last_failure": null});
-    assert_eq!(report["children"], json!([view]));
-    let listener = &report["listeners"][0];
-    assert_eq!((&listener["name"], &listener["address"]), (&json!("front"), &json!("127.0.0.1:8000")));
-    assert_eq!(listener["counts"]["requests_total"], 0);
-    assert_eq!(report["pools"][1]["nodes"]["down"], 1);
-    assert_eq!(report["counts"]["timeouts_connect"], 0);
-    assert_eq!(report["counts"]["no_node"], 3);
-    assert!(report["uptime_seconds"].is_u64());
 }

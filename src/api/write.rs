@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use super::access::{ApiClient, Caller};
 use super::body_error;
 use super::error::ApiError;
-use super::health_report::{describe_missing_pool, describe_missing_role_check};
+use super::problems::{describe_missing_pool, describe_missing_role_check};
 use super::server_error_code::ServerErrorCode;
 use super::visible_catalog::{required_etag, visible_etag};
 use crate::catalog::{
@@ -196,7 +196,7 @@ impl WriteHeaders {
         let applied = handles.agreed.catalog.applied();
         let if_match = required_etag(if_match, sees_secrets, &change, &applied).map_err(write_error)?;
         let write = CatalogWrite { change, if_match, id, by, via: handles.id.clone(), at_ms: sys::wall_now_ms() };
-        let mut written = handles.agreed.write(write).await.map_err(|why| match (why, mode) {
+        let mut written = handles.agreed.file.write_after_file(write).await.map_err(|why| match (why, mode) {
             (CatalogWriteError::Changed { .. }, _) if hides_etag => {
                 let etag = visible_etag(&handles.agreed.catalog.applied()).to_string();
                 write_error(CatalogWriteError::Changed { etag })
@@ -241,7 +241,7 @@ impl WriteHeaders {
         written.warnings.extend(handles.listeners_without_pool(&view).iter().map(describe_missing_pool));
         let listeners = handles.listeners.now();
         written.warnings.extend(listeners.iter().filter_map(|listener| describe_missing_role_check(listener, &view)));
-        if handles.agreed.followed.is_some() && is_of_file && written.changed {
+        if handles.agreed.file.is_followed && is_of_file && written.changed {
             written.warnings.push(FOLLOWS_FILE.to_owned());
         }
         Ok((revision, written))

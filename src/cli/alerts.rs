@@ -4,9 +4,10 @@ use clap::{ArgGroup, Args, Subcommand};
 use hyper::Method;
 use serde_json::{Value, json};
 
-use super::args::{PoolArgs, RequestArgs};
 use super::client::{RequestContent, block_on, get_all_pages, percent_encode, send};
 use super::format::{as_rows, format_value, missing_peers_text};
+use super::health::format_problem;
+use super::options::{PoolArgs, RequestArgs};
 use super::outcome::{CliError, print_result};
 use super::table::{Column, format_list};
 use super::write::{send_write, user_header, with_warnings};
@@ -16,7 +17,7 @@ use super::write::{send_write, user_header, with_warnings};
     args_conflicts_with_subcommands = true,
     after_help = "\
 Examples:
-  # List active alerts
+  # List active alerts, and problems without one
   evenkeel alerts
 
   # Send a test message to the receiver chat
@@ -113,7 +114,10 @@ pub(super) fn alerts(args: &AlertsArgs, color: bool) -> Result<(), CliError> {
 fn list_active(args: &PoolArgs, color: bool) -> Result<(), CliError> {
     let query = args.pool.as_ref().map(|pool| format!("pool={}&", percent_encode(pool))).unwrap_or_default();
     let body = block_on(get_all_pages(&args.request.api, "/api/v1/alerts", &query))?;
-    print_result(&args.request, &body, || alerts_text(&body, color))
+    // Peers of earlier releases do not have this list.
+    let problems = (!args.request.json).then(|| block_on(get_all_pages(&args.request.api, "/api/v1/problems", &query)));
+    let problems = problems.and_then(Result::ok).unwrap_or_default();
+    print_result(&args.request, &body, || alerts_text(&body, color) + &problems_without_alert_text(&problems))
 }
 
 /// Runs `evenkeel alerts test`: sends a test message to a webhook or a command. The exit code is 1 if it rejects the
@@ -158,8 +162,10 @@ fn silence(args: &SilenceArgs) -> Result<(), CliError> {
     })
 }
 
-const ALERT_COLUMNS: [Column<Value>; 4] = [
-    ("SINCE", |alert| format_value(&alert["raised_at"])),
+const ALERT_COLUMNS: [Column<Value>; 5] = [
+    // Peers of earlier releases know only the time at which an alert was raised.
+    ("SINCE", |alert| format_value(alert.get("since").unwrap_or(&alert["raised_at"]))),
+    ("RAISED", |alert| format_value(&alert["raised_at"])),
     ("LEVEL", |alert| format_value(&alert["level"])),
     ("ALERT", |alert| format_value(&alert["condition"])),
     ("MESSAGE", |alert| match &alert["silence"] {
@@ -172,6 +178,14 @@ const ALERT_COLUMNS: [Column<Value>; 4] = [
 
 fn alerts_text(body: &Value, color: bool) -> String {
     format_list(&ALERT_COLUMNS, as_rows(&body["items"]), "No active alerts", color) + &missing_peers_text(body)
+}
+
+fn problems_without_alert_text(problems: &Value) -> String {
+    let others = as_rows(&problems["items"]).iter().filter(|problem| problem["alert"].is_null());
+    match others.map(format_problem).collect::<String>() {
+        lines if lines.is_empty() => lines,
+        lines => format!("\nProblems without an alert:\n{lines}"),
+    }
 }
 
 const SILENCE_COLUMNS: [Column<Value>; 7] = [

@@ -7,18 +7,18 @@ use clap::Args;
 use hyper::Method;
 use serde_json::json;
 
-use super::args::RequestArgs;
 use super::catalog_diff::{confirmation_prompt, fetch_difference, if_match_header, read_catalog_file, written_text};
 use super::client::{RequestContent, block_on, get};
 use super::confirm::confirm;
+use super::options::RequestArgs;
 use super::outcome::{CliError, print_result};
 use super::write::send_write;
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
-Applies [[pool]], [[region]], [[server]], [[route]], [failover] and [alerts]. What the file does not contain is \
-deleted. Drained nodes stay drained. If somebody else changes the catalog before you confirm, nothing is \
-applied.")]
+Applies [[pool]], [[region]], [[server]], [[route]], [[certificate]], [acme], [failover] and [alerts]. \
+What the file does not contain is deleted. Drained nodes stay drained. If somebody else changes the catalog \
+before you confirm, nothing is applied.")]
 pub(super) struct ApplyArgs {
     /// Settings file, or a file with only the catalog sections
     #[arg(value_name = "FILE")]

@@ -1,4 +1,4 @@
-//! Parses the command line, and defines the options that all or several commands have. `commands/` lists the commands.
+//! Parses the command line, and defines the options that all commands have. `commands/` lists the commands.
 
 use std::ffi::OsString;
 use std::io::IsTerminal;
@@ -6,10 +6,10 @@ use std::num::{IntErrorKind, ParseIntError};
 use std::time::Duration;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{Arg, ArgMatches, Args, CommandFactory, FromArgMatches, Parser};
+use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches, Parser};
 
 use super::commands::Command;
-use super::connection::ApiConnection;
+use super::options::parse_interval;
 
 /// The parsed command line.
 #[derive(Debug)]
@@ -22,13 +22,15 @@ pub(super) struct CommandLine {
 }
 
 /// Commands that support `--watch`: they show the current state and change nothing.
-const WATCHABLE: [&str; 20] = [
+const WATCHABLE: [&str; 22] = [
     "status",
     "pools",
     "nodes",
     "peers",
     "leader",
     "electors",
+    "certificates",
+    "addresses",
     "alerts",
     "alerts silences",
     "events",
@@ -172,35 +174,10 @@ Examples:
 
 Exit codes: 0 success, 1 failure, 64 invalid usage or settings. `evenkeel health` has its own.";
 
-/// Options of commands that send a request to a peer
-#[derive(Clone, Debug, Args)]
-pub(super) struct RequestArgs {
-    #[command(flatten)]
-    pub(super) api: ApiConnection,
-    /// Print JSON, for scripts
-    #[arg(long)]
-    pub(super) json: bool,
-}
-
-/// Options of commands that list pools or nodes
-#[derive(Clone, Debug, Args)]
-pub(super) struct PoolArgs {
-    #[command(flatten)]
-    pub(super) request: RequestArgs,
-    /// Only this pool
-    #[arg(long)]
-    pub(super) pool: Option<String>,
-}
-
-/// Parses the time between two updates of a display, in seconds.
-pub(super) fn parse_interval(text: &str) -> Result<u16, String> {
-    let seconds = text.parse().ok().filter(|seconds| (1..=3_600).contains(seconds));
-    seconds.ok_or_else(|| "write a number of seconds from 1 to 3600".to_owned())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::options::PoolArgs;
     use crate::cli::outcome::{USAGE, usage_exit_code};
 
     #[test]

@@ -7,11 +7,11 @@ use clap::{Args, Subcommand};
 use hyper::Method;
 use serde_json::{Value, json};
 
-use super::args::RequestArgs;
 use super::catalog_diff::{confirmation_prompt, fetch_difference, if_match_header, read_catalog_file, written_text};
 use super::client::{RequestContent, block_on, get};
 use super::confirm::confirm;
 use super::format::{as_rows, format_value};
+use super::options::RequestArgs;
 use super::outcome::{CliError, print_result};
 use super::table::{Column, format_list, format_table};
 use super::write::send_write;

@@ -7,14 +7,16 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::outcome::CliError;
-use super::settings_args::SettingsArgs;
 use super::table::{Column, format_table};
-use crate::config::{self, DocumentError, LoadedSettings, Setting, SettingsError, SettingsSources};
+use crate::config::{
+    self, DocumentError, FileKind, LoadedSettings, Setting, SettingsError, SettingsFlags, SettingsSources,
+};
+use crate::peer;
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = CHECK_HELP)]
 pub(super) struct CheckArgs {
-    /// The settings file
+    /// The settings file of a peer, or a file with only the catalog
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Print every setting with its value and origin; defaults of nodes, servers and routes are left out
@@ -24,7 +26,7 @@ pub(super) struct CheckArgs {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    over_file: SettingsArgs,
+    over_file: SettingsFlags,
 }
 
 const CHECK_HELP: &str = "\
@@ -41,9 +43,10 @@ With --json, the output is always one object with these fields:
   values      list of settings: key, value, origin; null without --values, or with errors";
 
 pub(super) fn check(args: &CheckArgs, color: bool) -> Result<(), CliError> {
-    let sources = SettingsSources::of_process(Some(args.file.clone()), args.over_file.clone().into());
+    let sources = SettingsSources::of_process(Some(args.file.clone()), args.over_file.clone());
     let file = args.file.display().to_string();
-    let checked = config::load(&sources);
+    let kind = FileKind::of_file(&args.file);
+    let checked = config::load_as(kind, &sources);
     let mut out = io::stdout().lock();
     if args.json {
         writeln!(out, "{}", check_result_json(&file, &checked, args.values))?;
@@ -56,10 +59,34 @@ pub(super) fn check(args: &CheckArgs, color: bool) -> Result<(), CliError> {
     if args.values {
         writeln!(out, "{}", values_table(&loaded.values, color))?;
     }
-    let (peer, nodes) = (&loaded.settings.peer, loaded.settings.peer.catalog.nodes().count());
-    let (listeners, pools) = (peer.proxy.listeners.len(), peer.catalog.pools().len());
-    writeln!(out, "{file} is valid: listeners {listeners}, pools {pools}, nodes {nodes}")?;
-    Ok(writeln!(out, "data folder {}", escape_control(&peer.data_dir.display().to_string()))?)
+    let catalog = &loaded.settings.peer.catalog;
+    for record in
+        catalog.acme().iter().flat_map(|acme| catalog.certificates().iter().flat_map(|of| of.dns_records(acme)))
+    {
+        writeln!(out, "A certificate needs [dns] on the peers, and this DNS record: {record}")?;
+    }
+    Ok(write!(out, "{}", summary(&file, kind, &loaded.settings.peer))?)
+}
+
+/// Says what a valid file contains, and how its pools and routes take effect.
+fn summary(file: &str, kind: FileKind, peer: &peer::Settings) -> String {
+    let (listeners, catalog) = (peer.proxy.listeners.len(), &peer.catalog);
+    let (pools, nodes, routes) = (catalog.pools().len(), catalog.nodes().count(), catalog.routes().len());
+    if kind == FileKind::Catalog && listeners == 0 {
+        return format!(
+            "{file} is a valid catalog: pools {pools}, nodes {nodes}, routes {routes}\nTo use it, run `evenkeel apply \
+                {file}`.\n"
+        );
+    }
+    let notice = match (peer.follow_file, peer.desired.is_empty()) {
+        (true, _) => "",
+        (false, true) => "Pools and routes come from the catalog: `evenkeel apply catalog.toml` changes them.\n",
+        (false, false) => {
+            "The pools and routes in this file only start a new cluster. Later edits need `evenkeel apply`.\n"
+        }
+    };
+    let data_folder = escape_control(&peer.data_dir.display().to_string());
+    format!("{file} is valid: listeners {listeners}, pools {pools}, nodes {nodes}\ndata folder {data_folder}\n{notice}")
 }
 
 /// Creates the JSON output of `evenkeel check`, which has the same structure with and without errors.

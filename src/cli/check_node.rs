@@ -4,9 +4,9 @@ use clap::Args;
 use hyper::Method;
 use serde_json::{Value, json};
 
-use super::args::RequestArgs;
 use super::client::{RequestContent, block_on, send};
 use super::format::{as_rows, format_count, format_number, format_value, missing_peers_text};
+use super::options::RequestArgs;
 use super::outcome::{CliError, print_result};
 use super::table::{Column, format_list};
 

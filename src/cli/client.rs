@@ -70,9 +70,6 @@ pub(super) fn faults_text(error: &Value) -> String {
     text
 }
 
-/// Body of an error response of the API.
-pub(super) type ErrorBody = Value;
-
 /// Headers and body of a request to the API.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RequestContent {
@@ -209,7 +206,7 @@ impl ApiRequestError {
             }
             Self::Connect(_) => {
                 "Start a peer with `evenkeel run` or `evenkeel demo`, or set the address of its API with --api or \
-                    EVENKEEL_API."
+                    EVENKEEL_API. If it runs as a service, see `journalctl -u evenkeel`."
             }
             Self::Tls(ref error) => match error.advice() {
                 Some(advice) => {
@@ -252,7 +249,7 @@ pub(super) async fn post_and_follow(
     path: &str,
     content: &RequestContent,
     mut on_value: impl FnMut(Value),
-) -> Result<Option<ErrorBody>, CliError> {
+) -> Result<Option<Value>, CliError> {
     let line = |line: &[u8]| {
         on_value(serde_json::from_slice(line).map_err(|error| ApiRequestError::Connection(error.into()))?);
         Ok(())
@@ -268,7 +265,7 @@ pub(super) async fn follow_events(
     path: &str,
     last: &mut String,
     mut on_event: impl FnMut(&Value) -> io::Result<()>,
-) -> Result<Option<ErrorBody>, CliError> {
+) -> Result<Option<Value>, CliError> {
     let mut sent = RequestContent::default();
     sent.fields.push(("accept", "text/event-stream".to_owned()));
     if !last.is_empty() {
@@ -308,7 +305,7 @@ async fn read_lines(
     path: &str,
     content: &RequestContent,
     mut on_line: impl FnMut(&[u8]) -> Result<(), ApiRequestError>,
-) -> Result<Option<ErrorBody>, ApiRequestError> {
+) -> Result<Option<Value>, ApiRequestError> {
     let late = |_| ApiRequestError::Timeout;
     // This comes before the timeout, because the user may take a while to type a password.
     api.load_address_and_credentials().map_err(ApiRequestError::Options)?;

@@ -2,7 +2,7 @@
 
 use std::io::{self, BufRead, IsTerminal, Write};
 
-use super::args::RequestArgs;
+use super::options::RequestArgs;
 use super::outcome::CliError;
 
 /// Asks the user to confirm a change, with this question. Returns an error if the user declines, or if there can be no

@@ -8,9 +8,9 @@ use hyper::Method;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::args::RequestArgs;
 use super::client::{RequestContent, block_on, get, percent_encode};
 use super::format::{as_rows, format_count, format_value, join_values};
+use super::options::RequestArgs;
 use super::outcome::{CliError, print_result};
 use super::write::{describe_revision, send_write, with_warnings};
 use crate::sys;

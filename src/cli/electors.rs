@@ -4,10 +4,10 @@ use clap::{Args, Subcommand};
 use hyper::Method;
 use serde_json::{Value, json};
 
-use super::args::RequestArgs;
 use super::client::{RequestContent, block_on, get, percent_encode, send};
 use super::confirm::confirm;
 use super::format::{as_rows, format_value, join_values};
+use super::options::RequestArgs;
 use super::outcome::{CliError, print_result};
 use super::table::{Column, format_list};
 use super::write::user_header;

@@ -7,10 +7,10 @@ use clap::Args;
 use serde_json::Value;
 use tokio::time::sleep;
 
-use super::args::RequestArgs;
-use super::client::{ErrorBody, api_error, block_on, follow_events, get_all_pages};
+use super::client::{api_error, block_on, follow_events, get_all_pages};
 use super::format::{as_rows, format_value, join_values, missing_peers_text};
 use super::history_filter::{FilterArgs, PeriodArgs, build_query, given_filters, print_matches};
+use super::options::RequestArgs;
 use super::outcome::CliError;
 use super::table::{Column, format_table};
 use crate::api::SERVER_ERROR_CODES;
@@ -81,7 +81,7 @@ fn print_new_events(request: &RequestArgs, query: &str) -> Result<(), CliError> 
 
 /// Returns true if the same request may succeed later, for example because the peer has too many event streams or
 /// logins at the moment.
-fn is_temporary(refusal: &ErrorBody) -> bool {
+fn is_temporary(refusal: &Value) -> bool {
     let code = refusal["error"]["code"].as_str().unwrap_or_default();
     code == "too_many_attempts" || SERVER_ERROR_CODES.iter().any(|(name, _)| *name == code)
 }

@@ -3,10 +3,10 @@
 use clap::{ArgGroup, Args};
 use serde_json::Value;
 
-use super::args::RequestArgs;
 use super::client::{api_error, block_on, get, percent_encode};
 use super::explain_dns::explain_dns;
 use super::format::{as_rows, format_number, format_value};
+use super::options::RequestArgs;
 use super::outcome::{CliError, print_result};
 use super::table::{Column, format_table};
 use crate::api::explain_text::{describe_explanation, describe_issue, is_rejected_by_limit};

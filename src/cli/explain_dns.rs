@@ -2,9 +2,9 @@
 
 use serde_json::Value;
 
-use super::args::RequestArgs;
 use super::client::{api_error, block_on, get, percent_encode};
 use super::format::{as_rows, format_number, format_value, join_values};
+use super::options::RequestArgs;
 use super::outcome::{CliError, print_result};
 use super::table::{Column, format_table};
 use crate::api::explain_text::describe_issue;

@@ -1,15 +1,16 @@
 //! `evenkeel failover`: the status of failover, and manual actions.
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Args, Subcommand};
 use hyper::Method;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
-use super::args::RequestArgs;
 use super::client::{ApiResponse, RequestContent, api_error, block_on, get, percent_encode, send};
 use super::format::{as_rows, format_value};
+use super::options::RequestArgs;
 use super::outcome::{CliError, print_result};
 use super::table::{Column, format_table};
 use super::write::{send_write, user_header};
+use crate::api::ScaleDirection;
 
 #[derive(Clone, Debug, Args)]
 #[command(
@@ -163,15 +164,9 @@ struct ScaleArgs {
     region: String,
     /// Start a node (up), or stop one that was started by scaling (down)
     #[arg(value_name = "DIRECTION")]
-    direction: DirectionArg,
+    direction: ScaleDirection,
     #[command(flatten)]
     request: RequestArgs,
-}
-
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum DirectionArg {
-    Up,
-    Down,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -210,11 +205,8 @@ pub(super) fn failover(args: &FailoverArgs, color: bool) -> Result<(), CliError>
             request_plan(&args.request, &format!("/api/v1/nodes/{}/move", percent_encode(&args.node)), options)
         }
         FailoverCommand::Scale(args) => {
-            let direction = match args.direction {
-                DirectionArg::Up => "up",
-                DirectionArg::Down => "down",
-            };
-            let options = [("region", Some(Value::from(args.region.clone()))), ("direction", Some(direction.into()))];
+            let options =
+                [("region", Some(Value::from(args.region.clone()))), ("direction", Some(json!(args.direction)))];
             request_plan(&args.request, &format!("/api/v1/pools/{}/scale", percent_encode(&args.pool)), options)
         }
         FailoverCommand::Trigger(args) => {

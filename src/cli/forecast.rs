@@ -3,9 +3,9 @@
 use clap::Args;
 use serde_json::Value;
 
-use super::args::RequestArgs;
 use super::client::{block_on, get, percent_encode};
 use super::format::{as_rows, format_value, missing_peers_text};
+use super::options::RequestArgs;
 use super::outcome::{CliError, print_result};
 use super::table::{Column, format_table};
 

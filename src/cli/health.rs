@@ -7,9 +7,9 @@ use clap::Args;
 use serde_json::Value;
 use tokio::time::sleep;
 
-use super::args::RequestArgs;
 use super::client::{block_on, get};
 use super::format::{as_rows, format_value};
+use super::options::RequestArgs;
 use super::outcome::CliError;
 
 #[derive(Clone, Debug, Args)]
@@ -72,9 +72,7 @@ pub(super) fn health(args: &HealthArgs) -> Result<(), CliError> {
         )?;
     } else {
         writeln!(out, "{}", format_value(&body["status"]))?;
-        for reason in as_rows(&body["reasons"]) {
-            writeln!(out, "  {}", format_reason(reason))?;
-        }
+        write!(out, "{}", format_problems(&body))?;
     }
     match body["status"].as_str() {
         Some("healthy") => Ok(()),
@@ -83,11 +81,17 @@ pub(super) fn health(args: &HealthArgs) -> Result<(), CliError> {
     }
 }
 
-/// Formats a reason for the health status, with the beginning of the problem if the peer reports it.
-pub(super) fn format_reason(reason: &Value) -> String {
-    let message = format_value(&reason["message"]);
-    match reason["since"].as_str() {
-        Some(since) => format!("{message} This began at {since}."),
-        None => message,
-    }
+/// Formats all problems in a health report, one in each line.
+pub(super) fn format_problems(report: &Value) -> String {
+    as_rows(&report["reasons"]).iter().chain(as_rows(&report["other_problems"])).map(format_problem).collect()
+}
+
+/// Formats a problem as an indented line. Peers of earlier releases report no advice, and seldom the beginning.
+pub(super) fn format_problem(problem: &Value) -> String {
+    let advice =
+        problem["advice"].as_str().filter(|advice| !advice.is_empty()).map(|_| format_value(&problem["advice"]));
+    let since = problem["since"].as_str().map(|since| format!("This began at {since}."));
+    let sentences: Vec<String> =
+        [Some(format_value(&problem["message"])), advice, since].into_iter().flatten().collect();
+    format!("  {}\n", sentences.join(" "))
 }

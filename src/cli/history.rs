@@ -5,11 +5,11 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
-use super::args::RequestArgs;
 use super::client::{block_on, get_all_pages};
 use super::events::{EventsArgs, events};
 use super::format::{as_rows, format_duration, format_number, format_value, missing_peers_text};
 use super::history_filter::{FilterArgs, PeriodArgs, build_query, given_filters, print_matches};
+use super::options::RequestArgs;
 use super::outcome::CliError;
 use super::speed_test::results_text;
 use super::table::{Column, format_table};

@@ -5,9 +5,9 @@ use std::io::{self, Write};
 use clap::Args;
 use serde_json::Value;
 
-use super::args::RequestArgs;
 use super::client::percent_encode;
 use super::format::{as_rows, missing_peers_text};
+use super::options::RequestArgs;
 use super::outcome::{CliError, print_result};
 
 /// Period of a query for the history

@@ -9,7 +9,7 @@ use clap::Args;
 
 use super::outcome::CliError;
 use super::secret_file;
-use crate::link::{ClusterKey, KeyRing};
+use crate::keys::{ClusterKey, KeyRing};
 use crate::sys::decode_text;
 
 #[derive(Clone, Debug, Args)]

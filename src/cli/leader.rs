@@ -2,10 +2,10 @@
 
 use serde_json::Value;
 
-use super::args::RequestArgs;
 use super::client::{block_on, get};
 use super::electors::{electors_table, warnings_text};
 use super::format::{as_rows, format_value};
+use super::options::RequestArgs;
 use super::outcome::{CliError, print_result};
 
 /// Runs `evenkeel leader`.

@@ -1,6 +1,7 @@
 //! The command line: runs commands, prints results to standard output and errors to standard error, and returns an exit
 //! code. Commands for a running peer use only its API. `commands/` lists all commands.
 
+mod addresses;
 mod alerts;
 mod api;
 mod api_address;
@@ -9,6 +10,7 @@ mod apply;
 mod args;
 mod catalog;
 mod catalog_diff;
+mod certificates;
 mod check;
 mod check_node;
 mod client;
@@ -17,6 +19,7 @@ mod completions;
 mod confirm;
 mod connection;
 mod context;
+mod dashboard_setup;
 mod demo;
 mod drain;
 mod electors;
@@ -35,18 +38,19 @@ mod keygen;
 mod leader;
 mod man;
 mod nodes;
+mod options;
 mod outcome;
 mod passwd;
 mod peers;
 mod pools;
 mod rebalance;
+mod register;
 mod reload;
 mod repeat;
 mod report;
 mod restart;
 mod run;
 mod secret_file;
-mod settings_args;
 mod signals;
 mod speed_test;
 mod status;

@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 
-use super::args::PoolArgs;
 use super::client::{block_on, get_all_pages, percent_encode};
 use super::format::{as_rows, format_ms, format_number, format_value};
+use super::options::PoolArgs;
 use super::outcome::{CliError, print_result};
 use super::table::{Column, format_list};
 
@@ -12,10 +12,22 @@ use super::table::{Column, format_list};
 pub(super) fn nodes(args: &PoolArgs, color: bool) -> Result<(), CliError> {
     let query = args.pool.as_ref().map_or(String::new(), |pool| format!("pool={}&", percent_encode(pool)));
     let list = block_on(get_all_pages(&args.request.api, "/api/v1/nodes", &query))?;
-    print_result(&args.request, &list, || nodes_table(as_rows(&list["items"]), color))
+    print_result(&args.request, &list, || nodes_table(as_rows(&list["items"]), color) + &refusal_hints(args))
 }
 
-const COLUMNS: [Column<Value>; 12] = [
+/// Names the instances that are no nodes at the peer, with the reasons.
+fn refusal_hints(args: &PoolArgs) -> String {
+    // Peers of earlier releases do not have this path.
+    let list = block_on(get_all_pages(&args.request.api, "/api/v1/instances", "")).unwrap_or_default();
+    let is_in_pool = |of: &&Value| args.pool.as_ref().is_none_or(|pool| of["pool"] == **pool);
+    let describe = |of: &Value| {
+        let [id, peer, why] = [&of["id"], &of["source"]["peer"], &of["refusal"]].map(format_value);
+        format!("  {id} at {peer} gets no requests from this peer: {why}\n")
+    };
+    as_rows(&list["items"]).iter().filter(is_in_pool).filter(|of| !of["refusal"].is_null()).map(describe).collect()
+}
+
+const COLUMNS: [Column<Value>; 14] = [
     ("NODE", |node| format_value(&node["id"])),
     ("~POOL", |node| format_value(&node["pool"])),
     ("REGION", |node| format_value(&node["region"])),
@@ -31,10 +43,15 @@ const COLUMNS: [Column<Value>; 12] = [
     (">IN FLIGHT", |node| format_value(&node["in_flight"])),
     ("~>REQUESTS", |node| format_value(&node["totals"]["requests"])),
     (ROLE, format_role),
+    (SOURCE, format_source),
+    (UNTIL, |node| format_value(&node["source"]["until"])),
 ];
 
 /// Title of the column that only database nodes need.
 const ROLE: &str = "ROLE";
+/// Titles of the columns that only discovered nodes need.
+const SOURCE: &str = "SOURCE";
+const UNTIL: &str = "UNTIL";
 
 /// Formats the nodes, with hints for former primaries and nodes that are down below the table.
 fn nodes_table(nodes: &[Value], color: bool) -> String {
@@ -42,9 +59,21 @@ fn nodes_table(nodes: &[Value], color: bool) -> String {
     let down = nodes.iter().find(|node| node["state"]["verdict"] == "down").map(down_hint);
     let hints: String = former.chain(down).collect();
     let nodes = with_address_rows(nodes);
-    let have_roles = nodes.iter().any(|node| !node["role"].is_null());
-    let columns: Vec<_> = COLUMNS.into_iter().filter(|(title, _)| have_roles || *title != ROLE).collect();
+    let is_needed = |title: &str| match title {
+        ROLE => nodes.iter().any(|node| !node["role"].is_null()),
+        SOURCE => nodes.iter().any(|node| !node["source"]["peer"].is_null()),
+        UNTIL => nodes.iter().any(|node| !node["source"]["until"].is_null()),
+        _ => true,
+    };
+    let columns: Vec<_> = COLUMNS.into_iter().filter(|(title, _)| is_needed(title)).collect();
     format_list(&columns, &nodes, "No nodes", color) + &hints
+}
+
+fn format_source(node: &Value) -> String {
+    let source = &node["source"];
+    let peer = source["peer"].as_str().map(|peer| format!(" at {peer}")).unwrap_or_default();
+    let local = if source["local"] == true { ", only for this peer" } else { "" };
+    format!("{}{peer}{local}", format_value(&source["kind"]))
 }
 
 fn former_primary_hint(node: &Value) -> String {

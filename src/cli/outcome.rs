@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use serde_json::Value;
 
-use super::args::RequestArgs;
+use super::options::RequestArgs;
 use crate::telemetry::log;
 
 /// Exit code of a failed command.

@@ -5,10 +5,10 @@ use std::io::{self, BufRead, IsTerminal, Write};
 use clap::Args;
 use zeroize::Zeroizing;
 
-use super::api_user::{RoleArg, parse_user_name, user_section};
+use super::api_user::{parse_user_name, user_section};
 use super::outcome::CliError;
 use super::terminal;
-use crate::api::access::PasswordHash;
+use crate::api::access::{PasswordHash, UserRole};
 use crate::model::UserName;
 
 #[derive(Clone, Debug, Args)]
@@ -20,8 +20,8 @@ pub(super) struct PasswdArgs {
     #[arg(value_name = "NAME", default_value = "admin")]
     name: String,
     /// Role of the user
-    #[arg(long, value_enum, default_value_t = RoleArg::Admin)]
-    role: RoleArg,
+    #[arg(long, value_enum, default_value_t = UserRole::Admin)]
+    role: UserRole,
 }
 
 /// Minimum number of characters of a password (NIST SP 800-63B section 5.1.1.1).
@@ -36,7 +36,7 @@ pub(super) fn passwd(args: &PasswdArgs) -> Result<(), CliError> {
         return Err(CliError::new(message, "For example, use four random words."));
     }
     let hash = PasswordHash::of(&password).map_err(|error| CliError::new(error, "No user was created."))?;
-    let section = user_section(&name, args.role.into());
+    let section = user_section(&name, args.role);
     Ok(writeln!(io::stdout().lock(), "{section}password_hash = \"{hash}\"")?)
 }
 

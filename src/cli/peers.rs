@@ -2,9 +2,9 @@
 
 use serde_json::Value;
 
-use super::args::RequestArgs;
 use super::client::{block_on, get_all_pages};
 use super::format::{as_rows, format_count, format_ms, format_number, format_value};
+use super::options::RequestArgs;
 use super::outcome::{CliError, print_result};
 use super::table::{Column, format_table};
 

@@ -2,9 +2,9 @@
 
 use serde_json::Value;
 
-use super::args::PoolArgs;
 use super::client::{block_on, get_all_pages};
 use super::format::{as_rows, format_value};
+use super::options::PoolArgs;
 use super::outcome::{CliError, print_result};
 use super::table::{Column, format_list};
 

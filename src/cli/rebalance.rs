@@ -4,9 +4,9 @@ use clap::Args;
 use hyper::Method;
 use serde_json::json;
 
-use super::args::RequestArgs;
 use super::client::{RequestContent, block_on, percent_encode, send};
 use super::format::{format_value, join_values};
+use super::options::RequestArgs;
 use super::outcome::{CliError, print_result};
 
 #[derive(Clone, Debug, Args)]

@@ -309,7 +309,7 @@ impl SettingsReloader {
                 tracing::info!("Settings reloaded: applying the catalog in the settings file");
                 return CatalogReload::Applied;
             }
-            None => tracing::info!(
+            None => tracing::warn!(
                 "The catalog in the settings file changed, but the cluster keeps its own catalog. To compare and \
                     apply the file, run `evenkeel apply FILE`."
             ),
@@ -382,6 +382,9 @@ fn log_settings_errors(refused: &SettingsError) {
 /// Returns true if the old value of a setting stays in effect after a reload, because the new one needs a restart or
 /// was rejected. `sections` need a restart, `current` has the settings in effect, and `new_settings` those in the file.
 fn keeps_old_value(key: &str, sections: &[&str], current: &Settings, new_settings: &Settings) -> bool {
+    if let Some((list @ ("address" | "discover"), _)) = key.split_once(' ') {
+        return sections.contains(&format!("[[{list}]]").as_str());
+    }
     match key.split_once('.') {
         Some(("api", "listen")) => current.api.listen() != new_settings.api.listen(),
         Some(("api", _)) => {
@@ -425,6 +428,8 @@ fn sections_needing_restart(current: &Settings, new_settings: &Settings) -> Vec<
         history,
         speed: _,
         dns,
+        addresses,
+        sources,
         cluster,
     } = peer;
     let proxy::Settings { workers, listeners: _, announce, drain, idle, connections_max, traces } = proxy;
@@ -440,6 +445,8 @@ fn sections_needing_restart(current: &Settings, new_settings: &Settings) -> Vec<
         ("[upstream]", *idle != old_proxy.idle),
         ("[cluster]", cluster.as_ref().map(cluster_start_settings) != old.cluster.as_ref().map(cluster_start_settings)),
         ("[catalog]", *follow_file != old.follow_file),
+        ("[[address]]", *addresses != old.addresses),
+        ("[[discover]]", *sources != old.sources),
         ("[history]", *history != old.history),
         ("[dns]", dns.as_ref().map(dns_addresses) != old.dns.as_ref().map(dns_addresses)),
     ];
@@ -521,8 +528,8 @@ mod tests {
         assert_eq!(sections_needing_restart(&now, &fewer), [""; 0], "a change of listeners needs no restart");
         let mut rekeyed = now.clone();
         if let Some(cluster) = &mut rekeyed.peer.cluster {
-            let key = crate::link::ClusterKey::generate().unwrap();
-            cluster.trust = TrustSource::Keys(crate::link::KeyRing::of(key));
+            let key = crate::keys::ClusterKey::generate().unwrap();
+            cluster.trust = TrustSource::Keys(crate::keys::KeyRing::of(key));
         }
         assert_eq!(sections_needing_restart(&now, &rekeyed), [""; 0], "a change of keys needs no restart");
     }
@@ -531,7 +538,7 @@ mod tests {
     fn new_cluster_keys_are_shown_even_if_their_section_needs_a_restart() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("cluster.key");
-        std::fs::write(&file, crate::link::ClusterKey::generate().unwrap().to_text().as_bytes()).unwrap();
+        std::fs::write(&file, crate::keys::ClusterKey::generate().unwrap().to_text().as_bytes()).unwrap();
         let listen = ("EVENKEEL_CLUSTER_LISTEN", "127.0.0.1:7940");
         let mut now = settings(&[listen]);
         let key_file = ("EVENKEEL_CLUSTER_KEY_FILE", file.to_str().unwrap());

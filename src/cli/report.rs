@@ -2,9 +2,9 @@
 
 use clap::Args;
 
-use super::args::RequestArgs;
 use super::client::{block_on, get};
 use super::format::missing_peers_text;
+use super::options::RequestArgs;
 use super::outcome::{CliError, print_result};
 use crate::report::Report;
 

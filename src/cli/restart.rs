@@ -9,10 +9,10 @@ use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
 use super::api_address::ApiAddress;
-use super::args::RequestArgs;
 use super::client::{ApiRequestError, ApiResponse, RequestContent, api_error, block_on, open_stream, send, try_send};
 use super::connection::ApiConnection;
 use super::format::format_value;
+use super::options::RequestArgs;
 use super::outcome::{CliError, print_result};
 use super::write::user_header;
 use crate::sys;

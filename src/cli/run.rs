@@ -20,9 +20,8 @@ use tokio::runtime;
 use super::file_watcher::file_stamp;
 use super::outcome::CliError;
 use super::reload::{SettingsReloader, load_settings};
-use super::settings_args::SettingsArgs;
 use super::signals::RequestSignals;
-use crate::config::{LoadedSettings, Settings, SettingsSources};
+use crate::config::{LoadedSettings, Settings, SettingsFlags, SettingsSources};
 use crate::peer::Handles;
 use crate::start::{BoundSockets, start_on};
 use crate::sys::{self, SharedSockets};
@@ -42,7 +41,7 @@ pub(super) struct RunArgs {
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]
-    over_file: SettingsArgs,
+    over_file: SettingsFlags,
 }
 
 const RUN_HELP: &str = "\
@@ -65,7 +64,7 @@ pub(super) fn run(args: RunArgs) -> Result<(), CliError> {
     // This comes first, because the process must not have other threads yet.
     let stored = supervisor::take_stored_sockets();
     history::allocate_database_statics();
-    let sources = SettingsSources::of_process(args.config, args.over_file.into());
+    let sources = SettingsSources::of_process(args.config, args.over_file);
     // The peer has its own runtimes; this one waits for signals.
     let signals = runtime::Builder::new_current_thread().enable_all().build();
     let signals =

@@ -8,9 +8,9 @@ use clap::{ArgGroup, Args, Subcommand};
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde_json::{Map, Value, json};
 
-use super::args::RequestArgs;
 use super::client::{RequestContent, api_error, block_on, get, get_all_pages, percent_encode, post_and_follow};
 use super::format::{as_rows, format_number, format_value, missing_peers_text};
+use super::options::RequestArgs;
 use super::outcome::{CliError, print_result};
 use super::table::{Column, format_list};
 

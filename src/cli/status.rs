@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::args::PoolArgs;
 use super::client::{api_error, block_on, get};
 use super::format::{as_rows, format_duration, format_value, join_values};
-use super::health::format_reason;
+use super::health::format_problems;
+use super::options::PoolArgs;
 use super::outcome::{CliError, print_result};
 use super::pools::{pools_table, retain_pool};
 use super::table::{Column, format_list, format_table};
@@ -46,9 +46,14 @@ const LISTENER_COLUMNS: [Column<Value>; 7] = [
     (">REJECTED", |listener| format_value(&listener["counts"]["requests_refused"])),
 ];
 
-const COMPONENT_COLUMNS: [Column<Value>; 4] = [
+const COMPONENT_COLUMNS: [Column<Value>; 7] = [
     ("COMPONENT", |component| format_value(&component["name"])),
     ("STATE", |component| format_value(&component["state"])),
+    (">EVENTS", |component| format_value(&component["events"])),
+    (">LONGEST STEP", |component| {
+        component["longest_step_ms"].as_f64().map_or_else(|| "-".to_owned(), |ms| format!("{ms:.1} ms"))
+    }),
+    (">QUEUE", |component| format_value(&component["queue"])),
     (">RESTARTS", |component| format_value(&component["restarts"])),
     ("LAST FAILURE", |component| format_value(&component["last_failure"])),
 ];
@@ -57,9 +62,7 @@ fn status_text(report: &Value, color: bool) -> String {
     let mut text = format_table(&PEER_COLUMNS, [report], color);
     text += &cluster_line(&report["cluster"], &report["leader"]);
     text += &leader_and_catalog_lines(&report["leader"], &report["catalog"]);
-    for reason in as_rows(&report["reasons"]) {
-        text += &format!("  {}\n", format_reason(reason));
-    }
+    text += &format_problems(report);
     if as_rows(&report["pools"]).iter().any(|pool| pool["nodes"]["down"].as_u64() > Some(0)) {
         text += "  To find out why a node is down, run `evenkeel check-node NODE`.\n";
     }
@@ -74,16 +77,16 @@ fn status_text(report: &Value, color: bool) -> String {
     text
 }
 
-/// Formats the components of a peer: a table of those that have a problem or were restarted, and the number of the
-/// others.
+/// Formats the components of a peer: a table of the parts of the control plane and of all that have a problem or were
+/// restarted, and the number of the others.
 fn components_text(components: &[Value], color: bool) -> String {
-    let has_problem = |component: &&Value| component["state"] != "running" || component["restarts"] != 0;
-    let problems: Vec<&Value> = components.iter().filter(has_problem).collect();
-    let running = components.len() - problems.len();
-    if problems.is_empty() {
+    let is_shown = |of: &&Value| of["events"].is_number() || of["state"] != "running" || of["restarts"] != 0;
+    let shown: Vec<&Value> = components.iter().filter(is_shown).collect();
+    let running = components.len() - shown.len();
+    if shown.is_empty() {
         return format!("All components are running ({running})\n");
     }
-    format!("{}All other components are running ({running})\n", format_table(&COMPONENT_COLUMNS, problems, color))
+    format!("{}All other components are running ({running})\n", format_table(&COMPONENT_COLUMNS, shown, color))
 }
 
 /// Formats the state of the cluster in one line; empty for a peer without a cluster. `leader` has the electors. The

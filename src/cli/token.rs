@@ -6,10 +6,11 @@ use std::time::{Duration, SystemTime};
 
 use clap::Args;
 
-use super::api_user::{RoleArg, parse_user_name, user_section};
+use super::api_user::{parse_user_name, user_section};
 use super::outcome::CliError;
 use super::secret_file;
-use crate::api::access::new_token;
+use crate::api::access::{UserRole, new_token};
+use crate::model::PoolName;
 use crate::{config, sys};
 
 #[derive(Clone, Debug, Args)]
@@ -26,16 +27,22 @@ pub(super) struct TokenArgs {
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Role of the program
-    #[arg(long, value_enum, default_value_t = RoleArg::Viewer)]
-    role: RoleArg,
+    #[arg(long, value_enum, default_value_t = UserRole::Viewer)]
+    role: UserRole,
     /// Date (UTC) or time at which the token expires, such as 2027-12-31 or 2027-12-31T12:00:00Z
     #[arg(long, value_name = "WHEN")]
     expires: Option<String>,
+    /// The pool in which the role register may register instances
+    #[arg(long, value_name = "NAME", required_if_eq("role", "register"))]
+    pool: Option<PoolName>,
 }
 
 /// Runs `evenkeel token`.
 pub(super) fn token(args: &TokenArgs) -> Result<(), CliError> {
     let name = parse_user_name(&args.name)?;
+    if args.pool.is_some() && args.role != UserRole::Register {
+        return Err(CliError::new("Only the role register has a pool", "Add --role register, or remove --pool."));
+    }
     if let Some(expires) = &args.expires {
         check_expiry(expires, sys::wall_now_ms())?;
     }
@@ -47,8 +54,9 @@ pub(super) fn token(args: &TokenArgs) -> Result<(), CliError> {
         CliError::new(message, secret_file::hint(&error, if_exists))
     })?;
     let expires = args.expires.as_ref().map(|at| format!("expires = {at:?}\n")).unwrap_or_default();
-    let section = user_section(&name, args.role.into());
-    Ok(write!(io::stdout().lock(), "{section}token_sha256 = \"{hash}\"\n{expires}")?)
+    let section = user_section(&name, args.role);
+    let pool = args.pool.as_ref().map(|pool| format!("pool = \"{pool}\"\n")).unwrap_or_default();
+    Ok(write!(io::stdout().lock(), "{section}{pool}token_sha256 = \"{hash}\"\n{expires}")?)
 }
 
 /// Rejects the expiry time of a token if the settings would reject it, or if it has passed.

@@ -1,14 +1,17 @@
-//! Checks of addresses against each other: listeners must not use the same address, and a node must not be this peer
-//! itself.
+//! Checks of addresses against each other: listeners must not use the same address, the machine should have it, and a
+//! node must not be this peer itself.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use super::settings::Settings;
+use super::sources::MachineDefaults;
 use super::traffic::TrafficSections;
 use crate::api;
 use crate::api::ListenAddress;
 use crate::model::{Host, NodeAddress};
 use crate::proxy::ListenerSettings;
 use crate::settings::DocumentReader;
+use crate::sys::receives_at;
 
 /// Reports conflicts between the addresses of listeners, the API, the DNS server and nodes.
 pub(super) fn report_conflicts(reader: &mut DocumentReader, traffic: &TrafficSections, api: Option<&api::Settings>) {
@@ -42,6 +45,34 @@ pub(super) fn report_conflicts(reader: &mut DocumentReader, traffic: &TrafficSec
     report_request_loops(reader, traffic);
 }
 
+/// Warns of sockets at an address that the machine does not have, and of floating addresses at which nothing listens.
+pub(super) fn warn_of_missing(reader: &mut DocumentReader, settings: &Settings, machine: &MachineDefaults) {
+    let Settings { peer, api, .. } = settings;
+    let listeners = peer.proxy.listeners.iter().map(|of| (format!("listener \"{}\" listen", of.name), of.address));
+    let of_dns = peer.dns.iter().flat_map(|dns| &dns.listen).map(|address| ("dns.listen".to_owned(), *address));
+    let mut sockets: Vec<(String, SocketAddr)> = listeners.chain(of_dns).collect();
+    for floating in &peer.addresses {
+        if !sockets.iter().any(|(_, bound)| receives_at(bound.ip(), floating.ip())) {
+            let message = "this peer never takes the address, because no listener accepts connections there; \
+                \"[::]:80\" includes all IPv4 and IPv6 addresses";
+            reader.warn(&format!("address \"{}\" address", floating.ip()), message);
+        }
+    }
+    if let ListenAddress::Ip(address) = api.listen() {
+        sockets.push(("api.listen".to_owned(), *address));
+    }
+    sockets.extend(peer.cluster.as_ref().map(|cluster| ("cluster.listen".to_owned(), cluster.listen)));
+    for (key, ip) in sockets.iter().map(|(key, address)| (key, address.ip().to_canonical())) {
+        if (machine.lacks_address)(ip) && peer.addresses.iter().all(|floating| floating.ip() != ip) {
+            let message = format!(
+                "no interface of this machine has the address {ip}, and it is not in [[address]]; check it for a \
+                 typing error, because nothing can connect until an interface has it"
+            );
+            reader.warn(key, message);
+        }
+    }
+}
+
 /// Reports nodes with the address of a listener of this peer, because requests to them would come back to the peer.
 fn report_request_loops(reader: &mut DocumentReader, traffic: &TrafficSections) {
     for (pool, node) in traffic.catalog.pools.iter().flat_map(|pool| pool.nodes.iter().map(move |node| (pool, node))) {
@@ -65,26 +96,20 @@ fn conflict_reason(this: SocketAddr, other: SocketAddr, owner: &str) -> Option<S
         None
     } else if this.ip().to_canonical() == other.ip().to_canonical() {
         Some(format!("{owner} already uses this address"))
-    } else if includes_address(other.ip(), this.ip()) {
+    } else if receives_at(other.ip(), this.ip()) {
         Some(format!("{owner} already uses {other}, which includes this address"))
-    } else if includes_address(this.ip(), other.ip()) {
+    } else if receives_at(this.ip(), other.ip()) {
         Some(format!("it includes {other}, which {owner} already uses"))
     } else {
         None
     }
 }
 
-/// Returns true if a socket bound to `bound` also receives connections to `address`: 0.0.0.0 includes all IPv4
-/// addresses of the machine, and `[::]` all IPv4 and IPv6 addresses.
-fn includes_address(bound: IpAddr, address: IpAddr) -> bool {
-    bound.is_unspecified() && (bound.is_ipv6() || address.to_canonical().is_ipv4())
-}
-
 /// Returns true if a connection to `target` would reach a listener on `listen`, as far as this is known without the
 /// list of the machine's addresses.
 fn receives(listen: SocketAddr, target: SocketAddr) -> bool {
     let (at, to) = (listen.ip(), target.ip());
-    let same = at.to_canonical() == to.to_canonical() || (to.to_canonical().is_loopback() && includes_address(at, to));
+    let same = receives_at(at, to) && (!at.is_unspecified() || to.to_canonical().is_loopback() || at == to);
     listen.port() == target.port() && same
 }
 

@@ -4,19 +4,41 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use super::descriptions::descriptions;
 use super::file::read_file;
-use super::reference::descriptions;
 use super::short_forms;
 use crate::catalog::JsonObject;
 use crate::catalog::schema::PARTS;
 use crate::settings::{DocumentError, DocumentFault, DocumentTable, ValueOrigin, find_nearest, parse_toml, shorten};
 
 /// Description of the catalog in a file, for hints.
-const CATALOG: &str = "a catalog consists of [[pool]], [[region]], [[server]], [[route]], [failover] and [alerts]";
+const CATALOG: &str = "a catalog consists of [[pool]], [[region]], [[server]], [[route]], [[certificate]], [acme], \
+    [failover] and [alerts]";
+
+/// The two kinds of files that users write.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum FileKind {
+    /// The settings of a peer, with or without a catalog.
+    Settings,
+    /// A catalog for `evenkeel apply`. The listeners and other sections that it needs are in the files of the peers.
+    Catalog,
+}
+
+impl FileKind {
+    /// Returns the kind of a file. One that cannot be read counts as settings, which then report the error.
+    pub(crate) fn of_file(path: &Path) -> Self {
+        // A pipe can be read only once.
+        let text = path.is_file().then(|| read_file(path, CATALOG).ok()).flatten();
+        let root = text.and_then(|text| parse_toml(&Arc::from(""), &text).ok());
+        let is_catalog =
+            root.is_some_and(|root| !root.0.is_empty() && root.0.iter().all(|(key, _)| PARTS.contains(&key.as_str())));
+        if is_catalog { Self::Catalog } else { Self::Settings }
+    }
+}
 
 /// Reads the catalog sections of a file. Every section must be one of a settings file, because a misspelled one would
 /// otherwise remove a pool. The values are not checked here, because the peer may run a later version.
-pub fn read_catalog_sections(path: &Path) -> Result<JsonObject, DocumentError> {
+pub(crate) fn read_catalog_sections(path: &Path) -> Result<JsonObject, DocumentError> {
     let shown: Arc<str> = path.display().to_string().into();
     let mut root = parse_toml(&shown, &read_file(path, CATALOG)?)?;
     let mut errors = DocumentError::default();

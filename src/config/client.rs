@@ -11,19 +11,19 @@ pub(super) const VARIABLES: [&str; 8] =
     ["API", "CONTEXT", "USER", "PASSWORD", "PASSWORD_FILE", "TOKEN", "TOKEN_FILE", "CA_FILE"];
 
 /// Returns the name of the user who runs this process, from the environment.
-pub fn os_user_name() -> Option<String> {
+pub(crate) fn os_user_name() -> Option<String> {
     let environment = Environment::of_process();
     environment.get("LOGNAME").or_else(|| environment.get("USER")).map(str::to_owned)
 }
 
 /// Returns a secret from the environment variable `EVENKEEL_` + `name`.
-pub fn secret_variable(name: &str) -> Option<Zeroizing<String>> {
+pub(crate) fn secret_variable(name: &str) -> Option<Zeroizing<String>> {
     Environment::of_process().get(&format!("EVENKEEL_{name}")).map(|secret| Zeroizing::new(secret.to_owned()))
 }
 
 /// Returns the path of a file in this user's configuration folder (XDG Base Directory Specification); `None` if there
 /// is no such folder.
-pub fn user_file_path(name: &str) -> Option<PathBuf> {
+pub(crate) fn user_file_path(name: &str) -> Option<PathBuf> {
     let environment = Environment::of_process();
     // Relative paths must be ignored.
     let absolute = |name: &str| environment.get(name).map(PathBuf::from).filter(|path| path.is_absolute());

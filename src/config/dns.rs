@@ -14,9 +14,6 @@ pub(super) const ENABLING_KEYS: [&str; 2] = ["listen", "public_addresses"];
 /// Sets the public addresses to those of the listeners, unless the settings have some. Warns of useless ones.
 pub(super) fn complete(reader: &mut DocumentReader, dns: &mut Settings, listeners: &[ListenerSettings]) {
     const KEY: &str = "dns.public_addresses";
-    if !dns.listen.is_empty() && dns.names.is_empty() {
-        reader.warn("dns", "there is no [[dns.name]], so all queries are refused");
-    }
     if reader.is_written(KEY) {
         return;
     }
@@ -29,7 +26,7 @@ pub(super) fn complete(reader: &mut DocumentReader, dns: &mut Settings, listener
         reader.warn(KEY, message);
     }
     let private = dns.public_addresses.iter().find(|address| is_private(**address));
-    if let Some(private) = private.filter(|_| names_peers || dns.names.is_empty()) {
+    if let Some(private) = private.filter(|_| names_peers || dns.listen.is_empty()) {
         let message = format!(
             "answers name this peer with {private}, which only its own network can reach; write the address for \
              clients, or this one if they are in the same network"

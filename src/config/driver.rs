@@ -18,7 +18,7 @@ section! {
     struct DriverKeys {
         /// Name of the driver, unique in the peer. Pools refer to it.
         name: DriverName = DriverName::SETTING.required("exits").unique(),
-        /// `exec`: a command that gets its task as JSON, see docs/operating/failover.md. `docker`: one container for
+        /// `exec`: a command that gets its task as JSON, see docs/reference/drivers.md. `docker`: one container for
         /// each node, found by its label `evenkeel.node`.
         kind: &'static str = TYPE.required("exec").named("type"),
         /// For `exec`: the absolute path of a program, and its arguments; they are not interpreted by a shell. For

@@ -10,6 +10,7 @@ use crate::proxy::{HttpSettings, ListenerSettings, Protocol};
 /// Finds routes and listeners with settings that have no effect, or always fail, on this peer.
 pub(super) fn find_problems(peer: &Settings) -> Vec<MissingPart> {
     let mut found = find_health_paths_without_nodes(peer);
+    found.extend(find_listeners_without_certificates(peer));
     for route in peer.catalog.routes().iter().filter(|route| route.enabled) {
         found.extend(find_http_actions_for_tcp(peer, route));
         // In a cluster, other peers may have such a listener.
@@ -23,6 +24,18 @@ pub(super) fn find_problems(peer: &Settings) -> Vec<MissingPart> {
         }
     }
     found
+}
+
+/// Finds TLS listeners for which neither a file nor the catalog in this file has a certificate.
+fn find_listeners_without_certificates(peer: &Settings) -> impl Iterator<Item = MissingPart> {
+    let orders_none = peer.follow_file && peer.catalog.certificates().is_empty();
+    let has_none =
+        |listener: &&ListenerSettings| listener.tls.iter().any(|tls| tls.server.certificates().next().is_none());
+    peer.proxy.listeners.iter().filter(has_none).filter(move |_| orders_none).map(|listener| {
+        let message =
+            "it has no certificate, so every handshake fails; add `certificates`, or [[certificate]] and [acme]";
+        MissingPart::new("listener", listener.name.as_str(), "tls", message)
+    })
 }
 
 fn http_listeners(peer: &Settings) -> impl Iterator<Item = (&ListenerSettings, &HttpSettings)> {

@@ -24,29 +24,29 @@ impl MissingPart {
     }
 }
 
-/// Warns of settings that need others which are missing.
-pub(super) fn warn_of_missing_parts(reader: &mut DocumentReader, peer: &Settings) {
+/// Warns of settings that need others of this peer, such as a listener, which are missing.
+pub(super) fn warn_of_missing_peer_parts(reader: &mut DocumentReader, peer: &Settings) {
     let found = [
         client_regions::find_problems(peer),
         node_regions::find_problems(peer),
         node_identity::find_problems(peer),
         listener_parts::find_problems(peer),
-        find_missing_servers(peer),
-        find_unused_weights(peer),
     ];
     found.into_iter().flatten().for_each(|part| reader.warn(&part.key, part.message));
+    let has_listeners = !peer.proxy.listeners.is_empty();
+    if !peer.catalog.pools().is_empty() && !has_listeners && peer.dns.as_ref().is_none_or(|dns| dns.listen.is_empty()) {
+        reader.warn("", "there is no listener, so this peer accepts no traffic");
+    }
+}
 
-    let (catalog, has_listeners) = (&peer.catalog, !peer.proxy.listeners.is_empty());
-    let is_measured = catalog.pools().iter().any(|pool| pool.speed_test.is_some());
-    if !is_measured && catalog.alerts(None).limits.speed_mbps.is_some() && reader.is_written("alerts.speed_mbps") {
+/// Warns of settings of the catalog that need others in the catalog which are missing.
+pub(super) fn warn_of_missing_catalog_parts(reader: &mut DocumentReader, peer: &Settings) {
+    let found = [find_missing_servers(peer), find_unused_weights(peer)];
+    found.into_iter().flatten().for_each(|part| reader.warn(&part.key, part.message));
+    let is_measured = peer.catalog.pools().iter().any(|pool| pool.speed_test.is_some());
+    if !is_measured && peer.catalog.alerts(None).limits.speed_mbps.is_some() && reader.is_written("alerts.speed_mbps") {
         let message = "it has no effect, because no pool has `speed_test`; add [pool.speed_test] to one";
         reader.warn("alerts.speed_mbps", message);
-    }
-    if catalog.pools().is_empty() && has_listeners {
-        reader.warn("", "the file has no pool, so clients are rejected until this peer has the catalog of the cluster");
-    }
-    if !catalog.pools().is_empty() && !has_listeners && peer.dns.as_ref().is_none_or(|dns| dns.listen.is_empty()) {
-        reader.warn("", "there is no listener, so this peer accepts no traffic");
     }
 }
 

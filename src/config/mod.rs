@@ -6,11 +6,13 @@
 
 mod addresses;
 mod api;
+mod api_user;
 mod catalog_part;
 mod client;
 mod client_regions;
 mod cluster;
 mod compat;
+mod descriptions;
 mod dns;
 mod driver;
 mod file;
@@ -29,6 +31,7 @@ mod overrides;
 mod peer;
 mod protocols;
 mod receiver;
+#[cfg(test)]
 mod reference;
 mod references;
 mod routes;
@@ -43,14 +46,13 @@ mod tls_profile;
 mod traffic;
 
 pub use crate::settings::{DocumentError, DocumentFault, Setting, ValueOrigin, Warning};
-pub(crate) use api::parse_time_or_date;
-pub use catalog_part::read_catalog_sections;
-pub use client::{os_user_name, secret_variable, user_file_path};
+pub(crate) use api_user::parse_time_or_date;
+pub(crate) use catalog_part::{FileKind, read_catalog_sections};
+pub(crate) use client::{os_user_name, secret_variable, user_file_path};
 pub(crate) use launch::PREDECESSOR_VARIABLE;
 pub use loaded::{LoadedSettings, SettingsError};
 #[doc(hidden)]
 pub use old_names::*;
-pub use reference::reference;
 pub use settings::Settings;
 pub use sources::{Environment, MachineDefaults, SettingsFlags, SettingsSources};
 pub use state_folder::StateFolder;
@@ -64,15 +66,20 @@ use sections::FileSections;
 
 /// Loads the settings from all sources. The error lists all keys that are invalid.
 pub fn load(sources: &SettingsSources) -> Result<LoadedSettings, SettingsError> {
+    load_as(FileKind::Settings, sources)
+}
+
+/// Loads the settings like [`load`], from a file of this kind.
+pub(crate) fn load_as(kind: FileKind, sources: &SettingsSources) -> Result<LoadedSettings, SettingsError> {
     let Some(path) = sources.file() else { return read_text("no settings file", "", None, sources) };
     let text = file::read_file(path, traffic::MINIMAL_FILE).map_err(|mut errors| {
         for hint in errors.faults.iter_mut().filter_map(|fault| fault.hint.as_mut()).filter(|_| sources.file.is_none())
         {
-            hint.insert_str(0, &format!("{} is set to this path; ", overrides::FILE_VARIABLE));
+            hint.insert_str(0, &format!("{} is set to this path; ", sources::FILE_VARIABLE));
         }
         errors
     })?;
-    read_text(&path.display().to_string(), &text, path.parent(), sources)
+    read_text_as(kind, &path.display().to_string(), &text, path.parent(), sources)
 }
 
 /// Loads the settings like [`load`], with `text` in place of a settings file. Errors call it `settings`.
@@ -87,21 +94,36 @@ fn read_text(
     folder: Option<&Path>,
     sources: &SettingsSources,
 ) -> Result<LoadedSettings, SettingsError> {
+    read_text_as(FileKind::Settings, path, text, folder, sources)
+}
+
+fn read_text_as(
+    kind: FileKind,
+    path: &str,
+    text: &str,
+    folder: Option<&Path>,
+    sources: &SettingsSources,
+) -> Result<LoadedSettings, SettingsError> {
     let path: Arc<str> = Arc::from(path);
     let mut root = parse_toml(&path, text)?;
-    let mut reader = DocumentReader::for_file(folder, reference::descriptions());
+    let mut reader = DocumentReader::for_file(folder, descriptions::descriptions());
     overrides::apply(&mut reader, &mut root, sources);
     short_forms::expand(&mut root);
 
     let parts = OptionalParts::from_document(&root);
     let sections =
         reader.read(&root, ValueOrigin::File { path, line: 0 }, |s| FileSections::read(s, &sources.machine, parts));
-    references::report_broken_references(&mut reader, parts.has_cluster);
+    let follows_file = sections.as_ref().is_none_or(FileSections::follows_file);
+    references::report_broken_references(&mut reader, kind, parts.has_cluster, follows_file);
     let settings =
         sections.and_then(|sections| sections.build(&mut reader, catalog_part::catalog_document(&root).ok()?));
-    if let Some(Settings { peer, .. }) = &settings {
-        references::warn_of_unused_sections(&mut reader, peer);
-        missing_parts::warn_of_missing_parts(&mut reader, peer);
+    if let Some(all @ Settings { peer, .. }) = &settings {
+        if kind == FileKind::Settings {
+            addresses::warn_of_missing(&mut reader, all, &sources.machine);
+            references::warn_of_unused_sections(&mut reader, peer);
+            missing_parts::warn_of_missing_peer_parts(&mut reader, peer);
+        }
+        missing_parts::warn_of_missing_catalog_parts(&mut reader, peer);
         compat::warn_of_confused_strategies(&mut reader, peer.catalog.pools(), &sources.environment);
     }
 

@@ -2,14 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use super::descriptions::descriptions;
 use super::launch::PREDECESSOR_VARIABLE;
-use super::reference::descriptions;
-use super::sources::{Environment, SettingsSources};
+use super::sources::{Environment, FILE_VARIABLE, SettingsSources};
 use super::{client, compat};
 use crate::settings::{DocumentFault, DocumentReader, DocumentTable, ValueContent, ValueOrigin, find_nearest};
-
-/// Environment variable with the path of the settings file.
-pub(super) const FILE_VARIABLE: &str = "EVENKEEL_CONFIG";
 
 /// Returns the environment variables that set a key of a section, the weakest first. Keys in lists have none, nor have
 /// those of `[alerts]`, which are the same for all peers, and of `[geoip]`.

@@ -66,7 +66,7 @@ section! {
         /// Alerts are sent by the leader, or by another peer whose file has the webhook.
         webhook: Vec<(ReceiverName, Webhook)> = list(read_webhook),
         /// A command on this machine. Checks of type `exec` use it by name in `command`, and `[alerts]` in `notify`.
-        /// See docs/operating/alerts.md for its input.
+        /// See docs/reference/alerts.md for its input.
         command: Vec<CommandKeys> = list(CommandKeys::read),
     }
 }
@@ -85,7 +85,7 @@ section! {
     struct WebhookKeys {
         /// Name of the webhook, unique among the webhooks and commands of the peer.
         name: ReceiverName = ReceiverName::SETTING.required("ops").unique(),
-        /// The service behind the URL. It determines the format of the messages, see docs/operating/alerts.md.
+        /// The service behind the URL. It determines the format of the messages, see docs/reference/alerts.md.
         format: &'static str = FORMAT.default("json"),
         /// URL of the service. It may be a secret and is never shown. With `format = "alertmanager"`, the path of the
         /// API can be left out.

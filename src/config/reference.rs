@@ -1,22 +1,20 @@
 //! Reference of all settings, generated from their definitions.
 
 use std::fmt::Write as _;
-use std::sync::LazyLock;
 
 use super::compat::VARIABLES;
-use super::optional_parts::OptionalParts;
+use super::descriptions::descriptions;
 use super::overrides::variables_of;
-use super::sections::FileSections;
-use super::sources::{MachineDefaults, SettingsFlags};
+use super::sources::SettingsFlags;
 use crate::model::{NAME_ALLOWED, NAME_CHARACTERS};
-use crate::settings::{KeyDescription, SectionDescription, describe};
+use crate::settings::{KeyDescription, SectionDescription};
 
 const HEAD: &str = include_str!("reference_head.md");
 
 const INHERITED: &str = include_str!("reference_compat.md");
 
 /// Generates `docs/reference/settings.md`, a page in Markdown with all settings.
-pub fn reference() -> String {
+pub(super) fn reference() -> String {
     let mut page = HEAD.replace("NAME_CHARACTERS", &show_signs(NAME_CHARACTERS));
     for SectionDescription { name, header, doc, keys } in descriptions() {
         page += &format!(
@@ -68,13 +66,6 @@ fn format_cell(text: &str) -> String {
 fn show_signs(characters: &str) -> String {
     let show = |word: &str| if matches!(word, "." | "_" | "-") { format!("`{word}`") } else { word.to_owned() };
     characters.split(' ').map(show).collect::<Vec<_>>().join(" ")
-}
-
-/// Returns the description of all sections and keys.
-pub(super) fn descriptions() -> &'static [SectionDescription] {
-    static SECTIONS: LazyLock<Vec<SectionDescription>> =
-        LazyLock::new(|| describe(|s| FileSections::read(s, &MachineDefaults::default(), OptionalParts::default())));
-    &SECTIONS
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Keys that name a section which does not exist, and sections that no key names.
 
+use super::catalog_part::FileKind;
 use super::node_identity::is_unlocated;
 use crate::model::FailoverDriver;
 use crate::peer::Settings;
@@ -8,7 +9,11 @@ use crate::settings::DocumentReader;
 /// The sections that have an effect only if the catalog uses them, each with the warning if it does not.
 const USED_BY_CATALOG: [(&str, &str); 5] = [
     ("webhook", "no alert is sent to it; add its name to `notify` in [alerts]"),
-    ("command", "nothing runs it; add its name to `notify` in [alerts], or to a health check of type \"exec\""),
+    (
+        "command",
+        "nothing runs it; add its name to `notify` in [alerts], to a health check of type \"exec\", to an \
+         [[address]] or to a [[discover]]",
+    ),
     ("driver", "no pool uses it; write its name in failover.driver or scaling.driver of a [[pool]]"),
     ("tls", "no pool uses it; write its name in `tls` of a [[pool]]"),
     ("files", "its files are not served; write its name in then.files.folder of a [[route]]"),
@@ -16,15 +21,22 @@ const USED_BY_CATALOG: [(&str, &str); 5] = [
 
 /// Reports the references to sections that this file does not have. Those from the catalog to sections of a peer are
 /// warnings, because another peer may have them.
-pub(super) fn report_broken_references(reader: &mut DocumentReader, has_cluster: bool) {
+pub(super) fn report_broken_references(
+    reader: &mut DocumentReader,
+    kind: FileKind,
+    has_cluster: bool,
+    follows_file: bool,
+) {
     let [has_pools, has_drivers, has_listeners] =
         ["pool", "driver", "listener"].map(|section| !reader.names_in(&[section]).is_empty());
     for reference in reader.broken_references() {
         let consequence = match (reference.targets[0], reference.section.as_str()) {
-            // A peer without pools of its own serves those of the cluster.
-            ("pool", "listener" | "dns.name") if has_cluster && !has_pools => continue,
+            // A peer without pools of its own serves those of the cluster, or those that somebody applies.
+            ("pool", "listener" | "dns.name") if (has_cluster || !follows_file) && !has_pools => continue,
+            ("tls" | "command" | "driver" | "webhook" | "files", _) if kind == FileKind::Catalog => continue,
             ("tls", "pool") if has_cluster => "this peer does not use the nodes of the pool",
             ("tls" | "command", "pool.health") => "this peer cannot check the nodes",
+            ("tls" | "command", "acme") => "this peer cannot order certificates",
             ("tls", "webhook") => "no alert can be sent",
             ("driver", _) if reference.name == FailoverDriver::STATIC => continue,
             ("driver", "pool.health") if !has_cluster => "the nodes cannot be checked",

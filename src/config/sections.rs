@@ -1,9 +1,8 @@
 //! All sections of the settings file, and the settings of the whole process that they make.
 
-use std::path::Path;
-use std::sync::Arc;
+mod build;
 
-use serde_json::{Map, Value};
+use std::path::Path;
 
 use super::api::read_api;
 use super::cluster::read_cluster;
@@ -11,19 +10,19 @@ use super::driver::read_driver;
 use super::optional_parts::OptionalParts;
 use super::peer::{CatalogKeys, PeerKeys};
 use super::receiver::read_receivers;
-use super::settings::Settings;
 use super::sources::MachineDefaults;
 use super::traffic::TrafficSections;
+use crate::addresses::FloatingAddress;
 use crate::alert::Receivers;
-use crate::catalog::schema::build_catalog;
+use crate::discovery::SourceSettings;
 use crate::driver::DriverSettings;
-use crate::model::DriverName;
-use crate::model::bounds::DRIVERS_MAX;
+use crate::model::bounds::{DRIVERS_MAX, FLOATING_ADDRESSES_MAX, SOURCES_MAX};
+use crate::model::{DriverName, PoolName};
 use crate::peer::ClusterSettings;
 use crate::proxy::ConnectionPoolSettings;
-use crate::settings::{DocumentReader, inline, list, section, table};
+use crate::settings::{inline, list, section, table};
 use crate::telemetry::log;
-use crate::{api, history, peer, proxy, speed_test};
+use crate::{api, history, proxy, speed_test};
 
 section! {
     /// The top level of the settings file.
@@ -43,10 +42,19 @@ section! {
         /// port for other peers.
         cluster: Option<ClusterSettings> =
             table(|s| Some(read_cluster(s, peer.as_ref().filter(|_| parts.has_cluster).map(|peer| &peer.id)))),
+        /// A floating address: one of the peers that have it in their settings holds it, and another one takes it when
+        /// that peer fails. See docs/manual/floating-address.md.
+        address: Vec<FloatingAddress> = list(FloatingAddress::read).at_most(FLOATING_ADDRESSES_MAX),
         /// Use of the catalog in this file by the cluster: `[[pool]]`, `[[region]]`, `[[server]]`, `[[route]]`,
-        /// `[failover]` and `[alerts]`.
+        /// `[[certificate]]`, `[acme]`, `[failover]` and `[alerts]`.
         catalog: CatalogKeys = table(|s| CatalogKeys::read(s, parts)),
-        traffic: TrafficSections = inline(|s| TrafficSections::read_and_check(s, parts, api.as_ref())),
+        /// A source of nodes or servers that are not written in the catalog. All peers use what one of them finds. See
+        /// docs/manual/discovery.md.
+        discover: Vec<SourceSettings> = list(SourceSettings::read).at_most(SOURCES_MAX),
+        traffic: TrafficSections = inline(|s| {
+            let with_source = pools_with_source(api.as_ref(), discover.as_deref().unwrap_or_default());
+            TrafficSections::read_and_check(s, parts, api.as_ref(), &with_source)
+        }),
         /// A way to move, start and stop nodes from this peer. Pools use it by name in `failover` and `scaling`. The
         /// leader asks a peer whose file has the driver.
         driver: Vec<(DriverName, DriverSettings)> =
@@ -63,36 +71,14 @@ section! {
 }
 
 impl FileSections {
-    /// Builds the settings, unless the document has errors. `desired` is its catalog as JSON.
-    pub(super) fn build(self, reader: &mut DocumentReader, desired: Map<String, Value>) -> Option<Settings> {
-        let Self { peer, api, log, traces, upstream, cluster, traffic, history, .. } = self;
-        let proxy = proxy::Settings {
-            workers: peer.workers,
-            listeners: traffic.listeners,
-            announce: peer.announce,
-            drain: peer.drain,
-            idle: upstream,
-            connections_max: peer.max_connections,
-            traces,
-        };
-        let peer = peer::Settings {
-            id: peer.id,
-            region: peer.region,
-            data_dir: peer.data_dir,
-            proxy,
-            catalog: build_catalog(reader, traffic.catalog)?,
-            desired: Arc::new(desired),
-            follow_file: self.catalog.follow_file,
-            tls: traffic.tls,
-            node_sockets: peer.node_sockets,
-            drivers: self.driver.into_iter().collect(),
-            receivers: self.receivers,
-            geo: traffic.geoip,
-            history,
-            speed: self.speed_test,
-            dns: traffic.dns,
-            cluster,
-        };
-        Some(Settings { peer, api, log })
+    /// Returns true if the catalog in the file replaces that of the cluster.
+    pub(super) fn follows_file(&self) -> bool {
+        self.catalog.follow_file
     }
+}
+
+/// Returns the pools that get their nodes from sources or by registration.
+fn pools_with_source<'a>(api: Option<&'a api::Settings>, sources: &'a [SourceSettings]) -> Vec<&'a PoolName> {
+    let registering = api.into_iter().flat_map(|api| api.access().users()).filter_map(|user| user.registers.as_ref());
+    sources.iter().flat_map(SourceSettings::pools).chain(registering.map(|scope| &scope.pool)).collect()
 }

@@ -1,9 +1,7 @@
 //! Validated settings of the whole process.
 
-use std::collections::BTreeMap;
-
 use crate::telemetry::log;
-use crate::tls::ValidityPeriod;
+use crate::tls::CertificateUse;
 use crate::{api, peer};
 
 /// Validated settings of the whole process.
@@ -18,18 +16,19 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Returns the validity of all certificates in the settings, by their purpose for people, such as `listener web`.
-    pub fn certificates(&self) -> BTreeMap<String, ValidityPeriod> {
+    /// Lists all certificates in the settings.
+    pub fn certificates(&self) -> Vec<CertificateUse> {
         let Self { peer, api, log: _ } = self;
-        let [authority, certificate] =
-            peer.cluster.as_ref().map(|cluster| cluster.trust.validity()).unwrap_or_default();
-        let of_api = api.tls().and_then(|tls| tls.server.validity());
-        let single = [("cluster CA", authority), ("cluster certificate", certificate), ("API", of_api)];
-        let of_listeners = peer.proxy.listeners.iter().map(|listener| {
-            (format!("listener {}", listener.name), listener.tls.as_ref().and_then(|tls| tls.server.validity()))
-        });
+        let mut found = Vec::new();
+        for listener in &peer.proxy.listeners {
+            found.extend(listener.tls.iter().flat_map(|tls| tls.server.uses(&format!("listener {}", listener.name))));
+        }
+        found.extend(api.tls().into_iter().flat_map(|tls| tls.server.uses("API")));
+        let of_cluster = peer.cluster.as_ref().map(|cluster| cluster.trust.validity()).unwrap_or_default();
+        let of_cluster = ["cluster CA", "cluster certificate"].map(str::to_owned).into_iter().zip(of_cluster);
         let of_profiles = peer.tls.iter().map(|profile| (format!("TLS profile {}", profile.name), profile.validity()));
-        let all = single.map(|(purpose, period)| (purpose.to_owned(), period)).into_iter();
-        all.chain(of_listeners).chain(of_profiles).filter_map(|(purpose, period)| Some((purpose, period?))).collect()
+        let others = of_cluster.chain(of_profiles);
+        found.extend(others.filter_map(|(purpose, period)| Some(CertificateUse::without_names(purpose, period?))));
+        found
     }
 }

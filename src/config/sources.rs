@@ -2,11 +2,15 @@
 //! functions here read those of the real process.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
 use super::state_folder::StateFolder;
 use crate::model::PeerId;
+
+/// Environment variable with the path of the settings file.
+pub(super) const FILE_VARIABLE: &str = "EVENKEEL_CONFIG";
 
 /// All sources of settings. The default has none, not even the real machine; see [`SettingsSources::of_process`].
 #[derive(Clone, Debug, Default)]
@@ -32,26 +36,33 @@ impl SettingsSources {
 
     /// Returns the path of the settings file, if there is one.
     pub fn file(&self) -> Option<&Path> {
-        self.file.as_deref().or_else(|| self.environment.get(super::overrides::FILE_VARIABLE).map(Path::new))
+        self.file.as_deref().or_else(|| self.environment.get(FILE_VARIABLE).map(Path::new))
     }
 }
 
-/// Values of the command-line flags that override settings, as written; `None` if a flag was not given.
-#[derive(Clone, Debug, Default)]
+/// Options that override the settings file, as written on the command line
+#[derive(Clone, Debug, Default, clap::Args)]
 pub struct SettingsFlags {
-    /// Value of `--id`, which overrides the setting `peer.id`.
+    /// Name of the peer, unique in the cluster; overrides peer.id
+    #[arg(long)]
     pub id: Option<String>,
-    /// Value of `--region`, which overrides the setting `peer.region`.
+    /// Region of the peer; overrides peer.region
+    #[arg(long)]
     pub region: Option<String>,
-    /// Value of `--api-listen`, which overrides the setting `api.listen`.
+    /// Address for the API, such as 127.0.0.1:8080; overrides api.listen
+    #[arg(long, value_name = "ADDRESS")]
     pub api_listen: Option<String>,
-    /// Value of `--log-level`, which overrides the setting `log.level`.
+    /// Log level: trace, debug, info, warn or error; overrides log.level
+    #[arg(long, value_name = "LEVEL")]
     pub log_level: Option<String>,
-    /// Value of `--cluster-listen`, which overrides the setting `cluster.listen`.
+    /// UDP address to listen on for other peers; overrides cluster.listen
+    #[arg(long, value_name = "ADDRESS")]
     pub cluster_listen: Option<String>,
-    /// Value of `--seeds`, which overrides the setting `cluster.seeds`.
+    /// Peers to contact first, separated by commas: 10.0.0.1:7940,10.0.0.2:7940; overrides cluster.seeds
+    #[arg(long, value_name = "ADDRESSES")]
     pub seeds: Option<String>,
-    /// Value of `--key-file`, which overrides the setting `cluster.key_file`.
+    /// File with the cluster key; overrides cluster.key_file
+    #[arg(long, value_name = "FILE")]
     pub key_file: Option<String>,
 }
 
@@ -122,7 +133,8 @@ impl<N: Into<String>, V: Into<String>> FromIterator<(N, V)> for Environment {
     }
 }
 
-/// Defaults that depend on the machine. The default value has the id `peer`, one core and no state folder.
+/// Defaults that depend on the machine. The default value has the id `peer`, one core, all addresses and no state
+/// folder.
 #[derive(Clone, Debug)]
 pub struct MachineDefaults {
     /// Peer id, derived from the host name.
@@ -131,6 +143,8 @@ pub struct MachineDefaults {
     pub cores: NonZeroUsize,
     /// Location of the data folders.
     pub state: StateFolder,
+    /// Returns true if no interface of the machine has an address.
+    pub lacks_address: fn(IpAddr) -> bool,
 }
 
 impl MachineDefaults {
@@ -142,13 +156,19 @@ impl MachineDefaults {
             peer_id: peer_id_from_host_name(&host_name),
             cores: std::thread::available_parallelism().unwrap_or(NonZeroUsize::MIN),
             state: StateFolder::from_environment(environment, is_writable),
+            lacks_address: crate::sys::is_missing_address,
         }
     }
 }
 
 impl Default for MachineDefaults {
     fn default() -> Self {
-        Self { peer_id: peer_id_from_host_name(""), cores: NonZeroUsize::MIN, state: StateFolder::Beside }
+        Self {
+            peer_id: peer_id_from_host_name(""),
+            cores: NonZeroUsize::MIN,
+            state: StateFolder::Beside,
+            lacks_address: |_| false,
+        }
     }
 }
 

@@ -235,7 +235,8 @@ fn the_sample_file_is_valid_without_warnings() {
 
 #[test]
 fn all_other_shipped_settings_files_are_valid() {
-    for file in ["debian/evenkeel.toml", "container/evenkeel.toml", "container/nodes.toml", "container/peer.toml"] {
+    // `container/peer.toml` needs the files of its volume. The test of the compose file runs it.
+    for file in ["debian/evenkeel.toml", "debian/catalog.toml", "container/evenkeel.toml", "container/nodes.toml"] {
         let path = format!("{}/deploy/{file}", env!("CARGO_MANIFEST_DIR"));
         let loaded = load(&SettingsSources { file: Some(path.into()), ..SettingsSources::default() });
         let loaded = loaded.unwrap_or_else(|error| panic!("{error}"));
@@ -244,9 +245,36 @@ fn all_other_shipped_settings_files_are_valid() {
 }
 
 #[test]
+fn each_kind_of_file_may_refer_to_the_other() {
+    let listener = "[[listener]]\nname = \"web\"\nlisten = \"127.0.0.1:8000\"\npool = \"web\"\n";
+    let machine = format!("catalog.follow_file = false\n{listener}");
+    let catalog = "[[pool]]\nname = \"web\"\ntls = \"inner\"\nnodes = [\"https://a.example\"]\n";
+    let certificate = "[[certificate]]\nnames = [\"shop.example\"]\n";
+    let misspelled = format!("{catalog}[[route]]\nname = \"a\"\nthen.pool = \"wbe\"\n");
+    for (kind, text, is_valid) in [
+        (FileKind::Settings, machine.as_str(), true),
+        (FileKind::Settings, listener, false),
+        (FileKind::Settings, catalog, false),
+        (FileKind::Catalog, catalog, true),
+        (FileKind::Catalog, &misspelled, false),
+        (FileKind::Settings, &format!("{machine}tls = {{}}\n"), true),
+        (FileKind::Settings, &format!("{machine}[api]\ntls = {{}}\n"), false),
+        (FileKind::Catalog, &format!("{catalog}[acme]\n{certificate}"), true),
+        (FileKind::Catalog, &format!("{catalog}{certificate}"), false),
+        (FileKind::Catalog, &format!("{catalog}[acme]\n{certificate}{certificate}"), false),
+        (FileKind::Catalog, &format!("{catalog}[acme]\n[[certificate]]"), false),
+        (FileKind::Catalog, &format!("{catalog}[acme]\ndirectory = \"http://a.example\""), false),
+    ] {
+        let warnings = read_text_as(kind, "a.toml", text, None, &SettingsSources::default()).map(|of| of.warnings);
+        assert_eq!(warnings.ok(), is_valid.then(Vec::new), "{kind:?}: {text}");
+    }
+}
+
+#[test]
 fn the_sample_file_contains_every_key() {
     let sample = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/evenkeel.toml")).unwrap();
-    for (section, key) in reference::descriptions().iter().flat_map(|of| of.keys.iter().map(|key| (&of.name, key.name)))
+    for (section, key) in
+        descriptions::descriptions().iter().flat_map(|of| of.keys.iter().map(|key| (&of.name, key.name)))
     {
         assert!(sample.contains(&format!("{key} = ")), "{section} {key}");
     }

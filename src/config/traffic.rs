@@ -53,6 +53,7 @@ impl TrafficSections {
         s: &mut SectionReader<'_>,
         parts: OptionalParts,
         api: Option<&api::Settings>,
+        with_source: &[&PoolName],
     ) -> Option<Self> {
         let mut traffic = Self::read(s, parts)?;
         let folders: Arc<[StaticFolder]> = traffic.files.as_slice().into();
@@ -64,13 +65,15 @@ impl TrafficSections {
         if let Some(dns) = &mut traffic.dns {
             super::dns::complete(s.reader, dns, &traffic.listeners);
         }
-        if traffic.listeners.is_empty() && traffic.catalog.pools.is_empty() && !parts.has_cluster {
+        if traffic.listeners.is_empty() && traffic.catalog.pools.is_empty() && !parts.has_cluster && !parts.has_dns {
             s.error("", "the settings have neither a listener nor a pool", MINIMAL_FILE);
         }
         addresses::report_conflicts(s.reader, &traffic, api);
         traffic.report_roles_without_check(s.reader);
         warn_of_shared_values(s.reader, &traffic.catalog);
-        warn_of_missing_nodes(s.reader, &traffic.catalog, |table, pool| traffic.routes_cover_pool(table, pool));
+        warn_of_missing_nodes(s.reader, &traffic.catalog, with_source, |table, pool| {
+            traffic.routes_cover_pool(table, pool)
+        });
         routes::warn_of_unmatched_requests(s.reader, &traffic.listeners, &traffic.catalog.routes);
         protocols::warn_of_protocol_mismatches(s.reader, &traffic);
         Some(traffic)

@@ -1,18 +1,10 @@
-//! The lower layers of Evenkeel: models, routing and balancing, the links between peers, gossip, the election, and the
-//! catalog. The crate `evenkeel` builds the proxy, the API and the command line on them, and exports all modules of
-//! this crate as its own.
+//! The lowest layers of Evenkeel: settings, models, routes, balancing and the state of nodes. All other crates build on
+//! them, and `evenkeel` exports these modules as its own.
 
 pub mod balance;
-pub mod catalog;
-pub mod driver;
-pub mod election;
-#[cfg(any(test, fuzzing))]
-#[doc(hidden)]
-pub mod fuzzing;
 pub mod geo;
-pub mod gossip;
 pub mod http_client;
-pub mod link;
+pub mod keys;
 pub mod model;
 pub mod probe;
 pub mod rate_limit;
@@ -23,7 +15,5 @@ pub mod sys;
 pub mod telemetry;
 pub mod tls;
 pub mod view;
-pub mod wire;
 
-mod gossip_events;
 mod schema;

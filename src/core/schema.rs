@@ -6,13 +6,11 @@ use std::borrow::Cow;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
 use crate::balance::score::HealthRating;
-use crate::catalog::{CatalogDiff, Etag, WriteReceipt};
 use crate::model::schema::{enum_schema, object_schema, schemas};
 use crate::report::{NodeReport, RegionReport, Report, ReportSummary};
 use crate::view::{LocalStatus, NodeRank};
 
 schemas! {
-    Etag: "Etag" = json_schema!({ "type": "string" });
     HealthRating: "Band" = json_schema!({ "type": "string", "description": "Rating of the health score, from \
         `excellent` to `critical`." });
     LocalStatus: "Local" = enum_schema(&["admitted", "ejected", "stalled", "canary"]);
@@ -21,19 +19,6 @@ schemas! {
         "description": "When the node is considered: first `usable`, then `backup`, `out_of_reach` and `last_resort`; \
             `excluded` never.",
     });
-    WriteReceipt: "Written" = json_schema!({
-        "type": "object",
-        "description": "A change that the cluster has committed.",
-        "properties": {
-            "revision": { "type": "integer", "minimum": 0, "description": "Revision that contains the change; the \
-                current one if nothing changed." },
-            "changed": { "type": "boolean", "description": "False if everything was already as requested." },
-            "applied": { "type": "boolean", "description": "True if the peer that responds already uses this \
-                revision." },
-        },
-        "required": ["revision", "changed"],
-    });
-    CatalogDiff: "Difference" = object_schema("Differences between two versions of the catalog.");
     Report: "Report" = object_schema("Traffic, errors and performance in a period, with recommendations.");
     ReportSummary: "Summary" = object_schema("Totals of all regions.");
     RegionReport: "RegionReport" = object_schema("Report on one region.");

@@ -11,7 +11,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The peers that run a health check on request.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub enum CheckOrigin {
+pub(crate) enum CheckOrigin {
     /// The check runs on the peer that received the request.
     Here,
     /// The check runs on the peer with this ID.
@@ -22,7 +22,7 @@ pub enum CheckOrigin {
 
 impl Handles {
     /// Runs health checks of nodes now. Returns the results of each peer, and the peers that did not respond.
-    pub async fn check_now(
+    pub(crate) async fn check_now(
         &self,
         filter: NodeFilter,
         from: CheckOrigin,
@@ -34,6 +34,6 @@ impl Handles {
             CheckOrigin::Observers => true,
         };
         let here = async { Some(ManualChecker::new(self.asker.clone()).check_nodes(&self.view.load(), &filter).await) };
-        self.call_all(&filter, is_asked, RESPONSE_TIMEOUT, here).await
+        self.context().call_all(&filter, is_asked, RESPONSE_TIMEOUT, here).await
     }
 }

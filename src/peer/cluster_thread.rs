@@ -5,8 +5,8 @@ use std::thread;
 use tokio::runtime;
 use tokio::sync::oneshot;
 
-use super::start::PeerStartError;
-use super::supervise::{ChildStatusBoard, Supervisor};
+use super::start_error::PeerStartError;
+use crate::supervise::{ChildStatusBoard, Supervisor};
 use crate::sys::Rng;
 
 /// The running thread for health checks, the view and supervision.

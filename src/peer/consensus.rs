@@ -1,73 +1,119 @@
-//! Handles to the catalog and the services that depend on it.
+//! Creates the election and the catalog of a peer, and the parts that act when it is the leader.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
-use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::sync::{mpsc, watch};
 
-use super::catalog_file::FollowedFile;
-use crate::alert::AlertHandle;
-use crate::catalog::{CatalogHandle, CatalogWrite, CatalogWriteError, JsonObject, WriteReceipt};
-use crate::election::ElectionStatus;
-use crate::failover::FailoverHandle;
-use crate::speed_test::SpeedHandle;
-use crate::sys::DataFolder;
+use super::certificates::build_certificates;
+use super::consensus_handles::ConsensusHandles;
+use super::discovery::build_discovery;
+use super::drivers::create_drivers;
+use super::resources::PeerResources;
+use super::settings::Settings;
+use crate::addresses::AddressHandle;
+use crate::alert::{AlertHandle, Notifier, alert_children};
+use crate::catalog::{CatalogFile, CatalogHandle, CatalogSetup};
+use crate::containers::ContainerEngines;
+use crate::driver::Executor;
+use crate::election::{ElectionTiming, Founders, election_child};
+use crate::failover::{failover_child, wake_child};
+use crate::link::ReceivedMessage;
+use crate::model::{ListenerRole, NodeAddress, Preset};
+use crate::speed_test::{SpeedSetup, speed_test_child};
+use crate::supervise::ChildSpec;
+use crate::sys::{self, Rng};
+use crate::tls::CertificateList;
 
-/// Longest time that a user's write waits for a leader, and then for this peer's settings file to be applied.
-const FILE_WAIT: Duration = Duration::from_secs(2);
+/// Name of the folder, inside the peer's data folder, in which the executor records the latest plan for each node.
+const DRIVER_FOLDER: &str = "driver";
 
-/// Handles to the catalog and the services that depend on it, such as failover and alerts.
-#[derive(Clone, Debug)]
-pub struct ConsensusHandles {
-    /// Handle to the catalog.
-    pub catalog: CatalogHandle,
-    /// Handle to failover, with its recent events.
-    pub failover: FailoverHandle,
-    /// Handle to speed tests.
-    pub speed: SpeedHandle,
-    /// Handle to alerts.
-    pub alerts: AlertHandle,
-    /// Text for users that says what a new cluster is waiting for before it can elect its first leader.
-    pub founding: watch::Receiver<Option<String>>,
-    /// The settings file of this peer, if it is applied at every start.
-    pub followed: Option<FollowedFile>,
-    /// The catalog from this peer's settings file, as it was last read.
-    pub file: watch::Receiver<Arc<JsonObject>>,
-    /// The folder for persistent data.
-    pub data_folder: DataFolder,
+/// Creates the election and the catalog, and adds their children. `messages` are those of other electors.
+pub(super) fn build_catalog(
+    settings: &Settings,
+    PeerResources { context, saved, .. }: &PeerResources,
+    messages: mpsc::Receiver<ReceivedMessage>,
+    children: &mut Vec<ChildSpec>,
+) -> (CatalogHandle, CatalogFile) {
+    let cluster = settings.cluster.as_ref();
+    let timing = ElectionTiming::from_preset(cluster.map_or(Preset::Local, |cluster| cluster.preset));
+    let timing = if settings.catalog.pools().is_empty() { timing.yielding_first_election() } else { timing };
+    let (elector, election) = election_child(context, timing, Arc::clone(&saved.store), messages);
+    let setup = CatalogSetup {
+        desired: Arc::clone(&settings.desired),
+        default_electors: cluster.is_none_or(|cluster| cluster.founders == Founders::Seeds),
+        file_first: settings.follow_file && cluster.is_none(),
+        elector,
+        store: Arc::clone(&saved.store),
+        versions: saved.versions.clone(),
+    };
+    let (catalog, child) = CatalogHandle::new(context, setup);
+    let file = CatalogFile::new(catalog.clone(), &settings.desired, settings.follow_file);
+    children.extend([election, child]);
+    children.extend(file.child().into_iter().chain(cluster.map(|_| catalog.electors_child())));
+    (catalog, file)
 }
 
-impl ConsensusHandles {
-    /// Returns the election status of this peer.
-    pub fn election_status(&self) -> Arc<ElectionStatus> {
-        self.catalog.election_status()
+/// Creates speed tests, failover, certificates, discovery and alerts, and adds their children. `api` is the address of
+/// this peer's API, `advertised` its address in the cluster, and `messages` are those of other peers for speed tests.
+pub(super) fn build_services(
+    settings: &Settings,
+    resources: &PeerResources,
+    (catalog, file): (CatalogHandle, CatalogFile),
+    (api, advertised): (&str, Option<SocketAddr>),
+    messages: mpsc::Receiver<ReceivedMessage>,
+    children: &mut Vec<ChildSpec>,
+) -> ConsensusHandles {
+    let PeerResources { context, saved, tls, history, .. } = resources;
+    let drivers = create_drivers(settings.drivers.clone(), context, &saved.folder);
+    let executor = Executor::new(drivers, saved.folder.create_subfolder(DRIVER_FOLDER), Rng::new());
+    let containers = ContainerEngines::new(context, executor.clone());
+    // This is `None` for a Unix socket, which no test can reach.
+    let api: Option<SocketAddr> = api.parse::<NodeAddress>().ok().and_then(|address| address.literal());
+    let listeners = resources.listeners.subscribe_display();
+    let setup = SpeedSetup {
+        settings: resources.speed.subscribe(),
+        tls: tls.clone(),
+        containers: containers.clone(),
+        history: history.clone(),
+        listens: Arc::new(move || listeners.now().iter().map(|listener| listener.address).chain(api).collect()),
+    };
+    let (speed, speed_child) = speed_test_child(&catalog, setup, messages);
+    let (failover, failover_child) = failover_child(&catalog, executor, tls.clone());
+    // Without a cluster, the peer's own ID serves as a unique name.
+    let cluster_name = settings.cluster.as_ref().map_or(settings.id.as_str(), |cluster| cluster.name.as_str());
+    let listeners = resources.listeners.subscribe_display();
+    let notifier = Notifier::new(settings.receivers.clone(), tls.clone()).with_cluster_name(cluster_name);
+    let certificates = build_certificates(resources, notifier.commands.clone(), children);
+    let addresses = AddressHandle::new(settings.id.clone(), &settings.addresses, notifier.commands.clone());
+    let discovery = build_discovery(settings, resources, advertised, &notifier.commands, children);
+    let (ordered, sources) = (certificates.clone(), discovery.clone());
+    let alerts = AlertHandle {
+        failover: failover.clone(),
+        own: watch::Sender::new(Arc::clone(&saved.alerts)),
+        current: Arc::default(),
+        telling: notifier,
+        history: history.clone(),
+        writer_pools: Arc::new(move || {
+            let listeners = listeners.now();
+            let writers = listeners.iter().filter(|listener| listener.role == Some(ListenerRole::Writer));
+            writers.map(|listener| listener.pool.clone()).collect()
+        }),
+        certificates: CertificateList::default(),
+        problems: Arc::new(move || [ordered.problems(sys::wall_now_ms()), sources.problems()].concat()),
+    };
+    children.extend([speed_child, failover_child, wake_child(&failover)]);
+    children.extend(alert_children(&alerts, &saved.folder));
+    ConsensusHandles {
+        catalog,
+        file,
+        failover,
+        containers,
+        speed,
+        alerts,
+        certificates,
+        addresses,
+        discovery,
+        data_folder: saved.folder.clone(),
     }
-
-    /// Earlier name of [`Self::election_status`], for programs that embed a peer.
-    #[doc(hidden)]
-    pub fn standing(&self) -> Arc<ElectionStatus> {
-        self.election_status()
-    }
-
-    /// Sends a user's change of the catalog to the leader. If this peer follows its settings file, and has just started
-    /// or read the file again, the file is applied first. Applied after the change, the file would undo it, although it
-    /// was already confirmed to the user.
-    pub async fn write(&self, write: CatalogWrite) -> Result<WriteReceipt, CatalogWriteError> {
-        if let Some(mut file) = self.followed.clone()
-            && timeout(Duration::ZERO, file.wait_result()).await.is_err()
-        {
-            // The file may also be applied through another peer that knows the leader.
-            if timeout(FILE_WAIT, file.wait_result()).await.is_err() {
-                let leader = self.catalog.known_leader(Duration::ZERO).await;
-                return Err(if leader.is_some() { file_pending_error() } else { CatalogWriteError::no_leader() });
-            }
-        }
-        self.catalog.write(write).await
-    }
-}
-
-fn file_pending_error() -> CatalogWriteError {
-    let message = "the settings file of this peer is not applied yet; see the log of the peer for the reason";
-    CatalogWriteError::Unavailable { message: message.to_owned() }
 }

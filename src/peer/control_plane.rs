@@ -1,123 +1,98 @@
-//! The control plane of a peer: the parts that decide where traffic goes.
+//! The control plane of a peer: the list of the parts that decide where traffic goes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
+use tokio::time::{Sleep, sleep};
 
-use super::alerts::build_alerts;
-use super::catalog::{PeerCatalog, build_catalog, served_revision_child};
-use super::catalog_file::CatalogFile;
+use super::cluster::ClusterLink;
 use super::cluster_thread::ClusterThread;
-use super::consensus::ConsensusHandles;
-use super::context::PeerContext;
-use super::election::build_elector;
-use super::electors::electors_children;
-use super::failover::build_failover;
-use super::health::{HealthHandles, build_health};
-use super::history::{ClusterEventRecorder, history_children};
-use super::link::start_link;
+use super::consensus::{build_catalog, build_services};
+use super::consensus_handles::ConsensusHandles;
+use super::health::build_health;
 use super::resources::PeerResources;
-use super::rpc_server::{QueryHandler, queries_child};
+use super::rpc_server::queries_child;
 use super::settings::Settings;
-use super::speed_test::build_speed_tests;
-use super::start::PeerStartError;
-use super::supervise::{ChildStatusBoard, Supervisor};
-use super::view::RunningView;
-use crate::gossip::Input;
-use crate::link::{Link, QuicLink};
-use crate::speed_test;
+use super::start_error::PeerStartError;
+use crate::context::PeerContext;
+use crate::gossip::GossipTiming;
+use crate::health::CheckBackend;
+use crate::history::{ClusterEventRecorder, History};
+use crate::link::{Inboxes, Link, QuicLink};
+use crate::model::TrafficFailure;
+use crate::supervise::{ChildStatusBoard, Supervisor};
+use crate::view_part::view_child;
+use crate::{sys, view};
 
 /// The control plane of a running peer.
 #[derive(Debug)]
 pub(super) struct ControlPlane {
     pub(super) context: PeerContext,
     pub(super) agreed: ConsensusHandles,
-    pub(super) health: HealthHandles,
-    /// The catalog from the settings file.
-    pub(super) file: CatalogFile,
-    /// The settings of speed tests, such as the addresses that they may reach.
-    pub(super) speed: watch::Sender<Arc<speed_test::Settings>>,
+    /// Runs single health checks of nodes.
+    pub(super) checker: CheckBackend,
+    /// Queue for signs of failed nodes, which are then checked at once.
+    pub(super) suspects: mpsc::Sender<TrafficFailure>,
+    pub(super) history: History,
     recorder: ClusterEventRecorder,
     pub(super) board: ChildStatusBoard,
     pub(super) supervisor: Supervisor,
     /// The link to the other peers; `None`: a cluster of one.
-    pub(super) link: Option<Arc<QuicLink>>,
+    pub(super) cluster: Option<ClusterLink>,
     pub(super) thread: ClusterThread,
 }
 
 impl ControlPlane {
-    /// Creates and starts all parts of the control plane.
+    /// Creates and starts all parts of the control plane. They stop in the reverse order.
     pub(super) async fn start(
         settings: &Settings,
-        api: String,
-        resources: &PeerResources,
+        api: &str,
+        resources: &mut PeerResources,
+        view_queue: mpsc::Receiver<view::Event>,
     ) -> Result<Self, PeerStartError> {
-        let PeerResources { own, events, saved, .. } = resources;
         let board = ChildStatusBoard::default();
         let (thread, supervisor) = ClusterThread::start(board.clone()).await?;
-        let catalog = Arc::clone(&saved.applied.catalog);
-        let view = RunningView::start(&supervisor, own.clone(), catalog, events.clone()).await?;
-        let (link, mut side) = start_link(&thread, settings, own, &api, &view).await?;
+        let (cluster, inboxes) = ClusterLink::start(&thread.runtime, settings, api).await?;
+        let Inboxes { gossip, hint, query, election, speed, .. } = inboxes;
+        resources.context.link = cluster.as_ref().map(|cluster| Arc::<QuicLink>::clone(&cluster.link) as Arc<dyn Link>);
+        let (context, history) = (resources.context.clone(), resources.history.clone());
+        let incarnation = cluster.as_ref().map_or_else(sys::wall_now_ms, |cluster| cluster.handles.incarnation);
+        let recorder = ClusterEventRecorder::new(&context, incarnation);
 
-        let elector = build_elector(settings, saved, side.handles.as_ref(), side.election_inbox.take());
-        let PeerCatalog { handle, file, children: catalog_children } =
-            build_catalog(settings, saved, &elector, side.handles.as_ref(), view.catalog.clone());
-        let context = PeerContext::new(settings, resources, api, view, &side, handle);
-        let (speed_settings, speed_seen) = watch::channel(Arc::new(settings.speed.clone()));
-        let (speed, speed_children) = build_speed_tests(&context, speed_seen, side.speed_inbox);
-        let (failover, failover_child) = build_failover(&context, speed.clone());
-        let (alerts, alerts_child) = build_alerts(&context, saved.folder.clone(), speed.clone(), failover.clone());
-        let agreed = ConsensusHandles {
-            catalog: context.catalog.clone(),
-            failover,
-            speed,
-            alerts,
-            founding: elector.founding,
-            followed: settings.follow_file.then(|| file.subscribe_result()),
-            file: file.subscribe_last_read(),
-            data_folder: saved.folder.clone(),
-        };
-        let (health, health_children) = build_health(&context, side.health, saved);
-        let answers = QueryHandler::new(&context, &agreed, health.asker.clone());
-        let recorder = ClusterEventRecorder::new(&context);
-
-        // The parts stop in the reverse order.
-        let children = (health_children.into_iter())
-            .chain(side.children)
-            .chain(context.gossip.clone().map(|gossip| served_revision_child(&context.catalog, gossip)))
-            .chain(electors_children(&context))
-            .chain(speed_children)
-            .chain([failover_child, alerts_child])
-            .chain(elector.founding_child)
-            .chain(side.requests.map(|requests| queries_child(requests, answers)))
-            .chain([elector.child])
-            .chain(catalog_children)
-            .chain(history_children(&context))
-            .chain([recorder.cluster_events_child(&context)]);
+        let mut children = vec![view_child(&context, view_queue)];
+        let catalog = build_catalog(settings, resources, election, &mut children);
+        let advertised = cluster.as_ref().map(|cluster| cluster.handles.advertise);
+        let agreed = build_services(settings, resources, catalog, (api, advertised), speed, &mut children);
+        let (checker, suspects) = build_health(resources, &agreed, hint, &mut children);
+        if let Some((cluster, of_cluster)) = cluster.as_ref().zip(settings.cluster.as_ref()) {
+            children.extend(cluster.children(&context, (settings, of_cluster), gossip));
+            children.push(queries_child(&agreed, checker.clone(), query));
+        }
+        children.extend(recorder.children(&history));
         for child in children {
             supervisor.add(child).await?;
         }
-        Ok(Self { context, agreed, health, file, speed: speed_settings, recorder, board, supervisor, link, thread })
+        Ok(Self { context, agreed, checker, suspects, history, recorder, board, supervisor, cluster, thread })
     }
 
-    /// Tells the other peers that this one shuts down. If it is the leader, it resigns.
-    pub(super) async fn announce_shutdown(&self) {
+    /// Tells the other peers that this one shuts down. If it is the leader, it resigns. The returned timer ends when
+    /// gossip has had the time to spread the news. If it stopped earlier, the others would take this peer for lost.
+    pub(super) async fn announce_shutdown(&self) -> Sleep {
         self.recorder.record_shutdown();
-        self.context.catalog.resign().await;
-        if let Some(gossip) = &self.context.gossip {
-            // A restarted gossip actor still reads this from the channel. If gossip was given up, no message can be
-            // sent.
-            let _ = gossip.try_send(Input::Leaving);
-        }
+        self.agreed.catalog.resign().await;
+        self.context.state.update(|state| state.report.is_leaving = true);
+        let timing = self.cluster.as_ref().map(|cluster| GossipTiming::from_preset(cluster.handles.preset));
+        sleep(timing.map_or(Duration::ZERO, |timing| timing.interval * 2))
     }
 
     /// Stops all parts of the control plane, then the link to the other peers, and then the cluster thread.
     pub(super) async fn stop(self) {
-        self.context.history.end().await;
+        self.history.end().await;
         self.supervisor.stop().await;
         let ClusterThread { alive, runtime, thread } = self.thread;
-        if let Some(link) = self.link {
+        if let Some(ClusterLink { link, .. }) = self.cluster {
             // The other peers notice this at once, and need not wait for missing heartbeats.
             let _ = runtime.spawn(async move { link.close().await }).await;
         }

@@ -1,26 +1,27 @@
 //! The data plane of a peer: its listeners, and the workers that serve their clients.
 
+use std::future::ready;
 use std::hash::RandomState;
+use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::context::PeerContext;
 use super::control_plane::ControlPlane;
 use super::listener_list::PeerListeners;
 use super::resources::PeerResources;
-use super::session_cookie_keys::shared_cookie_keys;
 use super::settings::Settings;
-use super::supervise::{AddChildError, ChildSpec};
+use crate::context::PeerContext;
 use crate::geo::GeoCell;
+use crate::keys::KeyRing;
 use crate::proxy::explain::{ExplainContext, Explainer};
 use crate::proxy::request_limits::ProcessConnectionLimit;
 use crate::proxy::traces::Tracer;
-use crate::proxy::{self, CookieKeysCell, TrafficPhase, WorkerActor, WorkerContext};
+use crate::proxy::{self, CookieKeysCell, TrafficPhase, WorkerContext};
 use crate::rate_limit::Limiter;
+use crate::supervise::{AddChildError, ChildSpec};
 use crate::sys;
 
 /// Time that the workers have to close the remaining connections when the drain time is over.
@@ -36,13 +37,15 @@ pub(super) struct DataPlane {
     pub(super) listeners: PeerListeners,
     /// The keys that sign session cookies.
     pub(super) cookie_keys: CookieKeysCell,
-    /// True while session cookies are signed with a key that only this peer has.
-    pub(super) has_own_cookie_key: AtomicBool,
+    /// The key of this peer for session cookies, while its settings have none for all peers.
+    pub(super) own_cookie_key: watch::Sender<Option<KeyRing>>,
     /// The GeoIP database, which maps addresses to locations.
     pub(super) geo: GeoCell,
     pub(super) limiter: Arc<Limiter>,
     pub(super) traces: Option<Arc<Tracer>>,
-    phase: watch::Sender<TrafficPhase>,
+    pub(super) phase: watch::Sender<TrafficPhase>,
+    /// The floating addresses that another peer has just taken.
+    pub(super) moved_addresses: watch::Sender<Vec<IpAddr>>,
     running: Arc<watch::Sender<usize>>,
     relieved: Arc<watch::Sender<usize>>,
 }
@@ -57,7 +60,8 @@ impl DataPlaneOpener {
     /// Opens the listeners, unless the peer is shutting down already.
     pub(super) fn open(&self) {
         for listener in self.listeners.open_and_pending().iter() {
-            if let Err(error) = listener.open_sockets() {
+            // An earlier process with the same sockets may have been killed while it handed over an address.
+            if let Err(error) = listener.open_sockets().and_then(|()| listener.pause_connections(&[])) {
                 tracing::error!(%error, listener = %listener.listener.name, "Cannot open all sockets of a listener");
             }
         }
@@ -75,19 +79,20 @@ impl DataPlane {
     /// Starts the data plane. Its workers accept connections after [`DataPlaneOpener::open`].
     pub(super) async fn start(
         settings: &Settings,
-        resources: PeerResources,
-        ControlPlane { context, health, supervisor, .. }: &ControlPlane,
+        resources: &PeerResources,
+        ControlPlane { context, suspects, supervisor, .. }: &ControlPlane,
     ) -> Result<Self, AddChildError> {
         let PeerResources { listeners, traces, tls, saved, .. } = resources;
         let plane = Self {
-            has_own_cookie_key: AtomicBool::new(shared_cookie_keys(settings.cluster.as_ref()).is_none()),
+            own_cookie_key: watch::Sender::new(saved.own_cookie_key.clone()),
             settings: Arc::new(settings.proxy.clone()),
-            listeners,
-            cookie_keys: saved.cookie_keys,
+            listeners: listeners.clone(),
+            cookie_keys: saved.cookie_keys.clone(),
             geo: GeoCell::default(),
             limiter: Arc::new(Limiter::new(RandomState::new(), sys::now())),
-            traces,
+            traces: traces.clone(),
             phase: watch::Sender::new(TrafficPhase::Starting),
+            moved_addresses: watch::Sender::default(),
             running: Arc::new(watch::Sender::new(0)),
             relieved: Arc::new(watch::Sender::new(0)),
         };
@@ -95,13 +100,15 @@ impl DataPlane {
         let shared = WorkerContext {
             settings: Arc::clone(&plane.settings),
             listeners: plane.listeners.subscribe(),
-            view: context.view.cell.clone(),
-            tls,
+            view: context.view.clone(),
+            tls: tls.clone(),
+            shared_tls: context.tls.clone(),
             cookie_keys: plane.cookie_keys.clone(),
             geo: plane.geo.clone(),
             traces: plane.traces.clone(),
-            suspects: health.suspects.clone(),
+            suspects: suspects.clone(),
             phase: plane.phase.subscribe(),
+            moved_addresses: (!settings.addresses.is_empty()).then(|| plane.moved_addresses.subscribe()),
             limiter: Arc::clone(&plane.limiter),
             cap: Arc::new(ProcessConnectionLimit::new(plane.settings.connections_max)),
             running: Arc::clone(&plane.running),
@@ -123,7 +130,7 @@ impl DataPlane {
         let Self { cookie_keys, geo, limiter, .. } = self;
         let beside =
             ExplainContext { cookie_keys: cookie_keys.clone(), geo: geo.clone(), limiter: Arc::clone(limiter) };
-        Explainer::new(self.listeners.subscribe(), context.view.cell.clone(), beside)
+        Explainer::new(self.listeners.subscribe(), context.view.clone(), beside)
     }
 
     /// Lets the workers go on without their actors, because the control plane stops and another process takes its
@@ -217,5 +224,6 @@ impl DataPlane {
 }
 
 fn worker_child(index: usize, shared: WorkerContext) -> ChildSpec {
-    ChildSpec::new(format!("proxy-{index}"), move || (WorkerActor, (index, shared.clone()))).critical()
+    let start = move || ready(proxy::start_worker(index, shared.clone()).map_err(|error| error.to_string()));
+    ChildSpec::fallible(&format!("proxy-{index}"), start).critical()
 }

@@ -1,36 +1,22 @@
-//! Combines the histories of all peers, and names the peers that did not respond. Also records in this peer's history
-//! what the peer observes about its cluster.
+//! Combines the histories of all peers, and names the peers that did not respond.
 
-use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::watch;
 use tokio::time::{timeout, timeout_at};
 
-use super::context::PeerContext;
 use super::handles::Handles;
-use super::settings::Settings;
-use super::supervise::ChildSpec;
-use crate::gossip::lost_peers;
 use crate::history::{
-    self, ClusterEventDetector, History, HistoryPage, HistoryQuery, HistoryResponse, RegionSample, TimelineEvent,
-    TimelinePosition,
+    self, History, HistoryPage, HistoryQuery, HistoryResponse, RegionSample, TimelineEvent, TimelinePosition,
 };
 use crate::model::bounds::{HISTORY_ITEMS_MAX, QUERY_LIST_BYTES_MAX};
-use crate::model::{Event, NodeSample, PeerId, Revision, SpeedTestResult};
-use crate::sys::{self, DataFolder};
-use crate::telemetry::events::EventLog;
+use crate::model::{Event, NodeSample, PeerId, SpeedTestResult};
+use crate::sys;
 
-/// Name of the folder for the history, inside the peer's data folder.
-const FOLDER: &str = "history";
 /// Time that another peer has to return a page of its history, so that a read takes less than a second even if some
 /// peers do not respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(600);
 /// Time that this peer's own history has to respond, so that a disk that hangs does not block the request.
 const OWN_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Interval at which a peer checks how long the cluster has had no leader. It notices all other changes at once.
-const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum number of history pages without new events that are skipped in one request.
 const EMPTY_PAGES_MAX: usize = 8;
@@ -126,23 +112,13 @@ impl Handles {
         (answers.into_iter().filter_map(select_page).collect(), missing)
     }
 
-    /// Returns the peers that are gone without a shutdown.
-    pub(super) fn lost_peers(&self) -> BTreeSet<PeerId> {
-        let Some(cluster) = &self.cluster else { return BTreeSet::new() };
-        let rows = Arc::clone(&cluster.peers.borrow());
-        lost_peers(&rows, self.agreed.election_status().electors.as_ref(), &self.id, sys::now())
-    }
-
     /// Sends a query for the history to all peers, or to one. Returns the responses, and the peers that did not
     /// respond. A dead peer costs no time, and one that hangs costs its timeout.
     async fn query_histories(&self, query: HistoryQuery, only: Option<&PeerId>) -> (Vec<HistoryResponse>, Vec<PeerId>) {
         let is_asked = |peer: &PeerId| only.is_none_or(|only| only == peer);
-        let lost = self.lost_peers();
         let here = async { timeout(OWN_RESPONSE_TIMEOUT, self.history.answer(query.clone())).await.ok().flatten() };
-        let (answers, mut missing) = self.call_all(&query, is_asked, RESPONSE_TIMEOUT, here).await;
-        missing.extend(lost.into_iter().filter(is_asked));
-        missing.sort_unstable();
-        missing.dedup();
+        let (answers, missing) = self.context().call_all(&query, is_asked, RESPONSE_TIMEOUT, here).await;
+        let missing = self.context().with_lost_peers(missing).into_iter().filter(is_asked).collect();
         (answers.into_iter().map(|(_, answer)| answer).collect(), missing)
     }
 }
@@ -160,80 +136,5 @@ pub(super) async fn answer_history_query(history: &History, mut query: HistoryQu
             return Some(written);
         }
         query.limit = query.limit.min(HISTORY_ITEMS_MAX) / 2;
-    }
-}
-
-/// Creates the history of a peer, which is kept on disk if the settings say so.
-pub(super) fn create_history(settings: &Settings, folder: &DataFolder, events: &EventLog) -> History {
-    let disk_settings = settings.history.map(|settings| (settings, folder.path().join(FOLDER)));
-    History::new(settings.id.clone(), events.clone(), disk_settings)
-}
-
-/// Returns the children that write a peer's history and take samples for it.
-pub(super) fn history_children(context: &PeerContext) -> [ChildSpec; 2] {
-    let (writes, samples, view) = (context.history.clone(), context.history.clone(), context.view.cell.clone());
-    [
-        ChildSpec::task_with("history", writes, |history| async move {
-            if let Err(error) = history.write().await {
-                tracing::error!(%error, "Cannot start the thread that writes the history");
-            }
-        }),
-        ChildSpec::task_with("samples", (samples, view), |(history, view)| async move { history.sample(view).await }),
-    ]
-}
-
-/// Records in the history what a peer observes about its cluster.
-#[derive(Clone, Debug)]
-pub(super) struct ClusterEventRecorder {
-    notices: Arc<Mutex<ClusterEventDetector>>,
-    events: EventLog,
-}
-
-impl ClusterEventRecorder {
-    pub(super) fn new(context: &PeerContext) -> Self {
-        let incarnation = context.cluster.as_ref().map_or_else(sys::wall_now_ms, |cluster| cluster.incarnation);
-        let revision = context.catalog.applied().revision().map_or(0, Revision::get);
-        let notices = ClusterEventDetector::new(context.own.clone(), incarnation, revision);
-        context.events.keep(notices.own_start_event(sys::wall_now_ms()));
-        Self { notices: Arc::new(Mutex::new(notices)), events: context.events.clone() }
-    }
-
-    /// Records that this peer shuts down.
-    pub(super) fn record_shutdown(&self) {
-        self.record(|notices| [notices.own_stop_event(sys::wall_now_ms())]);
-    }
-
-    fn record<N: IntoIterator<Item = Event>>(&self, notice: impl FnOnce(&mut ClusterEventDetector) -> N) {
-        let events = notice(&mut self.notices.lock().unwrap_or_else(PoisonError::into_inner));
-        // The part that caused the event has already logged it.
-        for event in events {
-            self.events.keep(event);
-        }
-    }
-
-    pub(super) fn cluster_events_child(&self, context: &PeerContext) -> ChildSpec {
-        let PeerContext { catalog, cluster, .. } = context;
-        // A cluster of one has no other peers, and will not get any.
-        let peers = cluster.as_ref().map_or_else(|| watch::channel(Arc::default()).1, |cluster| cluster.peers.clone());
-        let state = (self.clone(), catalog.watch_election_status(), catalog.follow(), peers);
-        ChildSpec::task_with("notices", state, |(recorder, mut status, mut applied, mut peers)| async move {
-            loop {
-                let now_ms = sys::wall_now_ms();
-                let (is, serves, rows) = (
-                    Arc::clone(&status.borrow_and_update()),
-                    Arc::clone(&applied.borrow_and_update()),
-                    Arc::clone(&peers.borrow_and_update()),
-                );
-                recorder.record(|notices| notices.on_election_status(&is, sys::now(), now_ms));
-                recorder.record(|notices| notices.on_peer_list(&rows, now_ms));
-                recorder.record(|notices| notices.on_catalog(&serves));
-                tokio::select! {
-                    Ok(()) = status.changed() => {}
-                    Ok(()) = applied.changed() => {}
-                    Ok(()) = peers.changed() => {}
-                    () = tokio::time::sleep(LEADER_CHECK_INTERVAL) => {}
-                }
-            }
-        })
     }
 }

@@ -8,7 +8,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
-use super::handles::{BoundListener, BoundListeners};
+use super::bound_listeners::{BoundListener, BoundListeners};
 use crate::proxy::{self, Listeners, OpenListener};
 
 /// The listeners of a peer: those that are open, and those that wait to be opened.

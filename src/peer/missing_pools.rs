@@ -3,9 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use super::handles::{BoundListener, BoundListeners, Handles};
-use super::supervise::{ChildSpec, next_change};
+use super::bound_listeners::{BoundListener, BoundListeners};
+use super::handles::Handles;
 use crate::model::ListenerName;
+use crate::supervise::{ChildSpec, next_change};
 use crate::view::{View, ViewCell};
 
 impl Handles {
@@ -21,7 +22,7 @@ fn find_without_pool<'l>(listeners: &'l [BoundListener], view: &'l View) -> impl
 
 /// Returns the child that logs when a listener loses its pool, and when the pool is back.
 pub(super) fn missing_pools_child(listeners: BoundListeners, view: ViewCell) -> ChildSpec {
-    ChildSpec::task_with("listener-pools", (listeners, view), |(mut listeners, view)| async move {
+    ChildSpec::task("listener-pools", (listeners, view), |(mut listeners, view)| async move {
         let mut catalogs = view.catalogs();
         let mut reported = BTreeSet::<ListenerName>::new();
         loop {
@@ -33,11 +34,11 @@ pub(super) fn missing_pools_child(listeners: BoundListeners, view: ViewCell) -> 
                     (false, true) => tracing::warn!(
                         listener = %name,
                         %pool,
-                        "The catalog no longer has the pool of this listener, so requests that no route handles are \
-                            rejected"
+                        "The pool of this listener is not in the catalog, so requests that no route handles are \
+                            rejected. Add it with `evenkeel apply`."
                     ),
                     (true, false) => {
-                        tracing::info!(listener = %name, %pool, "The catalog has the pool of this listener again");
+                        tracing::info!(listener = %name, %pool, "The catalog has the pool of this listener now");
                     }
                     (true, true) | (false, false) => {}
                 }

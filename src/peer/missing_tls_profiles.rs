@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::handles::Handles;
-use super::supervise::{ChildSpec, next_change};
 use crate::model::{PoolName, TlsName};
+use crate::supervise::{ChildSpec, next_change};
 use crate::tls::{NodeTls, NodeTlsCell};
 use crate::view::{View, ViewCell};
 
@@ -29,7 +29,7 @@ fn find_without_profile(tls: &NodeTls, view: &View) -> BTreeMap<PoolName, TlsNam
 
 /// Returns the child that logs when the TLS profile of a pool is missing, and when it is available again.
 pub(super) fn missing_profiles_child(tls: NodeTlsCell, view: ViewCell) -> ChildSpec {
-    ChildSpec::task_with("node-tls", (tls, view), |(tls, view)| async move {
+    ChildSpec::task("node-tls", (tls, view), |(tls, view)| async move {
         let mut catalogs = view.catalogs();
         let mut reported = BTreeMap::new();
         loop {

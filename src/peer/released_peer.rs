@@ -3,11 +3,10 @@
 
 use std::future::ready;
 
-use tokio::time::sleep;
+use tokio::task::JoinSet;
 
 use super::Peer;
 use super::data_plane::DataPlane;
-use crate::gossip::GossipTiming;
 use crate::sys::DataFolder;
 use crate::view::ViewCell;
 
@@ -17,6 +16,8 @@ use crate::view::ViewCell;
 pub(crate) struct ReleasedPeer {
     data: DataPlane,
     view: ViewCell,
+    /// The task that keeps the floating addresses until the next peer does.
+    addresses: JoinSet<()>,
 }
 
 impl Peer {
@@ -24,22 +25,20 @@ impl Peer {
     /// needs, and returns the data folder. The caller releases the folder when nothing uses the handles of the peer any
     /// more.
     pub(crate) fn release(self) -> (ReleasedPeer, impl Future<Output = DataFolder>) {
-        let Self { handles, control, data, dns } = self;
-        let (folder, cluster) = (handles.agreed.data_folder.clone(), handles.cluster.clone());
+        let Self { handles, control, data, dns, .. } = self;
+        let folder = handles.agreed.data_folder.clone();
         let view = handles.view.clone();
+        let addresses = JoinSet::from_iter([handles.agreed.addresses.clone().keep_held()]);
         drop((handles, dns));
         data.detach_workers();
         let stopped = async move {
-            control.announce_shutdown().await;
-            if let Some(cluster) = cluster {
-                // Otherwise the other peers would miss this one, instead of knowing that it shuts down.
-                sleep(GossipTiming::from_preset(cluster.preset).interval * 2).await;
-            }
-            control.context.history.release_folder().await;
+            let announced = control.announce_shutdown().await;
+            announced.await;
+            control.history.release_folder().await;
             control.stop().await;
             folder
         };
-        (ReleasedPeer { data, view }, stopped)
+        (ReleasedPeer { data, view, addresses }, stopped)
     }
 }
 
@@ -52,12 +51,15 @@ impl ReleasedPeer {
     /// Finishes the remaining requests and connections, because another process accepts connections now. Returns true
     /// if all of them finished in time.
     pub(crate) async fn finish(self) -> bool {
+        drop(self.addresses);
         self.data.finish().await
     }
 
     /// Shuts the workers down, because no process takes their place. Returns true if all requests and connections
     /// finished in time.
     pub(crate) async fn stop(self) -> bool {
+        // Another peer takes the addresses.
+        drop(self.addresses);
         self.data.stop(false, ready(())).await
     }
 }

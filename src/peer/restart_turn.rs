@@ -9,7 +9,7 @@ use std::time::Instant;
 use tokio::time::sleep;
 
 use super::Peer;
-use crate::gossip::{ABSENCE_MAX, GossipTiming, Input, PeerRow};
+use crate::gossip::{ABSENCE_MAX, GossipTiming, PeerRow};
 use crate::model::{PeerId, PeerState};
 use crate::sys;
 
@@ -28,7 +28,7 @@ impl Peer {
     pub(crate) async fn take_restart_turn(&self) -> Vec<PeerId> {
         let Some(cluster) = &self.handles.cluster else { return Vec::new() };
         self.announce_restart(true);
-        let is_alone = cluster.peers.borrow().iter().all(|row| row.state == PeerState::Dead);
+        let is_alone = self.handles.state().peers.iter().all(|row| row.state == PeerState::Dead);
         if !is_alone {
             sleep(GossipTiming::from_preset(cluster.preset).interval * ANNOUNCED_INTERVALS).await;
         }
@@ -41,15 +41,11 @@ impl Peer {
 
     /// Tells the other peers whether this one restarts.
     pub(crate) fn announce_restart(&self, is_restarting: bool) {
-        if let Some(gossip) = &self.control.context.gossip {
-            // A full channel means that gossip is stuck, and then nobody would learn of it anyway.
-            let _ = gossip.try_send(Input::Restarting(is_restarting));
-        }
+        self.control.context.state.update(|state| state.report.is_restarting = is_restarting);
     }
 
     fn peers_to_wait_for(&self, announced_by: Option<&PeerId>) -> Vec<PeerId> {
-        let Some(cluster) = &self.handles.cluster else { return Vec::new() };
-        peers_to_wait_for(&cluster.peers.borrow(), announced_by, sys::now())
+        peers_to_wait_for(&self.handles.state().peers, announced_by, sys::now())
     }
 }
 

@@ -1,45 +1,24 @@
 //! Answers queries of other peers.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::time::Instant;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::{Mutex, mpsc};
-use tokio::task::JoinSet;
+use tokio::sync::mpsc;
 
-use super::consensus::ConsensusHandles;
-use super::context::PeerContext;
-use super::drains::local_drain_status;
-use super::handles::Readiness;
-use super::history;
-use super::rebalance::rebalance_local;
-use super::supervise::ChildSpec;
-use crate::alert::AlertHandle;
-use crate::catalog::{CatalogHandle, Etag};
+use super::consensus_handles::ConsensusHandles;
+use super::history::answer_history_query;
+use crate::catalog::Etag;
+use crate::context::PeerContext;
 use crate::driver::ExecutorRequest;
-use crate::failover::FailoverHandle;
 use crate::health::{CheckBackend, ManualChecker};
-use crate::history::History;
 use crate::link::PeerRequest;
 use crate::model::PeerId;
 use crate::model::bounds::QUESTIONS_OF_A_KIND_MAX;
-use crate::speed_test::SpeedHandle;
-use crate::view::ViewCell;
+use crate::part::{Inbox, Part, Step, catch_panic};
+use crate::supervise::ChildSpec;
 use crate::wire::{Query, QueryResponse};
-
-/// The parts of a peer that answer the queries of other peers.
-#[derive(Clone)]
-pub(super) struct QueryHandler {
-    catalog: CatalogHandle,
-    failover: FailoverHandle,
-    history: History,
-    speed: SpeedHandle,
-    alerts: AlertHandle,
-    by_hand: ManualChecker,
-    view: ViewCell,
-    readiness: Readiness,
-}
 
 /// A kind of query from another peer. Each kind has its own concurrency limit, so that slow queries do not block
 /// others: a write waits for a majority, which may first have to read the new value from this peer, and a measurement
@@ -55,6 +34,9 @@ enum QueryKind {
     Speed,
     Check,
     Alert,
+    Secrets,
+    Addresses,
+    Discovery,
 }
 
 impl QueryKind {
@@ -69,50 +51,108 @@ impl QueryKind {
             Query::Speed(_) => Self::Speed,
             Query::Check(_) | Query::Rebalance(_) => Self::Check,
             Query::Traffic | Query::Notice(_) => Self::Alert,
+            Query::Secrets(_) => Self::Secrets,
+            Query::Addresses(_) => Self::Addresses,
+            Query::Discovery(_) => Self::Discovery,
         }
     }
 }
 
-impl QueryHandler {
-    /// Creates the handler for queries of other peers from the parts of this peer.
-    pub(super) fn new(context: &PeerContext, agreed: &ConsensusHandles, backend: CheckBackend) -> Self {
-        let ConsensusHandles { catalog, failover, speed, alerts, .. } = agreed.clone();
-        let (history, view) = (context.history.clone(), context.view.cell.clone());
-        let (by_hand, readiness) = (ManualChecker::new(backend), context.readiness.clone());
-        Self { catalog, failover, history, speed, alerts, by_hand, view, readiness }
+/// Returns the child that answers queries of other peers. It answers a limited number of queries of each kind at a
+/// time, and rejects more at once.
+pub(super) fn queries_child(
+    agreed: &ConsensusHandles,
+    checks: CheckBackend,
+    queries: mpsc::Receiver<PeerRequest>,
+) -> ChildSpec {
+    let server = QueryServer { agreed: agreed.clone(), checker: ManualChecker::new(checks), running: BTreeMap::new() };
+    ChildSpec::part::<QueryServer>(agreed.catalog.context(), server, Inbox::default().with(queries, Event::Asked))
+}
+
+#[derive(Clone)]
+struct QueryServer {
+    agreed: ConsensusHandles,
+    checker: ManualChecker,
+    /// Number of queries that are being answered.
+    running: BTreeMap<QueryKind, usize>,
+}
+
+enum Event {
+    Asked(PeerRequest),
+    Answered(QueryKind),
+}
+
+impl Part for QueryServer {
+    const NAME: &'static str = "questions";
+    type Setup = Self;
+    type Event = Event;
+
+    async fn start(_: PeerContext, server: Self) -> Result<Self, String> {
+        Ok(server)
     }
 
-    /// Returns the response to a query of another peer; `None`: the query cannot be read or has no response, and the
-    /// other peer does not wait for one.
-    async fn answer(self, from: PeerId, query: Query) -> Option<QueryResponse> {
-        match query {
-            Query::Value(hash) => Some(QueryResponse::Bytes(self.catalog.read_value(hash).await)),
-            Query::Desired(etag) => Some(QueryResponse::Bytes(self.catalog.read_saved_desired(Etag::new(etag)).await)),
-            Query::Write(write) => self.catalog.handle_forwarded_write(write).await.map(QueryResponse::Outcome),
-            Query::Forward(request) => self.catalog.forward_to_leader(request).await,
-            Query::Electors(change) => encode_outcome(&self.catalog.change_electors_as_leader(change).await),
-            Query::Drain(node) => Some(QueryResponse::Drain(local_drain_status(&self.view, &self.readiness, &node))),
-            Query::Order(order) => encode_outcome(&self.failover.handle_order(parse_json(&order)?).await),
-            Query::Measure(measure) => {
-                let (node, measure) = parse_json(&measure)?;
-                encode_outcome(&self.failover.handle_order(ExecutorRequest::Measure { node, measure }).await)
-            }
-            Query::Operate(operation) => {
-                encode_outcome(&self.failover.operate_as_leader(parse_json(&operation)?).await)
-            }
-            Query::Report => encode_outcome(&self.failover.report().await),
-            Query::Events => encode_outcome(&self.failover.events.all()),
-            Query::History(ask) => {
-                history::answer_history_query(&self.history, parse_json(&ask)?).await.map(QueryResponse::Outcome)
-            }
-            Query::Speed(ask) => self.speed.handle_peer_request(from, &ask).await.map(QueryResponse::Outcome),
-            Query::Check(which) => {
-                encode_outcome(&self.by_hand.check_nodes(&self.view.load(), &parse_json(&which)?).await)
-            }
-            Query::Rebalance(spread) => encode_outcome(&rebalance_local(&self.view, &parse_json(&spread)?).await),
-            Query::Traffic => encode_outcome(&self.alerts.status_report()),
-            Query::Notice(notice) => encode_outcome(&self.alerts.send_notice_for_peer(parse_json(&notice)?).await),
+    fn on_event(&mut self, event: Event, step: &mut Step<Event>) {
+        let PeerRequest { from, bytes, reply } = match event {
+            Event::Asked(request) => request,
+            Event::Answered(kind) => return *self.running.entry(kind).or_default() -= 1,
+        };
+        let query = match Query::decode(&bytes) {
+            Ok(query) => query,
+            Err(error) => return tracing::debug!(peer = %from, %error, "Cannot decode a request from another peer"),
+        };
+        let kind = QueryKind::from_query(&query);
+        let running = self.running.entry(kind).or_default();
+        if *running >= QUESTIONS_OF_A_KIND_MAX {
+            return;
         }
+        *running += 1;
+        let answering = catch_panic(answer(self.agreed.clone(), self.checker.clone(), from, query));
+        step.spawn(async move {
+            match answering.await.ok().flatten().map(|response| response.encode()) {
+                Some(Ok(bytes)) => reply.send(bytes.into()),
+                Some(Err(error)) => tracing::error!(%error, "Cannot encode a response to another peer"),
+                None => {}
+            }
+            Event::Answered(kind)
+        });
+    }
+
+    fn advance(&mut self, _: &mut Step<Event>) -> Option<Instant> {
+        None
+    }
+}
+
+/// Returns the response to a query of another peer; `None`: the query cannot be read or has no response, and the
+/// other peer does not wait for one.
+async fn answer(agreed: ConsensusHandles, checker: ManualChecker, from: PeerId, query: Query) -> Option<QueryResponse> {
+    let ConsensusHandles { catalog, failover, speed, alerts, certificates, addresses, discovery, .. } = &agreed;
+    let context = catalog.context();
+    match query {
+        Query::Value(hash) => Some(QueryResponse::Bytes(catalog.read_value(hash).await)),
+        Query::Desired(etag) => Some(QueryResponse::Bytes(catalog.read_saved_desired(Etag::new(etag)).await)),
+        Query::Write(write) => catalog.handle_forwarded_write(write).await.map(QueryResponse::Outcome),
+        Query::Forward(request) => catalog.forward_to_leader(request).await,
+        Query::Electors(change) => encode_outcome(&catalog.change_electors_as_leader(change).await),
+        Query::Drain(node) => Some(QueryResponse::Drain(context.local_drain_status(&node))),
+        Query::Order(order) => encode_outcome(&failover.handle_order(parse_json(&order)?).await),
+        Query::Measure(measure) => {
+            let (node, measure) = parse_json(&measure)?;
+            encode_outcome(&failover.handle_order(ExecutorRequest::Measure { node, measure }).await)
+        }
+        Query::Operate(operation) => encode_outcome(&failover.operate_as_leader(parse_json(&operation)?).await),
+        Query::Report => encode_outcome(&failover.report().await),
+        Query::Events => encode_outcome(&context.events.all()),
+        Query::History(ask) => {
+            answer_history_query(&alerts.history, parse_json(&ask)?).await.map(QueryResponse::Outcome)
+        }
+        Query::Speed(ask) => speed.handle_peer_request(from, &ask).await.map(QueryResponse::Outcome),
+        Query::Check(which) => encode_outcome(&checker.check_nodes(&context.view.load(), &parse_json(&which)?).await),
+        Query::Rebalance(spread) => encode_outcome(&context.rebalance_local(&parse_json(&spread)?).await),
+        Query::Secrets(request) => encode_outcome(&certificates.secrets.handle_request(parse_json(&request)?)),
+        Query::Addresses(request) => encode_outcome(&addresses.handle_request(from, parse_json(&request)?).await?),
+        Query::Discovery(request) => encode_outcome(&discovery.handle_request(from, parse_json(&request)?)),
+        Query::Traffic => encode_outcome(&alerts.status_report()),
+        Query::Notice(notice) => encode_outcome(&alerts.send_notice_for_peer(parse_json(&notice)?).await),
     }
 }
 
@@ -124,59 +164,24 @@ fn encode_outcome(outcome: &impl Serialize) -> Option<QueryResponse> {
     serde_json::to_vec(outcome).ok().map(QueryResponse::Outcome)
 }
 
-/// Returns the child that answers queries of other peers. It answers a limited number of queries of each kind at a
-/// time, and rejects more at once.
-pub(super) fn queries_child(questions: mpsc::Receiver<PeerRequest>, answers: QueryHandler) -> ChildSpec {
-    let questions = Arc::new(Mutex::new(questions));
-    ChildSpec::task_with("questions", (questions, answers), |(questions, answers)| async move {
-        let mut questions = questions.lock().await;
-        let mut running: BTreeMap<QueryKind, JoinSet<()>> = BTreeMap::new();
-        while let Some(PeerRequest { from, bytes, reply: answer }) = questions.recv().await {
-            let query = match Query::decode(&bytes) {
-                Ok(query) => query,
-                Err(error) => {
-                    tracing::debug!(peer = %from, %error, "Cannot decode a request from another peer");
-                    continue;
-                }
-            };
-            let of_kind = running.entry(QueryKind::from_query(&query)).or_default();
-            while of_kind.try_join_next().is_some() {}
-            if of_kind.len() >= QUESTIONS_OF_A_KIND_MAX {
-                continue;
-            }
-            let answering = answers.clone().answer(from, query);
-            of_kind.spawn(async move {
-                match answering.await.map(|answered| answered.encode()) {
-                    Some(Ok(bytes)) => answer.send(bytes.into()),
-                    Some(Err(error)) => tracing::error!(%error, "Cannot encode a response to another peer"),
-                    None => {}
-                }
-            });
-        }
-    })
-}
-
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
+    use std::sync::Arc;
     use std::time::Duration;
 
     use bytes::Bytes;
-    use tokio::sync::watch;
+    use tokio::task::JoinSet;
 
-    use super::super::catalog_file::build_settings_file_write;
-    use super::super::supervise::{ChildStatusBoard, Supervisor};
     use super::*;
-    use crate::alert::{Notifier, Receivers};
-    use crate::catalog::{AppliedCatalog, CatalogHandleParts, CatalogSource, JsonObject, VersionStore};
-    use crate::driver::Executor;
+    use crate::catalog::{AppliedCatalog, Author, CatalogChange, JsonObject};
     use crate::election::{self, ElectionStore};
     use crate::link::memory::SimulatedNetwork;
     use crate::link::{Channel, Link, LinkEvent, LinkTiming, MessageTarget, PeerIdentity, PeerRequestError};
-    use crate::model::{Catalog, Member, Members, RegionName, ValueHash};
-    use crate::sys::{self, Rng};
-    use crate::telemetry::events::EventLog;
-    use crate::view::TrafficCounter;
+    use crate::model::{Member, RegionName, ValueHash};
+    use crate::peer::testing::consensus_handles;
+    use crate::supervise::{ChildStatusBoard, Supervisor};
+    use crate::sys::Rng;
+    use crate::tls::ClientConfigs;
 
     /// Sends requests to a peer whose catalog completes no writes.
     #[tokio::test(start_paused = true)]
@@ -203,61 +208,15 @@ mod tests {
         let bytes = election::ClusterValue { body: b"the value".to_vec(), ..Default::default() }.encode().unwrap();
         let hash = ValueHash::of(&bytes);
         store.write(hash, &bytes).unwrap();
-        let source = CatalogSource::File { desired: Arc::default() };
-        let applied = AppliedCatalog { source, catalog: Arc::default(), warnings: Arc::default(), behind: None };
-        // No task receives the writes, so each waits until its timeout.
-        let (write_sender, _unread) = mpsc::channel(1);
-        let ((_status, status), _) = election::Arguments::channels();
-        let handle = CatalogHandle::new(CatalogHandleParts {
-            own: to.clone(),
-            link: None,
-            standing: status,
-            applied: watch::channel(Arc::new(applied)).1,
-            asked: write_sender,
-            elector: mpsc::channel(1).0,
-            store,
-            versions: VersionStore::new(folder.path().to_path_buf()),
-        });
-        let members = Arc::new(Members::alone(Member { id: to.clone(), region: RegionName::default() }));
-        let view = ViewCell::new(crate::view::first_view(&Catalog::default(), members, sys::now()));
-        let readiness = Readiness::default();
+        let own = Member { id: to.clone(), region: RegionName::default() };
+        // The catalog does not run, so each write waits until its timeout.
+        let (agreed, _catalog) = consensus_handles(&PeerContext::new(own, AppliedCatalog::default()).0, folder.path());
         let supervisor = Supervisor::start(ChildStatusBoard::default(), Rng::from_seed(1)).await.unwrap();
-        let failover = FailoverHandle::new(crate::failover::FailoverHandleParts {
-            own: to.clone(),
-            link: None,
-            catalog: handle.clone(),
-            executor: Executor::new(BTreeMap::new(), folder.path().join("driver"), Rng::from_seed(1)),
-            view: view.clone(),
-            asked: mpsc::channel(1).0,
-            events: EventLog::default(),
-        });
-        let history = History::new(to.clone(), EventLog::default(), None);
-        let speed = SpeedHandle::new(crate::speed_test::SpeedHandleParts {
-            own: to.clone(),
-            link: None,
-            catalog: handle.clone(),
-            view: view.clone(),
-            asked: mpsc::channel(1).0,
-            results: crate::speed_test::Results::default(),
-            found: watch::channel(Arc::default()).1,
-            others: None,
-        });
-        let by_hand = ManualChecker::new(CheckBackend::Nodes(crate::tls::ClientConfigs::trusting([]).unwrap().into()));
-        let alerts = AlertHandle {
-            catalog: handle.clone(),
-            own: watch::channel(Arc::default()).1,
-            current: Arc::default(),
-            view: view.clone(),
-            traffic: TrafficCounter::default(),
-            telling: Notifier::new(Receivers::default(), crate::tls::ClientConfigs::trusting([]).unwrap().into()),
-            history_failing: Arc::new(|| false),
-            writer_pools: Arc::new(BTreeSet::new),
-            certificates: crate::tls::CertificateList::default(),
-        };
-        let handler = QueryHandler { catalog: handle, failover, history, speed, alerts, by_hand, view, readiness };
-        supervisor.add(queries_child(inboxes.query, handler)).await.unwrap();
+        let checks = CheckBackend::Nodes(ClientConfigs::trusting([]).unwrap().into());
+        supervisor.add(queries_child(&agreed, checks, inboxes.query)).await.unwrap();
 
-        let write = serde_json::to_vec(&build_settings_file_write(&to, &JsonObject::new())).unwrap();
+        let write = agreed.catalog.new_write(CatalogChange::Apply { desired: JsonObject::new() }, Author::new("ada"));
+        let write = serde_json::to_vec(&write).unwrap();
         let write = Bytes::from(Query::Write(write).encode().unwrap());
         let mut waiting = JoinSet::new();
         for _ in 0..2 * QUESTIONS_OF_A_KIND_MAX {

@@ -1,14 +1,22 @@
 //! Provides the keys that sign session cookies.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::Arc;
+
+use tokio::sync::watch;
 
 use super::settings::ClusterSettings;
-use crate::link::{ClusterKey, KeyRing, TrustSource};
+use crate::keys::{ClusterKey, KeyRing};
+use crate::link::TrustSource;
 use crate::model::bounds::KEY_FILE_BYTES_MAX;
-use crate::sys::{DataFolder, DurableError, DurableFile};
+use crate::proxy::{CookieKeys, CookieKeysCell};
+use crate::secrets::{Secret, SecretScope, Secrets};
+use crate::supervise::{ChildSpec, next_change};
+use crate::sys::{self, DataFolder, DurableError, DurableFile};
 
 /// Name of the file in the data folder with the key for session cookies, if a peer shares no such key with others.
 const FILE: &str = "cookie.key";
+/// Name of the shared secret with the key of a cluster whose settings have none.
+const SECRET: &str = "cookie-key";
 
 /// Returns the keys for session cookies that all peers of the cluster share; `None`: they share none.
 pub(super) fn shared_cookie_keys(cluster: Option<&ClusterSettings>) -> Option<&KeyRing> {
@@ -19,19 +27,53 @@ pub(super) fn shared_cookie_keys(cluster: Option<&ClusterSettings>) -> Option<&K
     }
 }
 
-/// Returns the keys for session cookies after a reload of the settings; `None`: the current ones stay. `uses_own_key`
-/// is true while the peer uses a key that no other peer has. Blocks.
+/// Returns the keys for session cookies after a reload of the settings; `None`: the current ones stay. `own_key` has
+/// the key of this peer while its settings have no key for all peers. Blocks.
 pub(super) fn cookie_keys_after_reload(
     cluster: &ClusterSettings,
-    uses_own_key: &AtomicBool,
+    own_key: &watch::Sender<Option<KeyRing>>,
     folder: &DataFolder,
 ) -> Option<KeyRing> {
     if let Some(shared) = shared_cookie_keys(Some(cluster)) {
-        uses_own_key.store(false, Relaxed);
+        own_key.send_replace(None);
         return Some(shared.clone());
     }
     // A key that could not be saved cannot be loaded again, so the current one stays.
-    if uses_own_key.swap(true, Relaxed) { None } else { load_or_create_own_cookie_key(folder) }
+    if own_key.borrow().is_some() {
+        return None;
+    }
+    let own = load_or_create_own_cookie_key(folder);
+    own_key.send_replace(own.clone());
+    own
+}
+
+/// Returns the child that makes all peers sign cookies with one key, if their settings have none: each offers its own
+/// as a shared secret, and the oldest offer wins. Cookies that this peer has signed with its own key stay valid here.
+pub(super) fn cookie_key_child(
+    secrets: Secrets,
+    own_key: watch::Receiver<Option<KeyRing>>,
+    keys: CookieKeysCell,
+) -> ChildSpec {
+    ChildSpec::task("cookie-key", (secrets, own_key, keys), |(secrets, mut own_key, keys)| async move {
+        let mut tables = secrets.subscribe();
+        loop {
+            let own = own_key.borrow_and_update().clone();
+            if let Some(own) = own.as_ref().filter(|_| secrets.is_kept_here() && secrets.table().get(SECRET).is_none())
+            {
+                let (version, value) = (u64::MAX - sys::wall_now_ms(), Arc::new(own.issuing().to_text()));
+                secrets.share(SECRET, Secret { version, expires_ms: u64::MAX, scope: SecretScope::Saved, value }).await;
+            }
+            let shared = tables.borrow_and_update().get(SECRET).and_then(|secret| secret.value.parse().ok());
+            // The borrow keeps a reload from changing the keys in between.
+            if let Some((shared, own)) = shared.zip(own_key.borrow().as_ref()) {
+                keys.replace(CookieKeys::from_key_ring(&own.with_issuing(shared)));
+            }
+            tokio::select! {
+                () = next_change(&mut tables) => {}
+                () = next_change(&mut own_key) => {}
+            }
+        }
+    })
 }
 
 /// Returns the key for session cookies that only this peer has, and creates it on first use. If it cannot be saved,
@@ -105,7 +147,7 @@ mod tests {
             protocols: Protocols::OWN,
             founders: Founders::Seeds,
         };
-        let has_own = AtomicBool::new(false);
+        let has_own = watch::Sender::new(None);
         assert_eq!(cookie_keys_after_reload(&cluster, &has_own, &folder), Some(shared.clone()));
         cluster.cookie_keys = None;
         let own = cookie_keys_after_reload(&cluster, &has_own, &folder).unwrap();

@@ -7,14 +7,17 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value};
 
+use crate::addresses::FloatingAddress;
 use crate::alert::Receivers;
+use crate::discovery::SourceSettings;
 use crate::dns;
 use crate::driver::DriverSettings;
 use crate::election::Founders;
 use crate::geo::GeoDatabase;
 use crate::gossip::Seed;
 use crate::history;
-use crate::link::{KeyRing, Protocols, TrustSource};
+use crate::keys::KeyRing;
+use crate::link::{Protocols, TrustSource};
 use crate::model::{Catalog, ClusterName, DriverName, PeerId, Preset, RegionName};
 use crate::proxy;
 use crate::speed_test;
@@ -57,6 +60,10 @@ pub struct Settings {
     pub speed: speed_test::Settings,
     /// Settings of DNS answers; `None`: the peer answers no queries, and no answers name it.
     pub dns: Option<dns::Settings>,
+    /// Addresses that move between this peer and others.
+    pub addresses: Vec<FloatingAddress>,
+    /// Sources from which this peer learns of nodes and servers.
+    pub sources: Vec<SourceSettings>,
     /// Settings of the cluster; `None`: a cluster of one.
     pub cluster: Option<ClusterSettings>,
 }

@@ -1,11 +1,9 @@
 //! The listening sockets of a peer. They are bound before anything else, because an address in use is the most frequent
 //! error, and are passed on to the process that replaces this one.
 
-use std::io;
-
-use super::Peer;
 use super::settings::Settings;
-use super::start::PeerStartError;
+use super::start_error::PeerStartError;
+use crate::addresses::check_permissions;
 use crate::dns::DnsSockets;
 use crate::proxy::{self, Listeners};
 use crate::sys::SharedSockets;
@@ -21,17 +19,10 @@ pub(crate) struct PeerSockets {
 impl PeerSockets {
     /// Binds the listeners and the DNS server. Uses inherited sockets where there are any.
     pub(crate) fn bind(settings: &Settings, inherited: &mut SharedSockets) -> Result<Self, PeerStartError> {
+        check_permissions(&settings.addresses)?;
         let proxy::Settings { listeners, workers, .. } = &settings.proxy;
         let listeners = proxy::bind_inherited(listeners, workers.get(), inherited)?;
         let dns = settings.dns.as_ref().map(|dns| DnsSockets::bind_inherited(&dns.listen, inherited)).transpose()?;
         Ok(Self { listeners, dns })
-    }
-}
-
-impl Peer {
-    /// Adds copies of all sockets, for the process that replaces this one.
-    pub(crate) fn copy_sockets_to(&self, copies: &mut SharedSockets) -> io::Result<()> {
-        self.data.listeners.open_and_pending().iter().try_for_each(|bound| bound.copy_to(copies))?;
-        self.dns.as_ref().map_or(Ok(()), |dns| dns.sockets.copy_to(copies))
     }
 }

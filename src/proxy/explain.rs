@@ -26,10 +26,6 @@ use crate::view::{PickContext, PickRequest, UnavailableError, View, ViewCell};
 use connection::explain_connection;
 use request::explain_request;
 
-/// Earlier names of types in this module, for programs that embed a peer.
-#[doc(hidden)]
-pub use self::{ExplainError as NoAnswer, ExplainRequest as Question, ExplainedAction as Ended, Explanation as Answer};
-
 /// A request or connection to explain.
 #[derive(Clone, Debug)]
 pub struct ExplainRequest {

@@ -18,9 +18,9 @@ use super::listen::OpenListener;
 use super::listener_counters::increment;
 use super::settings::ListenerTls;
 use super::stream::Stream;
-use super::tls_stream::{ScratchBuffer, TlsStream};
+use super::tls_stream::TlsStream;
 use super::worker::Worker;
-use crate::tls::{TlsServer, UnrecognizedNameError};
+use crate::tls::{CHALLENGE_PROTOCOL, UnrecognizedNameError};
 
 /// Size of a read of the first message (ClientHello), which mostly has one or two thousand bytes.
 const HELLO_READ_BYTES: usize = 4 * 1024;
@@ -47,7 +47,9 @@ pub(super) async fn accept(
     client: SocketAddr,
 ) -> Option<Stream> {
     let failures = &listener.failures;
-    let error = match timeout(tls.handshake_timeout, perform_handshake(&tls.server, tcp, &worker.scratch)).await {
+    let error = match timeout(tls.handshake_timeout, perform_handshake(worker, tls, tcp)).await {
+        // An authority needs nothing but the handshake (RFC 8737 section 4).
+        Ok(Ok(stream)) if stream.session().alpn_protocol() == Some(CHALLENGE_PROTOCOL) => return None,
         Ok(Ok(stream)) => {
             increment(&listener.counts.handshakes_total);
             if stream.session().handshake_kind() == Some(rustls::HandshakeKind::Resumed) {
@@ -69,14 +71,13 @@ pub(super) async fn accept(
     None
 }
 
-async fn perform_handshake(
-    server: &TlsServer,
-    tcp: TcpStream,
-    scratch: &ScratchBuffer,
-) -> Result<TlsStream, HandshakeError> {
+async fn perform_handshake(worker: &Worker, tls: &ListenerTls, tcp: TcpStream) -> Result<TlsStream, HandshakeError> {
     let (accepted, tcp, rest) = read_client_hello(tcp).await?;
+    let (shared, hello) = (&worker.shared.shared_tls, accepted.client_hello());
     let local = || tcp.local_addr().ok().map(|address| address.ip());
-    let config = server.choose(&accepted.client_hello(), local).cloned().inspect_err(|_| {
+    let of_challenge = shared.challenges().for_tls(&hello);
+    let config = of_challenge.map_or_else(|| tls.server.with_shared(shared).choose(&hello, local).cloned(), Ok);
+    let config = config.inspect_err(|_| {
         // The alert is the first data on this connection, so the kernel has room for it.
         let _ = tcp.try_write(&UnrecognizedNameError::ALERT);
     })?;
@@ -84,7 +85,7 @@ async fn perform_handshake(
         Ok(session) => session,
         Err((error, alert)) => return Err(send_alert(&tcp, error, alert).into()),
     };
-    let mut stream = TlsStream::new(tcp, Connection::Server(session), scratch.clone(), rest);
+    let mut stream = TlsStream::new(tcp, Connection::Server(session), worker.scratch.clone(), rest);
     let shaken = poll_fn(|cx| stream.poll_handshake(cx)).await;
     if let Err(error) = shaken {
         // The connection closes afterwards, whatever the result.

@@ -14,10 +14,9 @@
 //! `explain.rs` does steps 1 to 3 with the same code, and sends nothing.
 
 // These modules have the same paths here as in the crates `evenkeel-core` and `evenkeel`.
-use evenkeel_core::{balance, geo, link, model, probe, rate_limit, route, sys, tls, view};
+use evenkeel_core::{balance, geo, keys, model, probe, rate_limit, route, sys, tls, view};
 
 pub mod access_log;
-mod actor;
 mod attempts;
 mod buffer;
 mod client_disconnect;
@@ -49,8 +48,8 @@ pub mod traces;
 mod upstream_pool;
 mod upstream_target;
 mod worker;
+mod worker_thread;
 
-pub use actor::WorkerActor;
 pub use http::compress::{Compression, CompressionAlgorithm, MediaPattern};
 pub use http::error_pages::{ErrorPage, ErrorPages};
 pub use listen::{BindError, Listeners, ListenersError, OpenListener, bind, bind_inherited, retire};
@@ -61,6 +60,7 @@ pub use settings::{
 };
 pub use sticky::{CookieKeys, CookieKeysCell};
 pub use worker::context::{TrafficPhase, WorkerContext};
+pub use worker_thread::start_worker;
 
 /// Earlier name of `ListenersError`, for programs that embed a peer.
 #[doc(hidden)]

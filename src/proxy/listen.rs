@@ -8,7 +8,7 @@
 //! A connection keeps the [`OpenListener`] with which it was accepted, also after a reload.
 
 use std::io;
-use std::net::{Shutdown, SocketAddr, TcpListener};
+use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
@@ -186,6 +186,12 @@ impl OpenListener {
         Ok(())
     }
 
+    /// Lets new connections to these addresses wait, and accepts all others.
+    pub fn pause_connections(&self, addresses: &[IpAddr]) -> io::Result<()> {
+        let ListenerSockets::Open(sockets) = &*self.lock_sockets() else { return Ok(()) };
+        sockets.iter().flatten().try_for_each(|socket| sys::pause_connections(&SockRef::from(socket), addresses))
+    }
+
     /// Closes the sockets of a failed worker. Otherwise the kernel would go on giving them connections that are never
     /// accepted.
     pub(crate) fn close_worker_sockets(&self, worker: usize) {
@@ -359,7 +365,6 @@ fn bind_listener(
         Some(address) => (address, distribute_sockets(inherited, workers).map_err(fail)?),
         None => bind_sockets(listener.address, workers, ports).map_err(fail)?,
     };
-    sys::warn_of_missing_address(address);
     Ok(OpenListener {
         listener: listener.clone(),
         address,

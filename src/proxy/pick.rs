@@ -2,10 +2,11 @@
 
 use std::ptr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::SeqCst, fence};
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicU64, fence};
 use std::time::Duration;
 
-use tokio::time::{timeout, timeout_at};
+use tokio::time::{sleep_until, timeout, timeout_at};
 
 use super::listen::OpenListener;
 use super::listener_counters::increment;
@@ -33,17 +34,31 @@ pub(crate) enum NoNodeError {
     OverCapacity,
     /// The connection waited for `queue_timeout`, and still no node accepts writes.
     NoPrimary,
+    /// The first node of the pool is starting, and the client gets a page that says so.
+    Waking,
 }
 
-/// Picks a node of the pool for traffic of a listener. If necessary, waits for a slot, or for a node that
-/// accepts writes.
+/// Picks a node of the pool for traffic of a listener. If necessary, waits for a slot, for a node that accepts writes,
+/// or for the first node of a pool that is asleep. The function `is_browser` says whether the client can show a page.
 pub(crate) async fn pick_or_wait(
     worker: &Worker,
     listener: &OpenListener,
     pick_request: &PickRequest<'_>,
     attempted: &AttemptedNodes,
+    is_browser: impl FnOnce() -> bool,
 ) -> Result<PickedNode, NoNodeError> {
-    match pick_now(worker, pick_request, attempted) {
+    let mut picked = pick_now(worker, pick_request, attempted);
+    if matches!(picked, Err(UnavailableError::NoNode))
+        && let Some(pool) = worker.current_pool(pick_request.pool).filter(|pool| pool.pool.is_asleep())
+        && let Some(scaling) = &pool.pool.scaling
+    {
+        pool.live.is_wanted.store(true, Relaxed);
+        if scaling.wake_page && is_browser() {
+            return Err(NoNodeError::Waking);
+        }
+        picked = Box::pin(wait_for_first_node(worker, &pool, scaling.wake_timeout, pick_request, attempted)).await;
+    }
+    match picked {
         Ok(picked) => Ok(picked),
         Err(UnavailableError::NoNode) => {
             if !worker.was_pool_replaced(listener, pick_request.pool) {
@@ -60,6 +75,25 @@ pub(crate) async fn pick_or_wait(
         }
         Err(lacking @ (UnavailableError::Full | UnavailableError::NoPrimary)) => {
             wait_for_node(worker, listener, pick_request, attempted, lacking).await
+        }
+    }
+}
+
+/// Waits until the first node of a pool that is asleep is up. Meanwhile, the control plane asks the leader for it.
+async fn wait_for_first_node(
+    worker: &Worker,
+    pool: &PoolView,
+    max_wait: Duration,
+    pick_request: &PickRequest<'_>,
+    attempted: &AttemptedNodes,
+) -> Result<PickedNode, UnavailableError> {
+    let deadline = sys::now() + max_wait;
+    let _position = pool.live.waking.wait(pool.pool.queue).map_err(|QueueFullError| UnavailableError::NoNode)?;
+    loop {
+        sleep_until(deadline.min(sys::now() + CHECK_INTERVAL).into()).await;
+        match pick_now(worker, pick_request, attempted) {
+            Err(UnavailableError::NoNode) if sys::now() < deadline => pool.live.is_wanted.store(true, Relaxed),
+            picked => return picked,
         }
     }
 }

@@ -3,6 +3,9 @@
 //!
 //! Also detects when slow clients could keep others out. By default, clients that send too slowly are disconnected only
 //! then.
+//!
+//! Within a route, the rate limit is checked before the connection limit. A change of `max` keeps the count of active
+//! requests.
 
 use std::net::IpAddr;
 use std::num::NonZeroU32;
@@ -17,10 +20,6 @@ use crate::model::{ConnectionLimit, FieldName, Ipv6Prefix, LIMITED_STATUS_DEFAUL
 use crate::rate_limit::{ConcurrencyLimitError, ConcurrencyPermit, CounterScope, LimitKey, Limiter};
 use crate::route::{RouteDecision, RouteEntry};
 use crate::view::PickedNode;
-
-/// Earlier names of types in this module, for programs that embed a peer.
-#[doc(hidden)]
-pub use self::{LimitUsage as Limit, RouteLimitStatus as Standing};
 
 /// Percentage of a connection limit from which on the remaining connections are kept for clients that are not slow.
 const NEAR_LIMIT_PERCENT: u64 = 80;

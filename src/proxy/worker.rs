@@ -8,23 +8,19 @@
 
 mod accept;
 pub(crate) mod context;
+mod main_loop;
+mod moved_addresses;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::io;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant, SystemTime};
 
-use tokio::runtime::LocalOptions;
-use tokio::sync::{Notify, Semaphore, oneshot};
-use tokio::task::spawn_local;
-use tokio::time::{sleep, sleep_until};
+use tokio::sync::{Notify, Semaphore};
 
 use super::buffer::BufferPool;
-use super::drains::DrainDeadlines;
 use super::http::compress::CodecLimiter;
 use super::listen::OpenListener;
 use super::log_limit::LogThrottle;
@@ -35,13 +31,11 @@ use crate::balance::NodeActivity;
 use crate::model::{AdminState, ListenerRole, PoolName, TrafficFailure};
 use crate::sys::{self, Rng};
 use crate::view::{ConnectionClosure, NodeView, PickContext, PoolView, View, ViewCache};
-use accept::WorkerListeners;
 use context::{TrafficPhase, WorkerContext};
+use moved_addresses::ConnectionTasks;
 
-/// Interval at which idle connections are checked.
-const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
-/// Interval at which a worker that shuts down checks whether its old connections have ended.
-const RELIEF_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+pub(crate) use main_loop::run;
+
 /// Maximum number of requests to cancel PostgreSQL queries that one worker sends at the same time. The others follow.
 const CANCELS_MAX: usize = 256;
 
@@ -76,6 +70,7 @@ pub(crate) struct Worker {
     wakers: RefCell<BTreeMap<u64, Waker>>,
     next_task: Cell<u64>,
     connections: Cell<usize>,
+    connection_tasks: ConnectionTasks,
     /// Number of copies of requests that are in flight to other pools.
     pub(super) mirrors: Cell<usize>,
     /// Limits the number of requests to cancel PostgreSQL queries that are in flight.
@@ -114,6 +109,7 @@ impl Worker {
             wakers: RefCell::default(),
             next_task: Cell::new(0),
             connections: Cell::new(0),
+            connection_tasks: ConnectionTasks::default(),
             mirrors: Cell::new(0),
             cancels: Arc::new(Semaphore::new(CANCELS_MAX)),
             connection_ended: Notify::new(),
@@ -152,14 +148,15 @@ impl Worker {
     /// connection, one that had no request yet gets a response first.
     pub(crate) fn must_close_http2(&self, had_request: bool) -> bool {
         match self.phase.get() {
-            TrafficPhase::HandedOver | TrafficPhase::Finishing(_) => had_request,
+            TrafficPhase::Vacating | TrafficPhase::HandedOver | TrafficPhase::Finishing(_) => had_request,
             _ => self.is_draining(),
         }
     }
 
     /// Returns true if the peer drains, so that idle connections have to close.
     pub(crate) fn is_draining(&self) -> bool {
-        matches!(self.phase.get(), TrafficPhase::Finishing(_) | TrafficPhase::Draining | TrafficPhase::Ending)
+        use TrafficPhase::{Draining, Ending, Finishing, Vacating};
+        matches!(self.phase.get(), Vacating | Finishing(_) | Draining | Ending)
     }
 
     /// Returns true if the drain deadline of a node has passed. Its connections are then closed, and their tasks are
@@ -236,7 +233,7 @@ impl Worker {
     }
 
     /// Reports hard evidence against a node: it is skipped from now on, and checked immediately. If the channel is
-    /// full, the health actor finds the suspicion itself a little later.
+    /// full, the health part finds the suspicion itself a little later.
     pub(crate) fn report_failed_node(&self, node: &NodeView) {
         if node.live.suspect() {
             let _ = self.shared.suspects.try_send(TrafficFailure::Hard(node.key));
@@ -290,96 +287,6 @@ impl Worker {
     }
 }
 
-/// Runs worker number `index` until the peer ends. While the peer starts or serves, it also ends with its actor, which
-/// drops the sender of `is_alive`. Later it finishes its requests without the actor, because another process takes its
-/// place. It needs a thread of its own.
-pub(crate) fn run(index: usize, shared: WorkerContext, is_alive: oneshot::Receiver<()>) -> io::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build_local(LocalOptions::default())?;
-    let phase = shared.phase.clone();
-    let abandoned = async {
-        let _ = is_alive.await;
-        if !matches!(*phase.borrow(), TrafficPhase::Starting | TrafficPhase::Serving) {
-            std::future::pending::<()>().await;
-        }
-    };
-    let ended = runtime.block_on(async {
-        tokio::select! {
-            ended = serve(index, shared) => ended,
-            () = abandoned => Ok(()),
-        }
-    });
-    // This closes the remaining connections. They are reset if the other side could mistake that for a normal end.
-    runtime.shutdown_background();
-    ended
-}
-
-async fn serve(index: usize, shared: WorkerContext) -> io::Result<()> {
-    let mut phase = shared.phase.clone();
-    let mut listeners = shared.listeners.clone();
-    let worker = Rc::new(Worker::new(shared));
-    let mut acceptors = WorkerListeners::new(index);
-    let mut announced = None;
-    spawn_local(close_unusable_connections(Rc::clone(&worker)));
-    loop {
-        let now = *phase.borrow_and_update();
-        worker.phase.set(now);
-        match now {
-            TrafficPhase::Starting => {}
-            TrafficPhase::Serving | TrafficPhase::HandingOver | TrafficPhase::Announcing => {
-                let listeners_now = Arc::clone(&listeners.borrow_and_update());
-                acceptors.update(&worker, &listeners_now)?;
-            }
-            TrafficPhase::Finishing(_) => {
-                if announced.replace(now) != Some(now) {
-                    worker.drain.notify_waiters();
-                    spawn_local(report_when_connections_end(Rc::clone(&worker)));
-                }
-            }
-            TrafficPhase::HandedOver | TrafficPhase::Draining => {
-                acceptors.close();
-                if now == TrafficPhase::Draining {
-                    worker.drain.notify_waiters();
-                }
-                // HTTP/2 connections notify their clients immediately.
-                worker.wake_tasks();
-                let connections_ended = async {
-                    acceptors.wait_for_closing_accept_loops().await;
-                    while worker.connections.get() > 0 {
-                        worker.connection_ended.notified().await;
-                    }
-                };
-                tokio::select! {
-                    () = connections_ended => return Ok(()),
-                    changed = phase.changed() => match changed {
-                        Ok(()) => continue,
-                        Err(_) => return Ok(()),
-                    }
-                }
-            }
-            TrafficPhase::Ending => return Ok(()),
-        }
-        tokio::select! {
-            changed = phase.changed() => {
-                if changed.is_err() {
-                    return Ok(());
-                }
-            }
-            // If the peer is gone, `phase` reports that too. HTTP/2 connections notify their clients immediately.
-            Ok(()) = listeners.changed() => worker.wake_tasks(),
-            failed = acceptors.wait_for_failure() => return Err(io::Error::other(failed)),
-        }
-    }
-}
-
-/// Reports when all connections of a worker have ended that are open now.
-async fn report_when_connections_end(worker: Rc<Worker>) {
-    let next = worker.next_task.get();
-    while worker.wakers.borrow().keys().next().is_some_and(|oldest| *oldest < next) {
-        sleep(RELIEF_CHECK_INTERVAL).await;
-    }
-    worker.shared.relieved.send_modify(|count| *count += 1);
-}
-
 /// The registration of a task that is woken when its connection may have to close. Ends when dropped.
 pub(crate) struct TaskRegistration<'w> {
     worker: &'w Worker,
@@ -389,42 +296,5 @@ pub(crate) struct TaskRegistration<'w> {
 impl Drop for TaskRegistration<'_> {
     fn drop(&mut self) {
         self.worker.wakers.borrow_mut().remove(&self.id);
-    }
-}
-
-/// Closes idle connections that are no longer useful, and connections to nodes whose drain deadline has passed or whose
-/// role has changed. Runs after every change of the catalog and of roles, and at regular intervals.
-async fn close_unusable_connections(worker: Rc<Worker>) {
-    let mut catalogs = worker.shared.view.catalogs();
-    let mut roles = worker.shared.view.roles();
-    let mut relays = worker.shared.view.relay_check_requests();
-    let mut drains = DrainDeadlines::default();
-    loop {
-        let now = sys::now();
-        let view = worker.shared.view.load();
-        worker.idle.borrow_mut().close_unusable(now, &worker.shared.settings.idle, &view);
-        drains.update(&view);
-        worker.set_expired_drains(drains.expired_nodes(now));
-        let endings = view.pools().flat_map(|pool| pool.connection_closures());
-        let (ended, coming) = endings.partition::<Vec<_>, _>(|ending| ending.at.is_none_or(|at| at <= now));
-        worker.set_role_closures(ended);
-        drop(view);
-        // A worker without requests would keep the memory of an old view.
-        worker.with_view(|_| ());
-        let next = coming.iter().filter_map(|ending| ending.at).chain(drains.next_deadline(now)).min();
-        let sweep_at = now + SWEEP_INTERVAL;
-        let until = next.map_or(sweep_at, |next| next.min(sweep_at));
-        tokio::select! {
-            // The worker holds the cell, so the sender exists.
-            Ok(()) = catalogs.changed() => {}
-            Ok(()) = roles.changed() => {}
-            Ok(()) = relays.changed() => {
-                worker.may_give_up.set(*relays.borrow_and_update() > 0);
-                if worker.may_give_up.get() {
-                    worker.wake_tasks();
-                }
-            }
-            () = sleep_until(until.into()) => {}
-        }
     }
 }

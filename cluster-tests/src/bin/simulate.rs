@@ -12,7 +12,7 @@ use cluster_tests::report;
 use cluster_tests::simulation::scenario::{Plan, Scenario, simulate};
 use cluster_tests::simulation::system;
 use cluster_tests::simulation::trace::Trace;
-use evenkeel::telemetry::log;
+use evenkeel_core::telemetry::log;
 
 #[derive(Parser)]
 #[command(about = "Simulates a cluster from a seed")]

@@ -7,11 +7,13 @@
 //! `/status/N`, `/delay/MS`, `/echo`, `/digest`, `/upgrade`, `/freeze`, `/close`, `/reset`.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use clap::Parser;
 use cluster_tests::node::{Node, serve_control};
 use cluster_tests::report;
 use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
 
 #[derive(Parser)]
 #[command(about = "An upstream node for tests with configurable behavior")]
@@ -28,6 +30,17 @@ struct Arguments {
     /// Address for commands; port 0 selects a free port.
     #[arg(long, default_value = "127.0.0.1:0")]
     control: SocketAddr,
+    /// Time for which the node goes on after SIGTERM, in milliseconds.
+    #[arg(long)]
+    finish_ms: Option<u64>,
+}
+
+/// Waits for SIGTERM, and then for the time in which the node finishes its requests; `None`: the signal has no handler.
+async fn wait_for_end(finish_ms: Option<u64>) -> std::io::Result<()> {
+    let Some(finish_ms) = finish_ms else { return std::future::pending().await };
+    signal(SignalKind::terminate())?.recv().await;
+    tokio::time::sleep(Duration::from_millis(finish_ms)).await;
+    Ok(())
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -46,6 +59,7 @@ async fn main() -> std::io::Result<()> {
     tokio::select! {
         () = node.run(std::future::pending()) => {}
         () = control_server => {}
+        ended = wait_for_end(arguments.finish_ms) => ended?,
     }
     Ok(())
 }

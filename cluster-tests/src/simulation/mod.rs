@@ -7,6 +7,7 @@
 //! removes nodes. [`system`] makes random numbers and clocks of the process deterministic. `src/bin/simulate.rs` is the
 //! command.
 
+mod bare_peer;
 pub mod catalogs;
 pub mod faults;
 pub mod invariants;

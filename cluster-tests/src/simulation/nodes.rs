@@ -5,10 +5,10 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use evenkeel::health::{CheckFuture, SimulatedNodes};
 use evenkeel::model::{Catalog, Check, CheckTarget, Node, NodeId, Pool};
-use evenkeel::probe::{ProbeError, ProbePhase, ProbeReport, ProbeSuccess};
 use evenkeel::sys::{self, Rng};
+use evenkeel_control::health::{CheckFuture, SimulatedNodes};
+use evenkeel_core::probe::{ProbeError, ProbePhase, ProbeReport, ProbeSuccess};
 use tokio::time::sleep;
 
 /// Shortest response time, and the range of the random time added to it.

@@ -10,17 +10,16 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use evenkeel::gossip::{GossipCounts, Seed};
-use evenkeel::link::memory::{NetworkPath, SimulatedNetwork};
-use evenkeel::link::{LinkTiming, PeerIdentity};
-use evenkeel::model::{AdminState, Catalog, Member, NodeId, PeerId, PeerState, Preset, RegionName, Verdict};
-use evenkeel::peer::{BarePeer, BarePeerEnvironment, BarePeerSettings, ClusterHandles};
-use evenkeel::sys::{self, Incarnations, Rng};
-use evenkeel::view::ViewCell;
+use evenkeel::model::{AdminState, Catalog, NodeId, PeerId, PeerState, RegionName, Verdict};
+use evenkeel::sys::{self, Rng};
+use evenkeel_cluster::gossip::{GossipCounts, Seed};
+use evenkeel_cluster::link::memory::{NetworkPath, SimulatedNetwork};
+use evenkeel_cluster::link::{LinkTiming, PeerIdentity};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
 use tokio::time::{advance, sleep_until};
 
+use super::bare_peer::{BarePeer, Environment};
 use super::nodes::Nodes;
 
 /// Virtual time of one step. A message arrives within two steps.
@@ -56,8 +55,7 @@ struct PeerSlot {
 #[derive(Debug)]
 struct Process {
     state: ProcessState,
-    view: ViewCell,
-    cluster: ClusterHandles,
+    peer: BarePeer,
     is_starved: bool,
     // The last field, because the fields above must be dropped before the runtime.
     runtime: Runtime,
@@ -140,13 +138,13 @@ impl Peers {
 
     /// Returns the gossip counters of a peer since it started.
     pub fn counted(&self, peer: usize) -> GossipCounts {
-        self.slots[peer].process.as_ref().map(|process| process.cluster.gossip.read()).unwrap_or_default()
+        self.slots[peer].process.as_ref().map(|process| process.peer.gossip.read()).unwrap_or_default()
     }
 
     /// Returns the bytes of all messages that a peer has sent since it started.
     pub fn bytes_sent(&self, peer: usize) -> u64 {
         let _entered = self.network_runtime.enter();
-        let links = self.slots[peer].process.as_ref().map(|process| process.cluster.link.known());
+        let links = self.slots[peer].process.as_ref().map(|process| process.peer.link.known());
         links.map_or(0, |links| links.counts.channels.iter().map(|counts| counts.bytes_sent).sum())
     }
 
@@ -158,12 +156,12 @@ impl Peers {
     /// Returns the cluster as a peer sees it; `None` if the peer is stopped.
     pub fn view(&self, peer: usize) -> Option<PeerView> {
         let process = self.slots[peer].process.as_ref()?;
-        let rows = process.cluster.peers.borrow().clone();
+        let rows = Arc::clone(&process.peer.context.state.load().peers);
         let peers = rows.iter().filter_map(|row| {
             let start = row.incarnation / INCARNATIONS_PER_START;
             Some((self.number(&row.id)?, row.state, start))
         });
-        let view = process.view.load();
+        let view = process.peer.context.view.load();
         let nodes = view.pools().flat_map(|pool| &pool.nodes);
         Some(PeerView {
             peers: peers.collect(),
@@ -174,7 +172,7 @@ impl Peers {
 
     /// Returns a peer's verdicts on the nodes of its catalog that are not disabled; `None` if the peer is stopped.
     pub fn verdicts(&self, peer: usize) -> Option<BTreeMap<NodeId, Verdict>> {
-        let view = self.slots[peer].process.as_ref()?.view.load();
+        let view = self.slots[peer].process.as_ref()?.peer.context.view.load();
         let nodes = view.pools().flat_map(|pool| &pool.nodes).filter(|node| node.node.admin != AdminState::Disabled);
         Some(nodes.map(|node| (node.node.id.clone(), node.state.verdict)).collect())
     }
@@ -200,7 +198,7 @@ impl Peers {
     pub fn restarts(&self, peer: usize) -> u64 {
         match self.slots[peer].process.as_ref().map(|process| &process.state) {
             Some(ProcessState::Running(running)) => {
-                running.children().children().iter().map(|child| child.restarts).sum()
+                running.children.children().iter().map(|child| child.restarts).sum()
             }
             _ => 0,
         }
@@ -221,31 +219,21 @@ impl Peers {
             self.network.start_peer(&own, LinkTiming::LAN, Some(address))
         };
         let seeds = self.slots.iter().take(SEEDS).map(|seed| Seed::Address(seed.address)).collect();
-        let settings = BarePeerSettings {
-            own: Member { id, region },
-            cluster: own.cluster,
-            preset: Preset::Lan,
-            advertise: address,
-            seeds,
-            catalog: Arc::clone(&self.catalog),
-        };
-        let environment = BarePeerEnvironment {
-            link: Arc::new(link),
-            inboxes,
-            world: self.nodes.seen_by(peer),
-            rng: Rng::from_seed(self.rng.bits()),
-            incarnations: Incarnations::starting_at(incarnation),
-        };
+        let (nodes, rng) = (self.nodes.seen_by(peer), Rng::from_seed(self.rng.bits()));
+        let environment = Environment { link: Arc::new(link), inboxes, advertise: address, seeds, nodes, rng };
+        let catalog = Arc::clone(&self.catalog);
         let runtime = runtime();
         let elapsed = self.elapsed;
         let running = runtime.block_on(async move {
             advance(elapsed).await;
-            BarePeer::start(settings, environment).await
+            BarePeer::start(own, catalog, environment).await
         });
-        let running = running.expect("the simulated peer starts");
-        let (view, cluster) = (running.view().clone(), running.cluster().clone());
-        let process =
-            Process { state: ProcessState::Running(Box::new(running)), view, cluster, is_starved: false, runtime };
+        let process = Process {
+            state: ProcessState::Running(Box::new(running.clone())),
+            peer: running,
+            is_starved: false,
+            runtime,
+        };
         self.slots[peer].process = Some(process);
     }
 

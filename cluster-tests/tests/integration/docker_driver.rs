@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use cluster_tests::docker::{self, Engine};
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_for, wait_until};
-use evenkeel::driver::{
+use evenkeel::model::{ClusterId, NodeId, PlanId, Term};
+use evenkeel_driver::{
     ContainerOwner, Docker, DockerSettings, Driver, DriverAction, Effect, EffectNode, EffectResult, EffectServer,
     NodeUsage, PublishMode,
 };
-use evenkeel::model::{ClusterId, NodeId, PlanId, Term};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, UnixStream};
 use tokio::task::JoinSet;

@@ -1,5 +1,5 @@
-//! The same request gets the same result, whether the client and the node use HTTP/1.1 or HTTP/2. The node for HTTP/2 is
-//! a second peer in front of the one for HTTP/1.1. `bad_answers.rs` has the malformed responses.
+//! The same request gets the same result, whether the client and the node use HTTP/1.1 or HTTP/2. The node for HTTP/2
+//! is a second peer in front of the one for HTTP/1.1. `bad_answers.rs` has the malformed responses.
 
 use std::net::SocketAddr;
 

@@ -12,36 +12,38 @@ use super::layering::{Token, module_of, tokens_of};
 const ITEMS_MAX: usize = 30;
 
 /// First names of paths to the crates of this project. `self` and `super` are replaced by `crate`.
-const CRATES: [&str; 5] = ["crate", "evenkeel", "evenkeel_control", "evenkeel_core", "evenkeel_proxy"];
+const CRATES: [&str; 7] =
+    ["crate", "evenkeel", "evenkeel_cluster", "evenkeel_driver", "evenkeel_control", "evenkeel_core", "evenkeel_proxy"];
 
 /// An import: `use path as name`.
-struct Import {
+pub(super) struct Import {
     /// The path, split at `::`.
-    path: Vec<String>,
+    pub(super) path: Vec<String>,
     /// The name in the importing file; `*` for all items of a module.
-    name: String,
-    is_reexport: bool,
+    pub(super) name: String,
+    pub(super) is_reexport: bool,
 }
 
 /// The names and paths that a file contains.
 #[derive(Default)]
-struct References {
+pub(super) struct References {
     /// The module of the file.
-    module: Vec<String>,
+    pub(super) module: Vec<String>,
     /// The modules that it declares: with `mod x;`, and with `mod x { ... }`.
-    child_modules: BTreeSet<String>,
+    pub(super) child_modules: BTreeSet<String>,
     inline_modules: BTreeSet<String>,
-    imports: Vec<Import>,
+    pub(super) imports: Vec<Import>,
     /// Paths outside of imports, such as `crate::sys::now` or `PoolName::new`.
-    paths: Vec<Vec<String>>,
+    pub(super) paths: Vec<Vec<String>>,
     /// Single names outside of imports.
-    names: BTreeSet<String>,
+    pub(super) names: BTreeSet<String>,
 }
 
 impl References {
     /// Finds all references in a file. `file` is its path below `src/`.
-    fn find(file: &str, text: &str) -> Self {
-        let in_crate = ["control/", "core/", "proxy/"].iter().find_map(|folder| file.strip_prefix(folder));
+    pub(super) fn find(file: &str, text: &str) -> Self {
+        let in_crate =
+            ["cluster/", "control/", "core/", "driver/", "proxy/"].iter().find_map(|folder| file.strip_prefix(folder));
         let module = module_of(in_crate.unwrap_or(file));
         let mut references = Self { module: module.clone(), ..Self::default() };
         let tokens = tokens_of(text);

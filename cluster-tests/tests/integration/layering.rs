@@ -1,37 +1,51 @@
 //! Checks the rules for imports in `docs/internals/layout.md`: modules import only lower layers, never another folder
-//! of the same layer, and only actors use ractor.
+//! of the same layer, and only supervision uses ractor.
 //!
 //! Reads the paths in `src/` as text: `crate::x`, `crate::{x, y}`, and `super::super` if it leaves its folder. Ignores
 //! comments and strings. Unit tests follow the same rules.
+//!
+//! The submodules check the size of folders and of circles of imports.
+
+mod circles;
+mod folder_sizes;
 
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The folders of `src/` by layer. A module may import lower layers and its own folder.
+/// The modules of all crates by layer. A module may import lower layers and its own folder.
 const LAYERS: &[(u8, &[&str])] = &[
-    (11, &["cli"]),
-    (10, &["config"]),
-    (9, &["api", "dashboard"]),
-    (8, &["peer"]),
-    (7, &["alert", "dns", "failover", "health", "history", "proxy", "speed_test"]),
-    (6, &["catalog"]),
-    (5, &["driver", "election", "gossip", "probe", "view"]),
-    (4, &["link"]),
+    (TOP, &["cli"]),
+    (14, &["config"]),
+    (13, &["api", "dashboard"]),
+    (12, &["peer"]),
+    (PARTS, &["proxy"]),
+    (10, &["speed_test"]),
+    (9, &["containers"]),
+    (8, &["failover", "health"]),
+    (7, &["drains", "history", "problems", "rebalance", "saved", "secrets", "view_part"]),
+    (CLUSTER, &["catalog", "context", "election", "gossip", "part", "state", "supervise"]),
+    (5, &["driver", "link"]),
+    (4, &["probe", "readiness", "view"]),
     (3, &["balance", "http_client", "rate_limit", "report", "route"]),
-    (2, &["geo", "sys", "telemetry", "tls", "wire"]),
+    (2, &["geo", "keys", "sys", "telemetry", "tls", "wire"]),
     (1, &["model"]),
     (0, &["settings"]),
 ];
 
-/// The layer of the files in the root of the crate, such as `lib.rs` and `main.rs`.
-const TOP: u8 = 11;
+/// The layer of the files in the root of a crate, such as `lib.rs` and `main.rs`.
+const TOP: u8 = 15;
 
-/// The files in the root of the crate. They may import every folder.
-const TOP_FILES: &[&str] =
-    &["fuzzing.rs", "gossip_events.rs", "health_events.rs", "lib.rs", "main.rs", "schema.rs", "start.rs"];
+/// The layer of every folder of `src/control/` that is not in [`LAYERS`], so that a new part needs no entry there.
+const PARTS: u8 = 11;
 
-/// Folders with pure logic, which use no async runtime except in `actor.rs`.
+/// The only layer whose modules may import each other: its parts read the state, which has a value of each of them.
+const CLUSTER: u8 = 6;
+
+/// The files in the root of a crate that may import every folder.
+const TOP_FILES: &[&str] = &["fuzzing.rs", "lib.rs", "main.rs", "schema.rs", "start.rs"];
+
+/// Folders with pure logic, which use no async runtime except in `part.rs` and `part/`.
 const RUNTIME_FREE: &[&str] = &[
     "balance",
     "catalog",
@@ -39,6 +53,7 @@ const RUNTIME_FREE: &[&str] = &[
     "election",
     "failover",
     "model",
+    "problems",
     "rate_limit",
     "report",
     "route",
@@ -47,20 +62,26 @@ const RUNTIME_FREE: &[&str] = &[
     "wire",
 ];
 
-/// Files in these folders that may use the runtime, because they wait for actors.
+/// Other files in these folders that may use the runtime, because they wait for a part.
 const RUNTIME_ALLOWED: &[&str] = &[
+    "catalog/file.rs",
     "catalog/handle.rs",
     "catalog/handle/electors.rs",
+    "catalog/handle/leader_calls.rs",
     "catalog/handle/versions.rs",
+    "election/founding.rs",
     "failover/handle.rs",
     "failover/effect_runner.rs",
+    "view/cell.rs",
 ];
 
-/// The only file besides each `actor.rs` that may use ractor.
-const SUPERVISOR: &str = "peer/supervise.rs";
+/// The only files that may use ractor.
+const ACTORS: &[&str] = &["api/actor.rs", "supervise/mod.rs", "supervise/task.rs"];
 
 fn layer_of(folder: &str) -> Option<u8> {
-    LAYERS.iter().find(|(_, folders)| folders.contains(&folder)).map(|(layer, _)| *layer)
+    let listed = LAYERS.iter().find(|(_, folders)| folders.contains(&folder)).map(|(layer, _)| *layer);
+    let control = Path::new(env!("CARGO_MANIFEST_DIR")).join("../src/control");
+    listed.or_else(|| control.join(folder).is_dir().then_some(PARTS))
 }
 
 /// Lists the violations in a file. `file` is its path below `src/`.
@@ -68,6 +89,7 @@ fn violations_of(file: &str, text: &str) -> Vec<String> {
     let folder = match file.split_once('/') {
         Some((folder, _)) => folder,
         None if TOP_FILES.contains(&file) => "",
+        None if layer_of(file.trim_end_matches(".rs")).is_some() => file.trim_end_matches(".rs"),
         None => return vec![format!("src/{file}: only {} lie outside of a folder", TOP_FILES.join(", "))],
     };
     let Some(layer) = (if folder.is_empty() { Some(TOP) } else { layer_of(folder) }) else {
@@ -82,7 +104,7 @@ fn violations_of(file: &str, text: &str) -> Vec<String> {
             continue;
         }
         match layer_of(&target) {
-            Some(lower) if lower < layer || folder.is_empty() => {}
+            Some(lower) if lower < layer || folder.is_empty() || (lower, layer) == (CLUSTER, CLUSTER) => {}
             Some(same) if same == layer => {
                 violations
                     .push(format!("src/{file}:{line}: {folder}/ names its sibling {target}/, both of layer {layer}"));
@@ -91,8 +113,8 @@ fn violations_of(file: &str, text: &str) -> Vec<String> {
                 violations
                     .push(format!("src/{file}:{line}: {folder}/ of layer {layer} names {target}/ of layer {upper}"));
             }
-            // An item of lib.rs itself, or a module of `proxy/`, which is a crate of its own.
-            None if layer == TOP || folder == "proxy" => {}
+            // An item of lib.rs itself, or a module of `driver/` or `proxy/`, which are crates of their own.
+            None if layer == TOP || matches!(folder, "driver" | "proxy") => {}
             None => {
                 violations
                     .push(format!("src/{file}:{line}: {folder}/ of layer {layer} names crate::{target}, of the top"));
@@ -102,10 +124,11 @@ fn violations_of(file: &str, text: &str) -> Vec<String> {
 
     let name = file.rsplit('/').next().unwrap_or(file);
     for Token { line, word } in &tokens {
-        if *word == "ractor" && name != "actor.rs" && file != SUPERVISOR {
-            violations.push(format!("src/{file}:{line}: names ractor, which is for actor.rs and {SUPERVISOR}"));
+        if *word == "ractor" && !ACTORS.contains(&file) {
+            violations
+                .push(format!("src/{file}:{line}: names ractor, which is for supervision; implement `Part` instead"));
         }
-        let is_edge = name == "actor.rs" || file.contains("/actor/") || RUNTIME_ALLOWED.contains(&file);
+        let is_edge = name == "part.rs" || file.contains("/part/") || RUNTIME_ALLOWED.contains(&file);
         if *word == "tokio" && !is_edge && RUNTIME_FREE.contains(&folder) {
             violations.push(format!("src/{file}:{line}: names tokio, and {folder}/ decides without a runtime"));
         }
@@ -340,7 +363,7 @@ fn modules_import_only_lower_layers() {
             continue;
         }
         // All crates have the same layers.
-        let in_crate = ["control/", "core/"].iter().find_map(|folder| file.strip_prefix(folder));
+        let in_crate = ["cluster/", "control/", "core/"].iter().find_map(|folder| file.strip_prefix(folder));
         let file = in_crate.unwrap_or(&file).to_owned();
         let text = fs::read_to_string(&path).unwrap();
         imports += imports_of(&module_of(&file), &tokens_of(&text)).len();
@@ -356,17 +379,17 @@ fn imports_of_higher_and_sibling_modules_are_found() {
         (
             "balance/node_activity.rs",
             "use crate::peer::Handles;",
-            "src/balance/node_activity.rs:1: balance/ of layer 3 names peer/ of layer 8",
+            "src/balance/node_activity.rs:1: balance/ of layer 3 names peer/ of layer 12",
         ),
         (
-            "health/actor.rs",
+            "alert/notifier.rs",
             "\nuse crate::proxy::Counts;",
-            "src/health/actor.rs:2: health/ names its sibling proxy/, both of layer 7",
+            "src/alert/notifier.rs:2: alert/ names its sibling proxy/, both of layer 11",
         ),
         (
             "view/mod.rs",
             "use crate::{\n    model::{Pool, Node},\n    probe::tcp,\n};",
-            "src/view/mod.rs:3: view/ names its sibling probe/, both of layer 5",
+            "src/view/mod.rs:3: view/ names its sibling probe/, both of layer 4",
         ),
         (
             "model/id.rs",
@@ -399,7 +422,7 @@ fn imports_of_higher_and_sibling_modules_are_found() {
         (
             "proxy/http/exchange.rs",
             "use super::super::super::api::X;",
-            "src/proxy/http/exchange.rs:1: proxy/ of layer 7 names api/ of layer 9",
+            "src/proxy/http/exchange.rs:1: proxy/ of layer 11 names api/ of layer 13",
         ),
         (
             "tls/mod.rs",
@@ -409,7 +432,7 @@ fn imports_of_higher_and_sibling_modules_are_found() {
         (
             "tls/mod.rs",
             "macro_rules! m { () => { $crate::api::f() } }",
-            "src/tls/mod.rs:1: tls/ of layer 2 names api/ of layer 9",
+            "src/tls/mod.rs:1: tls/ of layer 2 names api/ of layer 13",
         ),
         (
             "model/id.rs",
@@ -451,8 +474,7 @@ fn unknown_folders_and_files_are_found() {
     assert_eq!(violations_of("utils/mod.rs", ""), ["src/utils/mod.rs: utils/ has no layer; it is not in the table"]);
     assert_eq!(
         violations_of("errors.rs", ""),
-        ["src/errors.rs: only fuzzing.rs, gossip_events.rs, health_events.rs, lib.rs, main.rs, \
-             schema.rs, start.rs lie outside of a folder"]
+        ["src/errors.rs: only fuzzing.rs, lib.rs, main.rs, schema.rs, start.rs lie outside of a folder"]
     );
 }
 
@@ -462,9 +484,9 @@ fn forbidden_uses_of_ractor_and_tokio_are_found() {
         (
             "peer/wiring.rs",
             "use ractor::Actor;",
-            "src/peer/wiring.rs:1: names ractor, which is for actor.rs and peer/supervise.rs",
+            "src/peer/wiring.rs:1: names ractor, which is for supervision; implement `Part` instead",
         ),
-        ("lib.rs", "pub use ractor;", "src/lib.rs:1: names ractor, which is for actor.rs and peer/supervise.rs"),
+        ("lib.rs", "pub use ractor;", "src/lib.rs:1: names ractor, which is for supervision; implement `Part` instead"),
         (
             "balance/queue.rs",
             "use tokio::sync::Notify;",
@@ -479,8 +501,8 @@ fn forbidden_uses_of_ractor_and_tokio_are_found() {
         assert_eq!(violations_of(file, text), [violation]);
     }
     for (file, text) in [
-        ("view/actor.rs", "use ractor::Actor; use tokio::sync::mpsc;"),
-        ("peer/supervise.rs", "use ractor::ActorRef;"),
+        ("failover/part.rs", "use tokio::sync::mpsc;"),
+        ("supervise/mod.rs", "use ractor::ActorRef;"),
         ("sys/dns.rs", "use tokio::net::UdpSocket;"),
         ("view/pick.rs", "// no tokio, no ractor"),
     ] {

@@ -1,4 +1,4 @@
-//! Checks that the links in the documentation to files of this repository are valid.
+//! Checks that the links in the documentation to files and headings of this repository are valid.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -34,18 +34,30 @@ fn link_targets(text: &str) -> Vec<String> {
 fn broken_links(file: &Path, text: &str) -> Vec<String> {
     let folder = file.parent().expect("a file has a folder");
     let check = |target: String| {
-        let path = target.split('#').next().unwrap_or_default();
-        let is_outside = path.contains("://") || path.starts_with("mailto:");
-        if path.is_empty() || is_outside {
+        let (path, heading) = target.split_once('#').unwrap_or((&target, ""));
+        if path.contains("://") || path.starts_with("mailto:") {
             return None;
         }
-        let exists = !path.starts_with('/') && folder.join(path).exists();
-        (!exists).then(|| format!("{}: no such file: {target}", file.display()))
+        let linked = if path.is_empty() { file.to_owned() } else { folder.join(path) };
+        if path.starts_with('/') || !linked.exists() {
+            return Some(format!("{}: no such file: {target}", file.display()));
+        }
+        let is_document = linked.extension().is_some_and(|extension| extension == "md");
+        let has_heading = |text: String| text.lines().any(|line| line.starts_with('#') && anchor(line) == heading);
+        let is_missing = is_document && !heading.is_empty() && !fs::read_to_string(linked).is_ok_and(has_heading);
+        is_missing.then(|| format!("{}: no such heading: {target}", file.display()))
     };
     link_targets(text).into_iter().filter_map(check).collect()
 }
 
-fn documents_below(folder: &Path, found: &mut Vec<PathBuf>) {
+/// Returns the anchor that GitHub gives to a heading.
+fn anchor(heading: &str) -> String {
+    let kept = heading.trim_start_matches('#').trim().to_lowercase();
+    let kept = kept.chars().filter(|c| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_'));
+    kept.map(|c| if c == ' ' { '-' } else { c }).collect()
+}
+
+pub(crate) fn documents_below(folder: &Path, found: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(folder).expect("a folder of this repository") {
         let path = entry.expect("an entry").path();
         if path.is_dir() {
@@ -86,5 +98,8 @@ fn links_are_found_outside_of_code() {
     let here = Path::new(env!("CARGO_MANIFEST_DIR")).join("Cargo.toml");
     let good = "[a](Cargo.toml) [b](src/lib.rs#top) [c](..) [d](#x) [e](https://example.com/none)";
     assert_eq!(broken_links(&here, good), [""; 0]);
-    assert_eq!(broken_links(&here, "[a](none.md) [b](/etc/passwd) [c](src/none.rs#top)").len(), 3);
+    assert_eq!(
+        broken_links(&here, "[a](none.md) [b](/etc/passwd) [c](src/none.rs#top) [d](../README.md#none)").len(),
+        4
+    );
 }

@@ -77,28 +77,30 @@ const FIELDS: [&str; 8] = [
     "x-xss-protection",
 ];
 
-/// Differences that `docs/recipes` describes: example, listener, and response field.
-const DESCRIBED: [(&str, &str, &str); 2] =
-    [("001-nginx.toml", "http", "strict-transport-security"), ("002-haproxy.toml", "https", "cache-control")];
+/// Differences that the manual describes: example, listener, and response field.
+const DESCRIBED: [(&str, &str, &str); 2] = [
+    ("nginx-app-with-api.toml", "http", "strict-transport-security"),
+    ("haproxy-web-app.toml", "https", "cache-control"),
+];
 
 /// Examples, and the lines of the complete files that they replace, without comments and blank lines. The files in
 /// `originals` have other lengths, because they are adapted to [`compare`].
 ///
-/// `001-nginx-health-check.toml` and `002-nginx-status.toml` replace only fragments, of 26 and 10 lines, which do not
+/// `nginx-fallback.toml` and `nginx-status.toml` replace only fragments, of 26 and 10 lines, which do not
 /// run by themselves. The examples `000` and `003` replace programs that have no configuration file.
 const ORIGINAL_LINES: [(&str, usize); 12] = [
-    ("001-haproxy.toml", 87),
-    ("001-nginx-lua.toml", 56),
-    ("001-nginx.toml", 76),
-    ("002-alb.toml", 35),
-    ("002-haproxy.toml", 83),
-    ("002-nginx.toml", 93),
-    ("004-dns.toml", 32),
-    ("004-haproxy.toml", 40),
-    ("004-kubernetes.toml", 57),
-    ("004-nginx-api.toml", 38),
-    ("004-nginx.toml", 49),
-    ("004-postgresql.toml", 79),
+    ("haproxy-app-with-api.toml", 87),
+    ("nginx-lua-sessions.toml", 56),
+    ("nginx-app-with-api.toml", 76),
+    ("aws-alb.toml", 35),
+    ("haproxy-web-app.toml", 83),
+    ("nginx-web-app.toml", 93),
+    ("mqtt-dns.toml", 32),
+    ("haproxy-mqtt.toml", 40),
+    ("kubernetes-ingress.toml", 57),
+    ("nginx-api.toml", 38),
+    ("nginx-mqtt.toml", 49),
+    ("postgresql.toml", 79),
 ];
 
 /// Starts the program that an example replaces, with listeners at these addresses.
@@ -192,9 +194,9 @@ fn compare(name: &str, apps: &[WebApp; 3]) -> Option<Vec<String>> {
         };
         example = example.node(&address, apps[kind].address());
     }
-    if name.starts_with("001-nginx.") {
+    if name == "nginx-app-with-api.toml" {
         example = example.put("burst = 11", "burst = 11000").put("burst = 21", "burst = 21000");
-    } else if name.starts_with("001-haproxy") {
+    } else if name == "haproxy-app-with-api.toml" {
         example = example.put("burst = 20", "burst = 20000");
     }
     let [http, https] = [ports::free(), ports::free()];
@@ -208,7 +210,11 @@ fn compare(name: &str, apps: &[WebApp; 3]) -> Option<Vec<String>> {
     }
     let running = start(&configuration, http, https)?;
 
-    let host = if name.starts_with("001") { "sysmanage.example.com" } else { "syncapp.example.com" };
+    let host = if name.contains("app-with-api") || name.contains("fallback") {
+        "sysmanage.example.com"
+    } else {
+        "syncapp.example.com"
+    };
     let tls = machine.authority.client(host);
     let mut differences = Vec::new();
     for (listener, original) in [("http", http), ("https", https)] {
@@ -261,12 +267,12 @@ fn examples_answer_like_the_configurations_that_they_replace() {
     let Some(apps) = WebApp::start_each(["app", "web", "static"]) else { return };
     let mut differences = String::new();
     for name in [
-        "001-nginx.toml",
-        "001-nginx-health-check.toml",
-        "001-haproxy.toml",
-        "002-nginx.toml",
-        "002-haproxy.toml",
-        "004-nginx-api.toml",
+        "nginx-app-with-api.toml",
+        "nginx-fallback.toml",
+        "haproxy-app-with-api.toml",
+        "nginx-web-app.toml",
+        "haproxy-web-app.toml",
+        "nginx-api.toml",
     ] {
         let Some(found) = compare(name, &apps) else { continue };
         for difference in found {

@@ -1,6 +1,6 @@
 //! Tests of `deploy/examples`, whose files replace configurations of other load balancers.
 //!
-//! `evenkeel check` accepts each file, a page of `docs/recipes` describes it, and with real servers it behaves like the
+//! `evenkeel check` accepts each file, and with real servers it behaves like the
 //! configuration that it replaces.
 
 use std::collections::BTreeSet;
@@ -27,8 +27,6 @@ use cluster_tests::websocket::WebSocket;
 use cluster_tests::{need, ports};
 use rustix::process::Signal;
 use serde_json::Value;
-
-const RECIPES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/recipes");
 
 /// The most requests that a test sends until a rate limit rejects one.
 const BURST_REQUESTS_MAX: usize = 200;
@@ -89,8 +87,9 @@ fn check_accepts_every_example() {
         let file = example.write();
         let result = evenkeel(&["check", file.to_str().expect("a plain path")], &[]);
         let output = format!("{}{}", result.out, result.err);
-        // Machines without a syslog server have no such socket.
-        let warnings = output.lines().filter(|line| line.contains("warning") && !line.contains("no socket /dev/log"));
+        // Machines without a syslog server have no such socket, and none has the addresses for documentation.
+        let is_expected = |line: &str| line.contains("no socket /dev/log") || line.contains("the address 203.0.113.");
+        let warnings = output.lines().filter(|line| line.contains("warning") && !is_expected(line));
         if !result.status.success() || warnings.count() > 0 {
             faults.push_str(&output);
         }
@@ -99,45 +98,10 @@ fn check_accepts_every_example() {
 }
 
 #[test]
-fn recipes_link_to_every_example_and_have_no_broken_links() {
-    let mut linked = BTreeSet::new();
-    let index = fs::read_to_string(Path::new(RECIPES).join("README.md")).unwrap();
-    for entry in fs::read_dir(RECIPES).unwrap() {
-        let file = entry.unwrap().path();
-        let text = fs::read_to_string(&file).unwrap();
-        for link in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
-            let (path, heading) = link.split_once('#').unwrap_or((link, ""));
-            let target = file.parent().unwrap().join(path);
-            assert!(target.exists(), "{}: {link}", file.display());
-            if !heading.is_empty() {
-                let has = |line: &str| line.starts_with('#') && anchor(line) == heading;
-                assert!(fs::read_to_string(&target).unwrap().lines().any(has), "{}: {link}", file.display());
-            }
-            if let Some(example) = path.strip_prefix("../../deploy/examples/")
-                && index.contains(example)
-            {
-                linked.insert((example.to_owned(), file.file_name().unwrap().to_owned()));
-            }
-        }
-    }
-    for name in Example::names() {
-        let pages = linked.iter().filter(|(example, _)| *example == name).count();
-        assert!(pages >= 2, "{name} is linked from {pages} pages, not from the index and a recipe");
-    }
-}
-
-/// Returns the anchor that GitHub gives to a heading.
-fn anchor(heading: &str) -> String {
-    let kept = heading.trim_start_matches('#').trim().to_lowercase();
-    let kept = kept.chars().filter(|c| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_'));
-    kept.map(|c| if c == ' ' { '-' } else { c }).collect()
-}
-
-#[test]
 fn example_000_replaces_a_failed_exit_within_its_country() {
     let Some(engine) = Engine::here() else { return };
     let servers = ["us5063", "us5070", "jp210", "jp211"].map(TestNode::start);
-    let mut example = Example::of("000-vpn-exits.toml")
+    let mut example = Example::of("vpn-exits.toml")
         .put(
             "image = \"vpn-exit:1\"",
             &format!(
@@ -183,7 +147,7 @@ fn example_000_replaces_a_failed_exit_within_its_country() {
 #[test]
 fn example_003_fails_over_between_regions_except_for_european_data() {
     let (us, mut eu) = (NodeProcess::start("us"), NodeProcess::start("eu"));
-    let example = Example::of("003-regions.toml").put("interval = \"30s\"", "interval = \"250ms\", fall = 1, rise = 1");
+    let example = Example::of("regions.toml").put("interval = \"30s\"", "interval = \"250ms\", fall = 1, rise = 1");
     let example = example.node("https://us.example.com", us.address()).node("https://eu.example.com", eu.address());
     let Running { peer, machine: _machine } = example.start();
     let address = peer.listener("web");
@@ -222,7 +186,7 @@ fn example_003_uses_every_address_of_an_endpoint() {
     let (_servers, ips, port) = start_at_one_port(&["us", "eu-a", "eu-b"]);
     dns.set("us.example.com", ips[0], 1);
     dns.set_all("eu.example.com", &ips[1..], 1);
-    let example = Example::of("003-regions.toml")
+    let example = Example::of("regions.toml")
         .put("0.0.0.0:8000", "127.0.0.1:0")
         .put("https://us.example.com", &format!("us.example.com:{port}"))
         .put("https://eu.example.com", &format!("eu.example.com:{port}"));
@@ -235,7 +199,7 @@ fn example_003_uses_every_address_of_an_endpoint() {
 
 /// Starts the example for the nginx.conf of 001, with three apps and a backup.
 fn sysmanage(apps: &[WebApp; 4]) -> Running {
-    let mut example = Example::of("001-nginx.toml");
+    let mut example = Example::of("nginx-app-with-api.toml");
     for (at, app) in apps.iter().enumerate() {
         example = example.node(&format!("10.0.1.1{at}:8000"), app.address());
     }
@@ -316,7 +280,7 @@ fn example_001_nginx_fails_over_and_uses_the_backup_last() {
 #[test]
 fn example_001_health_check_fails_over_from_unhealthy_apps() {
     let Some(mut apps) = WebApp::start_each(["a", "b", "c", "d"]) else { return };
-    let mut example = Example::of("001-nginx-health-check.toml");
+    let mut example = Example::of("nginx-fallback.toml");
     for (at, app) in apps.iter().enumerate() {
         example = example.node(&format!("10.0.1.1{at}:8000"), app.address());
     }
@@ -337,7 +301,7 @@ fn example_001_health_check_fails_over_from_unhealthy_apps() {
 #[test]
 fn example_001_lua_spreads_sessions_and_keeps_them_sticky() {
     let Some(apps) = WebApp::start_each(["a", "b", "c"]) else { return };
-    let mut example = Example::of("001-nginx-lua.toml");
+    let mut example = Example::of("nginx-lua-sessions.toml");
     for (at, app) in apps.iter().enumerate() {
         example = example.node(&format!("10.0.1.1{at}:8000"), app.address());
     }
@@ -382,7 +346,7 @@ fn example_001_haproxy_redirects_to_https_and_selects_the_backend() {
     let syslog = UdpSocket::bind("127.0.0.1:0").unwrap();
     syslog.set_read_timeout(Some(SILENCE_MAX)).unwrap();
     let example = || {
-        let mut example = Example::of("001-haproxy.toml");
+        let mut example = Example::of("haproxy-app-with-api.toml");
         for (at, app) in api.iter().enumerate() {
             example = example.node(&format!("10.0.1.1{at}:8000"), app.address());
         }
@@ -435,7 +399,7 @@ fn example_001_haproxy_redirects_to_https_and_selects_the_backend() {
 #[test]
 fn example_002_nginx_redirects_compresses_and_keeps_clients_sticky() {
     let Some(mut apps) = WebApp::start_each(["a", "b", "c", "d"]) else { return };
-    let mut example = Example::of("002-nginx.toml");
+    let mut example = Example::of("nginx-web-app.toml");
     for (at, app) in apps.iter().enumerate() {
         example = example.node(&format!("10.0.1.{}:8000", at + 1), app.address());
     }
@@ -476,6 +440,9 @@ fn example_002_nginx_redirects_compresses_and_keeps_clients_sticky() {
     assert_eq!(WebSocket::open(connect(), "/live", "").exchange_text("x"), format!("{}: x", first.first().unwrap()));
     let at = apps.iter().position(|app| first.contains(app.name())).unwrap();
     apps[at].kill();
+    assert!(nodes_used().is_disjoint(&first));
+    // The table of hashes changes with the verdict, which may move the client once more.
+    wait_until("the app to be down", || state(&peer, &node_id("backend", apps[at].address())).contains("\"down\""));
     let second = nodes_used();
     assert!(second.len() == 1 && second != first && !second.contains("d"), "{second:?}");
     apps[..3].iter_mut().for_each(WebApp::kill);
@@ -486,7 +453,7 @@ fn example_002_nginx_redirects_compresses_and_keeps_clients_sticky() {
 fn example_002_status_serves_only_metrics_and_only_to_allowed_clients() {
     let Some(curl) = need::program("curl") else { return };
     let api = ports::free();
-    let example = Example::of("002-nginx-status.toml").put("127.0.0.1:8090", &api.to_string());
+    let example = Example::of("nginx-status.toml").put("127.0.0.1:8090", &api.to_string());
     let Running { peer, machine: _machine } = example.start();
     let address = peer.listener("status");
     let metrics = RawClient::connect(address).get("/metrics");
@@ -514,7 +481,7 @@ fn example_002_haproxy_keeps_sessions_by_cookie_and_has_error_pages() {
     let syslog = UnixDatagram::bind(&socket).unwrap();
     syslog.set_read_timeout(Some(SILENCE_MAX)).unwrap();
     let mut example =
-        Example::of("002-haproxy.toml").put("\"syslog\"", &format!("\"syslog:unix:{}\"", socket.display()));
+        Example::of("haproxy-web-app.toml").put("\"syslog\"", &format!("\"syslog:unix:{}\"", socket.display()));
     for (at, app) in apps.iter().enumerate() {
         example = example.node(&format!("10.0.1.{}:8000", at + 1), app.address());
     }
@@ -566,7 +533,7 @@ fn example_002_haproxy_keeps_sessions_by_cookie_and_has_error_pages() {
 #[test]
 fn example_002_alb_balances_over_targets_and_drains_one() {
     let Some(apps) = WebApp::start_each(["a", "b"]) else { return };
-    let example = Example::of("002-alb.toml").node("10.0.1.1:8000", apps[0].address());
+    let example = Example::of("aws-alb.toml").node("10.0.1.1:8000", apps[0].address());
     let Running { peer, machine } = example.node("10.0.1.2:8000", apps[1].address()).start();
     let redirect = RawClient::connect(peer.listener("http")).get("/a?b=c");
     assert_eq!((redirect.status, redirect.field("location")), (301, Some("https://test/a?b=c")));
@@ -599,7 +566,7 @@ fn brokers(name: &str, mqtt: [SocketAddr; 3], websockets: [SocketAddr; 3]) -> Ru
         r#"nodes = ["mosquitto-1:9001", "mosquitto-2:9001", "mosquitto-3:9001"]"#,
         &format!("node = [{}]", websocket_nodes.join(", ")),
     );
-    if name == "004-nginx.toml" {
+    if name == "nginx-mqtt.toml" {
         example = example.put("127.0.0.1:8090", "127.0.0.1:0");
     }
     example.start()
@@ -653,7 +620,7 @@ fn example_004_nginx_keeps_mqtt_clients_sticky_and_idle_ones_connected() {
     };
     let (mqtt, websockets) =
         ([&one, &two, &three].map(Mosquitto::address), [&one, &two, &three].map(Mosquitto::websockets));
-    let Running { peer, machine: _machine } = brokers("004-nginx.toml", mqtt, websockets);
+    let Running { peer, machine: _machine } = brokers("nginx-mqtt.toml", mqtt, websockets);
     let listener = peer.listener("mqtt");
     for id in ["device-1", "device-2", "device-3", "device-4", "device-5", "device-6"] {
         assert!(publish(listener, id, id, "hello"));
@@ -688,7 +655,7 @@ fn example_004_haproxy_balances_mqtt_clients_and_fails_over() {
     let (closed_port, other_closed_port) = (ports::free(), ports::free());
     let mqtt = [one.address(), two.address(), closed_port];
     let Running { peer, machine: _machine } =
-        brokers("004-haproxy.toml", mqtt, [one.websockets(), two.websockets(), other_closed_port]);
+        brokers("haproxy-mqtt.toml", mqtt, [one.websockets(), two.websockets(), other_closed_port]);
     let listener = peer.listener("mqtt");
     let missing = node_id("mqtt", closed_port);
     wait_until("the missing broker to be marked down", || state(&peer, &missing).contains("down"));
@@ -717,7 +684,7 @@ fn example_004_haproxy_balances_mqtt_clients_and_fails_over() {
 #[test]
 fn example_004_api_routes_by_path_and_keeps_websockets_sticky() {
     let Some(mut apps) = WebApp::start_each(["a", "b", "c"]) else { return };
-    let mut example = Example::of("004-nginx-api.toml");
+    let mut example = Example::of("nginx-api.toml");
     for (at, app) in apps.iter().enumerate() {
         example = example.node(&format!("routemq-{}:8080", at + 1), app.address());
     }
@@ -754,7 +721,7 @@ fn example_004_kubernetes_uses_every_pod_of_a_service() {
     dns.set("pod.test", Ipv4Addr::LOCALHOST, 1);
     let brokers = [&one, &two].map(|broker| (0, 50, broker.address().port(), "pod.test"));
     dns.set_services(&format!("_mqtt._tcp.{service}"), &brokers, 1);
-    let example = Example::of("004-kubernetes.toml")
+    let example = Example::of("kubernetes-ingress.toml")
         .put("0.0.0.0:80\"", "127.0.0.1:0\"")
         .put("0.0.0.0:1883", "127.0.0.1:0")
         .put("local:8080", &format!("local:{port}"));
@@ -782,7 +749,7 @@ fn example_004_postgresql_writes_to_the_primary_and_reads_from_replicas() {
     let Some(primary) = Postgres::start() else { return };
     primary.create_user("evenkeel", "change-me");
     let replica = primary.replica();
-    let example = Example::of("004-postgresql.toml").node("postgresql-1:5432", primary.address());
+    let example = Example::of("postgresql.toml").node("postgresql-1:5432", primary.address());
     let example = example.node("postgresql-2:5432", replica.address()).node("postgresql-3:5432", ports::free());
     let Running { peer, machine: _machine } = example.start();
     let server_port = |listener: &str| {

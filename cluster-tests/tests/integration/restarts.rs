@@ -14,7 +14,7 @@ use cluster_tests::raw::RawClient;
 use cluster_tests::settings::{Pool, Settings};
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_until};
-use evenkeel::link::ClusterKey;
+use evenkeel_core::keys::ClusterKey;
 use rustix::process::Signal;
 use serde_json::json;
 

@@ -152,8 +152,8 @@ impl Http2Requests {
             return;
         };
         let response = client.run(async { whole(response.await?).await });
-        // The client announced that it had seen the first GOAWAY before it sent this request. The peer has not processed
-        // it, and clients send such requests again (RFC 9113, section 6.8).
+        // The client announced that it had seen the first GOAWAY before it sent this request. The peer has not
+        // processed it, and clients send such requests again (RFC 9113, section 6.8).
         if response.as_ref().is_err_and(|error| error.is_go_away() && error.reason() == Some(Reason::NO_ERROR)) {
             self.client = Http2::connect(self.to);
             self.send();

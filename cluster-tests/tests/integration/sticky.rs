@@ -8,14 +8,15 @@ use aws_lc_rs::hmac;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use cluster_tests::api::Request;
+use cluster_tests::certificates::Authority;
 use cluster_tests::cluster::{Cluster, ClusterOptions, Shape};
 use cluster_tests::node::TestNode;
 use cluster_tests::peer::Peer;
 use cluster_tests::raw::{RawClient, Response};
 use cluster_tests::settings::{Pool, Settings};
-use cluster_tests::wait::wait_until;
-use evenkeel::link::KeyRing;
+use cluster_tests::wait::{WAIT_TIMEOUT, wait_for, wait_until};
 use evenkeel::sys::now;
+use evenkeel_core::keys::KeyRing;
 use serde_json::json;
 
 const SESSIONS: usize = 60;
@@ -68,6 +69,24 @@ fn count_moves(sessions: &[Session], peers: &[SocketAddr]) -> BTreeMap<String, u
         }
     }
     moves
+}
+
+#[test]
+fn peers_with_their_own_authority_share_a_key_for_cookies() {
+    let shape = Shape { peers: 3, nodes: 3, preset: "lan", health: Some(FAST_CHECK) };
+    let pool_lines = vec!["sticky = { by = \"cookie\" }"];
+    let special = ClusterOptions { pool_lines, authority: Some(Authority::new()), ..ClusterOptions::default() };
+    let Some(mut cluster) = Cluster::start_with_options(shape, special) else { return };
+    cluster.wait_for_first_commit();
+    let traffic: Vec<SocketAddr> = (0..3).map(|peer| cluster.traffic(peer)).collect();
+    let moves = |cluster: &Cluster, sessions: &[Session]| cluster.client().within(|| count_moves(sessions, &traffic));
+    let (sessions, _) = wait_for("cookies that every peer accepts", WAIT_TIMEOUT, || {
+        let sessions: Vec<Session> = cluster.client().within(|| traffic.iter().map(|peer| begin(*peer)).collect());
+        moves(&cluster, &sessions).is_empty().then_some(sessions)
+    });
+    cluster.kill_peer(0);
+    cluster.restart_peer(0);
+    wait_until("the same key after a restart", || moves(&cluster, &sessions).is_empty());
 }
 
 #[test]

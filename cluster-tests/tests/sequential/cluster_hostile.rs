@@ -13,16 +13,16 @@ use std::time::Duration;
 
 use cluster_tests::certificates::Authority;
 use cluster_tests::cluster::{Cluster, ClusterOptions, Shape, certificate_names};
-use cluster_tests::network;
-use cluster_tests::report;
 use cluster_tests::stability::StabilityCheck;
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, pause_async, wait_until_async};
-use evenkeel::link::{
-    AuthorityFiles, Channel, ClusterKey, Inboxes, KeyRing, Link, LinkTiming, MessageTarget, PeerIdentity, Protocols,
-    QuicLink, Settings, TrustSource,
+use cluster_tests::{network, report};
+use evenkeel_cluster::link::{
+    AuthorityFiles, Channel, Inboxes, Link, LinkTiming, MessageTarget, PeerIdentity, Protocols, QuicLink, Settings,
+    TrustSource,
 };
-use evenkeel::wire::FailureHint;
+use evenkeel_cluster::wire::FailureHint;
+use evenkeel_core::keys::{ClusterKey, KeyRing};
 use fastrand::Rng;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};

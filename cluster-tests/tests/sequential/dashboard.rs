@@ -59,7 +59,7 @@ fn an_open_page_shows_dead_nodes_peers_and_leaders() {
         tab.wait_for_text("Healthy. All nodes and peers are up.");
 
         cluster.nodes[1].kill();
-        tab.wait_for_text("Node web-2 of pool web is down: connect: refused.");
+        tab.wait_for_text("is down: web-2 (connect: refused).");
         tab.wait_for_text("Degraded");
         tab.click(".problems a[href='/ui/nodes/web-2']");
         tab.wait_for_text("Health checks by peer");
@@ -197,7 +197,7 @@ fn ten_tabs_of_one_browser_stay_up_to_date() {
         cluster.nodes[0].kill();
         for tab in &tabs {
             tab.bring_to_front();
-            tab.wait_for_text("Node web-1 of pool web is down");
+            tab.wait_for_text("is down: web-1");
         }
     });
 }

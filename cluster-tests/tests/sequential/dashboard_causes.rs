@@ -50,7 +50,7 @@ fn the_cause_of_a_dead_node_is_on_the_second_page() {
     run_beside_others(|| {
         let Some(mut cluster) = start_cluster() else { return };
         cluster.kill_node(0);
-        let problem = ("node:web-1", "Node web-1 of pool web is down");
+        let problem = ("nodes_missing:web:eu", "1 of 2 nodes of pool web in eu is down: web-1");
         find_cause(&cluster, 0, problem, &["connect: refused", "Health checks by peer"]);
         // Also at a peer in another region.
         find_cause(&cluster, 2, problem, &["connect: refused"]);
@@ -67,7 +67,7 @@ fn the_load_and_the_limit_of_a_full_region_are_on_the_second_page() {
         find_cause(
             &cluster,
             1,
-            ("region-full:eu", "Region eu is full"),
+            ("region_full:eu", "Region eu is full"),
             &["The region is full: it gets", "and can serve 20\u{a0}requests/s"],
         );
         load.stop();
@@ -80,9 +80,9 @@ fn a_peer_that_is_cut_off_is_found_from_both_sides() {
         let Some(cluster) = start_cluster() else { return };
         cluster.network().cut(2, 0);
         cluster.network().cut(2, 1);
-        let problem = ("peer:p3", "Peer p3 has stopped or is unreachable");
+        let problem = ("peers_missing", "Peer p3 has stopped or is unreachable");
         find_cause(&cluster, 0, problem, &["This peer has not heard from it for"]);
         let causes = ["This peer has not heard from it for", "whether the machines reach each other"];
-        find_cause(&cluster, 2, ("peers", "This peer reaches none of the 2 others"), &causes);
+        find_cause(&cluster, 2, ("nobody_leads", "2 peers have stopped or are unreachable"), &causes);
     });
 }

@@ -87,7 +87,7 @@ fn images_of_the_manual_are_made() {
         cluster.change("/api/v1/regions/eu-central/shift", "ada", &shift);
         cluster.nodes[2].kill();
         let tab = browser.open(&cluster.page(0, "/ui/"));
-        tab.wait_for_text("Node shop-3 of pool shop is down: connect: refused.");
+        tab.wait_for_text("is down: shop-3");
         for (name, page, width, is_dark) in IMAGES {
             tab.resize(width, is_dark);
             tab.go_to(&cluster.page(0, page));

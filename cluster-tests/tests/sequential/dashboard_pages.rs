@@ -13,8 +13,11 @@ use super::dashboard_setup::{self, DashboardCluster};
 /// Text that would be markup or code if a page did not escape it.
 const MARKUP: &str = "\"><script>window.hacked=1</script><img src=x onerror=window.hacked=1>";
 
-const PAGES: [&str; 14] = [
+pub(super) const PAGES: [&str; 17] = [
     "/ui/",
+    "/ui/routes",
+    "/ui/listeners",
+    "/ui/certificates",
     "/ui/nodes",
     "/ui/nodes/web-1",
     "/ui/nodes/web-2?range=day",
@@ -97,7 +100,7 @@ fn pages_fit_every_screen_and_are_accessible() {
         let (Some(browser), Some(axe)) = (Chromium::start(), accessibility_checker()) else { return };
         let cluster = troubled_cluster();
         let tab = browser.open(&cluster.page(0, "/ui/"));
-        tab.wait_for_text("Node web-2 of pool web is down");
+        tab.wait_for_text("is down: web-2");
         let mut findings = Vec::new();
         for page in PAGES {
             tab.go_to(&cluster.page(0, page));

@@ -38,7 +38,7 @@ const ASIA: usize = 2;
 
 /// Returns the example with a short TTL. The programs of the tests are in us-east by their own address.
 fn example() -> Example {
-    Example::of("003-dns.toml")
+    Example::of("regions-dns.toml")
         .put("ttl = \"20s\"", &format!("ttl = \"{}s\"", TTL.as_secs()))
         .put("continents = [\"NA\", \"SA\"]", "continents = [\"NA\", \"SA\"]\nclients = [\"127.0.0.0/8\"]")
         .put("listen = \"0.0.0.0:80\"", "listen = \"127.0.0.1:0\"")
@@ -270,7 +270,7 @@ fn example_004_dns_names_healthy_brokers_of_the_nearest_region() {
         let hosts = ["127.1.0.1", "127.1.0.2", "127.1.0.3", "127.1.0.4"];
         let brokers = hosts.map(|host| TcpListener::bind((host, 0)).unwrap());
         let [us, eu_1, eu_2, asia] = brokers.each_ref().map(|broker| broker.local_addr().unwrap());
-        let example = Example::of("004-dns.toml")
+        let example = Example::of("mqtt-dns.toml")
             .put("type = \"mqtt\"", "type = \"tcp\", interval = \"1s\", fall = 1")
             .node("198.51.100.20:1883", us)
             .node("203.0.113.20:1883", eu_1)

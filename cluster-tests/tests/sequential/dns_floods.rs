@@ -237,8 +237,8 @@ fn random_names_need_no_memory() {
                 (0..count).map(|number| if number % 2 == 0 { random_subdomain() } else { random_domain() }),
             );
         };
-        // The first queries fill buffers that stay.
-        send(names / 5);
+        // The first queries fill buffers that stay; that takes more than 10,000 of them.
+        send(names);
         let before = procfs::resident_bytes(peer.pid());
         let mut cost = Cost::default();
         cost.add(&peer, || send(names));

@@ -19,8 +19,8 @@ fn start_peer(nodes: &[TestNode]) -> Peer {
     Peer::start(&Settings::default().serve("http", pool))
 }
 
-/// Starts a peer whose nodes get requests in turn. By default, a node that holds one request gets hardly any others at a
-/// low load.
+/// Starts a peer whose nodes get requests in turn. By default, a node that holds one request gets hardly any others at
+/// a low load.
 fn start_peer_with_round_robin(nodes: &[TestNode]) -> Peer {
     let pool = Pool::new("web").checked_fast().line("strategy = \"round_robin\"");
     Peer::start(&Settings::default().serve("http", pool.nodes(nodes.iter().map(TestNode::address))))

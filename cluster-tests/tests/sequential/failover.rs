@@ -10,12 +10,12 @@ use cluster_tests::raw::RawClient;
 use cluster_tests::report;
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_for, wait_until, wait_until_async};
-use evenkeel::driver::{DriverAction, ExecutorRequest, ExecutorResponse};
-use evenkeel::link::{
+use evenkeel::model::PeerId;
+use evenkeel_cluster::link::{
     Channel, Link, LinkState, LinkTiming, MessageTarget, PeerIdentity, Protocols, QuicLink, Settings, TrustSource,
 };
-use evenkeel::model::PeerId;
-use evenkeel::wire::{Query, QueryResponse};
+use evenkeel_cluster::wire::{Query, QueryResponse};
+use evenkeel_driver::{DriverAction, ExecutorRequest, ExecutorResponse};
 use serde_json::{Value, json};
 
 const HEALTH: &str =

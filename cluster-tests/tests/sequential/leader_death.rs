@@ -219,6 +219,11 @@ fn a_leader_in_a_minority_steps_down_and_the_majority_elects_another() {
             let region = |name: &str| format!("/api/v1/regions/{name}");
             let committed = cluster.send(majority[0], &Request::write("PUT", &region("of-the-many"), json!({})));
             assert_eq!(committed.status, 201, "{}", committed.json);
+            // Until then, the peer would ask one of them to forward the write, and could not know its outcome.
+            wait_for("the minority to miss the majority", WAIT_TIMEOUT, || {
+                let is_alive = |peer: &usize| cluster.peer_state_at(minority[0], *peer).as_deref() == Some("alive");
+                (!majority.iter().any(is_alive)).then_some(())
+            });
             let rejected = cluster.send(minority[0], &Request::write("PUT", &region("of-the-few"), json!({})));
             assert_eq!(
                 (rejected.status, &rejected.json["error"]["code"]),

@@ -12,14 +12,15 @@ use cluster_tests::raw::{End, RawClient};
 use cluster_tests::report;
 use cluster_tests::turns::{run_beside_others, run_once};
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_until};
-use evenkeel::balance::NodeActivity;
 use evenkeel::model::{
     AdminState, Catalog, Check, CheckKind, HttpCheck, Node, NodeId, Pool, RegionName, Revision, Strategy, Weight,
 };
-use evenkeel::proxy::{ConnectionPoolSettings, HttpSettings, ListenerSettings, Protocol, TcpSettings};
 use evenkeel::sys::Rng;
-use evenkeel::telemetry::log;
-use evenkeel::{RunningPeer, api, config, peer, proxy};
+use evenkeel::{RunningPeer, api, config, peer};
+use evenkeel_core::balance::NodeActivity;
+use evenkeel_core::telemetry::log;
+use evenkeel_proxy as proxy;
+use evenkeel_proxy::{ConnectionPoolSettings, HttpSettings, ListenerSettings, Protocol, TcpSettings};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
@@ -70,8 +71,10 @@ impl Peer {
                 receivers: Default::default(),
                 geo: None,
                 dns: None,
+                addresses: Vec::new(),
+                sources: Vec::new(),
                 history: None,
-                speed: evenkeel::speed_test::Settings::default(),
+                speed: evenkeel_control::speed_test::Settings::default(),
                 catalog: Catalog::default(),
                 desired: Arc::default(),
                 follow_file: false,

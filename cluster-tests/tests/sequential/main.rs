@@ -3,6 +3,9 @@
 //!
 //! [`turns`]: cluster_tests::turns
 
+mod acme_failures;
+mod acme_orders;
+mod acme_secrets;
 mod after_faults;
 mod alerts;
 mod api_partial;
@@ -18,6 +21,8 @@ mod dashboard_images;
 mod dashboard_pages;
 mod dashboard_setup;
 mod dashboard_size;
+mod dashboard_states;
+mod discovery;
 mod dns_answers;
 mod dns_floods;
 mod driver_outages;
@@ -25,6 +30,7 @@ mod exits_under_faults;
 mod failing_nodes;
 mod failover;
 mod failover_docker;
+mod floating_addresses;
 mod history;
 mod kill_loop;
 mod leader_death;
@@ -36,6 +42,7 @@ mod node_death;
 mod nothing_lost;
 mod parts;
 mod postgres_roles;
+mod problems;
 mod region_shifts;
 mod regions;
 mod speed_tests;
@@ -51,10 +58,13 @@ const TURNS: [&str; 3] = ["run_beside_others(|| {", "run_alone(|| {", "run_once(
 
 #[test]
 fn every_test_of_this_program_takes_its_turn() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/sequential");
+    let mut paths = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/sequential")];
     let mut tests = 0;
-    for entry in fs::read_dir(folder).expect("the folder of this program") {
-        let path = entry.expect("a file").path();
+    while let Some(path) = paths.pop() {
+        if let Ok(folder) = fs::read_dir(&path) {
+            paths.extend(folder.map(|entry| entry.expect("a file").path()));
+            continue;
+        }
         if path.file_name().is_some_and(|name| name == "main.rs") {
             continue;
         }

@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use cluster_tests::binary;
 use cluster_tests::loopback::Loopback;
 use cluster_tests::node::NodeProcess;
 use cluster_tests::peer::{CommandOutput, Peer, evenkeel};
-use cluster_tests::report;
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{wait_for, wait_until};
+use cluster_tests::{binary, report};
 use evenkeel::sys;
 use serde_json::Value;
 
@@ -59,7 +58,7 @@ fn missing_nodes_and_peers_are_reported_and_delay_no_command() {
 
         drop(nodes.pop());
         wait_until("all peers to report the missing node", || {
-            let reports_node = |(code, text): (_, String)| code == Some(1) && text.contains("api-3 (down)");
+            let reports_node = |(code, text): (_, String)| code == Some(1) && text.contains("is down: api-3 (");
             peers.iter().all(|peer| reports_node(health(peer)))
         });
         assert_eq!(peers[0].get("/health").status, 200, "the peer itself is healthy");
@@ -82,5 +81,22 @@ fn missing_nodes_and_peers_are_reported_and_delay_no_command() {
         let undrained = evenkeel(&["undrain", "api-1", "--api", &peers[0].api().to_string()], &[]);
         assert!(undrained.out.starts_with("Node api-1 is no longer draining"), "{}{}", undrained.out, undrained.err);
         drain_without(&dead_id, &peers[0], "after all peers noticed the missing peer");
+    });
+}
+
+#[test]
+fn a_peer_that_stops_without_delay_is_not_taken_for_lost() {
+    run_beside_others(|| {
+        let (loopback, program) = (Loopback::new(3), binary::evenkeel());
+        let mut peers = loopback.start(&[&program, &program, &program], "[api]\nlisten = \"127.0.0.1:0\"\n");
+        wait_until("all peers to be healthy", || peers.iter().all(|peer| health(peer).0 == Some(0)));
+        assert!(peers[2].process().terminate().success());
+        let count =
+            |kind: &str| peers[0].json(&format!("/api/v1/events?kind={kind}"))["items"].as_array().map(Vec::len);
+        wait_until("the other peers to know that it is gone", || {
+            peers[..2].iter().all(|peer| peer.json("/api/v1/nodes")["missing_peers"][0] == loopback.id(2))
+        });
+        wait_until("the event about the shutdown", || count("peer_stopped") == Some(1));
+        assert_eq!(count("peer_lost"), Some(0));
     });
 }

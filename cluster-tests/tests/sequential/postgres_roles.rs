@@ -12,8 +12,8 @@ use cluster_tests::report;
 use cluster_tests::settings::{Pool, Settings};
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_for, wait_until};
-use evenkeel::link::ClusterKey;
 use evenkeel::sys;
+use evenkeel_core::keys::ClusterKey;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -283,7 +283,7 @@ fn a_pool_without_a_primary_raises_an_alert_until_a_replica_is_promoted() {
         report::figure("time from the death of the primary to the alert (down_for 1 s)", format!("{took:?}"));
         assert_eq!((&raised["pool"], &raised["level"]), (&"db".into(), &"critical".into()), "{raised}");
         let summary = raised["summary"].as_str().expect("a text");
-        assert!(summary.starts_with("pool db has no primary since 2"), "{summary}");
+        assert!(summary.starts_with("Pool db has no primary since 2"), "{summary}");
 
         replica.promote();
         wait_for("the end of the alert", 2 * WAIT_TIMEOUT, || alert().is_none().then_some(()));

@@ -11,12 +11,14 @@ use cluster_tests::peer::Peer;
 use cluster_tests::report;
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_for, wait_until};
-use evenkeel::catalog::JsonObject;
-use evenkeel::election::Founders;
-use evenkeel::gossip::Seed;
-use evenkeel::link::{Channel, Link, MessageTarget, Protocols, TrustSource};
 use evenkeel::model::{Catalog, PeerId, RegionName};
-use evenkeel::{RunningPeer, api, config, peer, proxy, telemetry};
+use evenkeel::{RunningPeer, api, config, peer};
+use evenkeel_cluster::catalog::JsonObject;
+use evenkeel_cluster::election::Founders;
+use evenkeel_cluster::gossip::Seed;
+use evenkeel_cluster::link::{Channel, Link, MessageTarget, Protocols, TrustSource};
+use evenkeel_core::telemetry;
+use evenkeel_proxy as proxy;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
@@ -41,8 +43,10 @@ impl LaterVersion {
                 tls: Vec::new(),
                 geo: None,
                 dns: None,
+                addresses: Vec::new(),
+                sources: Vec::new(),
                 history: None,
-                speed: evenkeel::speed_test::Settings::default(),
+                speed: evenkeel_control::speed_test::Settings::default(),
                 proxy: proxy::Settings {
                     workers: NonZeroUsize::MIN,
                     listeners: Vec::new(),
@@ -57,7 +61,7 @@ impl LaterVersion {
                 follow_file: false,
                 node_sockets: Vec::new(),
                 cluster: Some(peer::ClusterSettings {
-                    trust: TrustSource::Keys(evenkeel::link::KeyRing::of_loopback(&name)),
+                    trust: TrustSource::Keys(evenkeel_core::keys::KeyRing::of_loopback(&name)),
                     name,
                     listen: seed,
                     advertise: None,

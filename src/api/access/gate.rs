@@ -23,7 +23,7 @@ use tokio::time::timeout;
 use zeroize::Zeroizing;
 
 use super::session::SessionList;
-use super::{Credential, PasswordHash, TokenHash, User, UserList, UserRole};
+use super::{Credential, PasswordHash, RegisterScope, TokenHash, User, UserList, UserRole};
 use crate::api::error::ApiError;
 use crate::api::server_error_code::ServerErrorCode;
 use crate::api::settings::Settings;
@@ -96,6 +96,8 @@ pub(in crate::api) struct Caller {
     /// Name of the user; `None` if the client needs no login, so that it has full access.
     pub(in crate::api) user: Option<UserName>,
     pub(in crate::api) role: UserRole,
+    /// The limits of the role `register`; `None` for other roles.
+    pub(in crate::api) registers: Option<RegisterScope>,
     expires_at: Option<SystemTime>,
     /// The API settings with which the user was authenticated, and the current ones.
     settings: (Arc<Settings>, Arc<ArcSwap<Settings>>),
@@ -194,6 +196,7 @@ impl Authenticator {
         Caller {
             user: user.map(|user| user.name.clone()),
             role: user.map_or(UserRole::Admin, |user| user.role),
+            registers: user.and_then(|user| user.registers.clone()),
             expires_at: user.and_then(|user| user.expires_at),
             settings: (Arc::clone(settings), Arc::clone(&self.0.settings)),
         }
@@ -417,7 +420,9 @@ pub(in crate::api) async fn authorize(
         Some(caller) => caller.clone(),
         None => gate.authenticate(request.headers(), client).await?,
     };
-    let mut change = (!request.method().is_safe()).then(|| ChangeRecord {
+    // Instances renew their leases all the time. The log has the beginning and the end of each.
+    let is_renewal = role == UserRole::Register && request.method() == Method::PUT;
+    let mut change = (!request.method().is_safe() && !is_renewal).then(|| ChangeRecord {
         method: request.method().clone(),
         path: request.uri().path().to_owned(),
         user: caller.user.clone(),
@@ -425,7 +430,7 @@ pub(in crate::api) async fn authorize(
         status: None,
     });
     let response = match &caller.user {
-        Some(user) if caller.role < role => ApiError::forbidden(user, caller.role, role).into_response(),
+        Some(user) if !caller.role.includes(role) => ApiError::forbidden(user, caller.role, role).into_response(),
         _ => {
             request.extensions_mut().insert(caller);
             next.run(request).await

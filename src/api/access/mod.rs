@@ -13,9 +13,6 @@ mod login;
 mod origin;
 mod session;
 
-/// Earlier names of types in `api::access`, for programs that embed a peer.
-#[doc(hidden)]
-pub use self::{UserList as Access, UserRole as Role};
 #[cfg(test)]
 mod tests;
 
@@ -29,23 +26,32 @@ pub(super) use login::session_id;
 pub(super) use origin::reject_cross_site_requests;
 pub(super) use session::SessionUse;
 
-use crate::model::UserName;
+use crate::model::{Cidr, PoolName, UserName};
 
-/// Role of an API user. Each role includes the permissions of the ones before it.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+/// Role of an API user. From `Viewer` on, each role includes the permissions of the one before it.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, clap::ValueEnum)]
 pub enum UserRole {
-    /// May read everything except passwords in the catalog.
+    /// Only register instances in one pool
+    Register,
+    /// Read everything, except passwords in the catalog
     Viewer,
-    /// May also act on running nodes: drain, move and check them, shift regions, scale pools, and run speed tests.
+    /// Also drain, check and move nodes, scale pools, shift traffic away from regions, run failover drills, blacklist
+    /// servers, close plans, rebalance connections, run speed tests, silence alerts and test their receivers
     Operator,
-    /// May also change the catalog and the electors, and restart the peer.
+    /// Also change the catalog, read the passwords in it, change the electors, and restart peers
     Admin,
 }
 
 impl UserRole {
     /// All roles with their names.
-    pub const ALL: [(&'static str, Self); 3] =
-        [("viewer", Self::Viewer), ("operator", Self::Operator), ("admin", Self::Admin)];
+    pub const ALL: [(&'static str, Self); 4] =
+        [("viewer", Self::Viewer), ("operator", Self::Operator), ("admin", Self::Admin), ("register", Self::Register)];
+
+    /// Returns true if this role may do what needs another one. A registration changes where traffic goes, like a
+    /// change of the catalog.
+    pub fn includes(self, needed: Self) -> bool {
+        if needed == Self::Register { matches!(self, Self::Register | Self::Admin) } else { self >= needed }
+    }
 
     /// Returns the name of the role.
     pub fn name(self) -> &'static str {
@@ -70,6 +76,17 @@ pub struct User {
     pub credential: Credential,
     /// Time at which the credential expires; `None`: never.
     pub expires_at: Option<SystemTime>,
+    /// The instances that a user with the role `register` may register.
+    pub registers: Option<RegisterScope>,
+}
+
+/// The limits of the role `register`.
+#[derive(Clone, Debug, PartialEq)]
+pub struct RegisterScope {
+    /// The only pool that instances may join.
+    pub pool: PoolName,
+    /// Addresses that an instance may name beside the one from which it connects.
+    pub ranges: Vec<Cidr>,
 }
 
 /// All users of the API. If there are none, every client has full access.

@@ -96,7 +96,7 @@ mod tests {
 
     fn user(name: &str, role: UserRole, secret: &str) -> User {
         let credential = Credential::Token(TokenHash::of(secret));
-        User { name: name.parse().unwrap(), role, credential, expires_at: None }
+        User { name: name.parse().unwrap(), role, credential, expires_at: None, registers: None }
     }
 
     fn id(number: usize) -> TokenHash {

@@ -21,7 +21,7 @@ fn token_of(role: UserRole) -> String {
 }
 
 fn user(name: &str, role: UserRole, credential: Credential) -> User {
-    User { name: name.parse().unwrap(), role, credential, expires_at: None }
+    User { name: name.parse().unwrap(), role, credential, expires_at: None, registers: None }
 }
 
 /// Returns one user of each role, each with a token.
@@ -74,11 +74,15 @@ async fn every_operation_requires_its_role() {
         for (name, role) in UserRole::ALL {
             let (status, body) = send_with(&format!("Bearer {}", token_of(role))).await;
             let is_allowed = !matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
-            assert_eq!(is_allowed, role >= needed, "{request} as {name}: {status} {body}");
+            let is_permitted = match needed {
+                UserRole::Register => ["register", "admin"].contains(&name),
+                _ => role >= needed && name != "register",
+            };
+            assert_eq!(is_allowed, is_permitted, "{request} as {name}: {status} {body}");
         }
         let is_read = operation.method.is_safe();
         assert!(
-            is_read || needed > UserRole::Viewer || path.ends_with("/diff"),
+            is_read || needed != UserRole::Viewer || path.ends_with("/diff"),
             "{request}: a viewer can change nothing"
         );
     }

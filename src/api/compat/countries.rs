@@ -205,7 +205,7 @@ pub(in crate::api) async fn rebalance(
     let pool = find_pool(&view, params.get("pool"))?;
     let region = find_region(&group_by_region(&view, pool.as_ref()), &country)?.0.clone();
     drop(view);
-    let (moved, missing) = handles.rebalance(&RebalanceScope { region: region.clone(), pool }).await;
+    let (moved, missing) = handles.context().rebalance(&RebalanceScope { region: region.clone(), pool }).await;
     let answer = json!({ "country": region, "rebalanced_connections": moved, "missing_peers": missing });
     Ok(Json(answer).into_response())
 }
@@ -251,8 +251,8 @@ pub(in crate::api) async fn current_metrics(State(handles): State<Handles>, uri:
             "cpu_percent": node.usage.cpu_percent,
             "memory_mb": node.usage.memory_mb,
             "connections": node.live.in_flight_everywhere(),
-            "latency_ms": node.latency.map(crate::api::nodes::to_ms),
-            "response_ms": node.live.response_time().map(crate::api::nodes::to_ms),
+            "latency_ms": node.latency.map(crate::api::rounding::to_ms),
+            "response_ms": node.live.response_time().map(crate::api::rounding::to_ms),
             "health_score": node.health_score(),
             "healthy": is_healthy(node),
             "requests_total": traffic.tries,

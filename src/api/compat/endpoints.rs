@@ -71,7 +71,7 @@ pub(in crate::api) async fn endpoints(
                 "region": region,
                 "pool": pool.pool.name,
                 "health_score": node.health_score(),
-                "latency_ms": node.latency.map(crate::api::nodes::to_ms),
+                "latency_ms": node.latency.map(crate::api::rounding::to_ms),
                 "connections": node.live.in_flight_everywhere(),
             })
         })

@@ -44,7 +44,7 @@ fn region_rows(view: &View) -> Vec<Value> {
             "weight": view.regions().get(region).map_or(1.0, |region| region.weight.get()),
             "nodes": nodes.len(),
             "healthy_nodes": healthy,
-            "latency_ms": nearest.map(crate::api::nodes::to_ms),
+            "latency_ms": nearest.map(crate::api::rounding::to_ms),
             "connections": nodes.iter().map(|node| node.live.in_flight_everywhere()).sum::<u32>(),
             "shifted": held_away,
         })

@@ -21,12 +21,13 @@ use super::runs::{ActionOutcome, ActionRun};
 use super::visitor::{ConfirmedForm, TOKEN_FIELD, Visitor};
 use crate::api::error::ApiError;
 use crate::election::IdempotencyId;
-use crate::model::bounds::ID_BYTES_MAX;
 use crate::model::{Event, EventKind};
 use crate::sys::{self, Rng};
 
 /// Time that a browser waits for the result of an action. After that, the result appears on the page that it gets.
 const RESULT_WAIT: Duration = Duration::from_millis(1_500);
+/// Maximum length of the subject of an action. The longest ones are host names.
+const SUBJECT_BYTES_MAX: usize = 253;
 /// Name of the form field with the id of the action.
 const ID_FIELD: &str = "id";
 
@@ -131,7 +132,7 @@ pub(super) async fn start(
     form: ConfirmedForm,
 ) -> Result<Response, PageError> {
     let action = find_allowed_action(&name, &visitor)?;
-    let subject = form.get(action.subject.name()).filter(|subject| subject.len() <= ID_BYTES_MAX);
+    let subject = form.get(action.subject.name()).filter(|subject| subject.len() <= SUBJECT_BYTES_MAX);
     let subject = subject.ok_or_else(|| missing_subject_error(action))?.to_owned();
     let id = form
         .get(ID_FIELD)
@@ -172,7 +173,7 @@ impl Dashboard {
         };
         // The page shows an error for an invalid id.
         let Ok(node) = node.parse() else { return };
-        self.handles.agreed.failover.events.push(Event {
+        self.handles.context().events.push(Event {
             id: format!("test-{run}"),
             at_ms: sys::wall_now_ms(),
             peer: self.handles.id.clone(),

@@ -11,6 +11,7 @@ pub(super) fn describe_reply(action: &str, body: &Value) -> ActionOutcome {
     let (message, details) = match action {
         "check" => describe_checks(body),
         "speed-test" => describe_speed_tests(body),
+        "renew-certificate" => ("the page of the certificates shows the result of the order.".to_owned(), Vec::new()),
         "scale-up" | "scale-down" => {
             let node = format_value(&body["node"]);
             (

@@ -16,6 +16,7 @@ pub(super) enum SubjectKind {
     Node,
     Region,
     Pool,
+    Certificate,
     /// A revision of the catalog.
     Revision,
 }
@@ -26,6 +27,7 @@ impl SubjectKind {
             Self::Node => "node",
             Self::Region => "region",
             Self::Pool => "pool",
+            Self::Certificate => "certificate",
             Self::Revision => "revision",
         }
     }
@@ -36,6 +38,7 @@ impl SubjectKind {
             Self::Node => "nodes",
             Self::Region => "regions",
             Self::Pool => "pools",
+            Self::Certificate => return "/ui/certificates".to_owned(),
             Self::Revision => "changes",
         };
         format!("/ui/{folder}/{}", percent_encode(subject))
@@ -114,7 +117,7 @@ const fn duration_field(if_empty: &'static str) -> ActionField {
 }
 
 /// All actions. `rollback` has a page of its own, with the differences.
-pub(super) static ACTIONS: [Action; 11] = [
+pub(super) static ACTIONS: [Action; 13] = [
     Action {
         name: "drain",
         title: "Drain",
@@ -249,6 +252,29 @@ pub(super) static ACTIONS: [Action; 11] = [
         method: Method::POST,
         path: "/api/v1/pools/{}/scale",
         constant: Some(("direction", "down")),
+    },
+    Action {
+        name: "add-certificate",
+        title: "Add",
+        role: UserRole::Admin,
+        subject: SubjectKind::Certificate,
+        effect: "The cluster orders a certificate for this name, which has to lead to the peers. Add it to your \
+            catalog.toml too, or the next apply removes it.",
+        fields: &[],
+        method: Method::PUT,
+        path: "/api/v1/certificates/{}",
+        constant: None,
+    },
+    Action {
+        name: "renew-certificate",
+        title: "Try again",
+        role: UserRole::Operator,
+        subject: SubjectKind::Certificate,
+        effect: "The certificate is ordered now, unless the authority has asked to wait.",
+        fields: &[],
+        method: Method::POST,
+        path: "/api/v1/certificates/{}/renew",
+        constant: None,
     },
     Action {
         name: "rollback",

@@ -87,7 +87,7 @@ mod tests {
 
     use super::*;
     use crate::api::access::{ApiClient, UserList};
-    use crate::api::dashboard::ConditionStartTimes;
+    use crate::api::problems::Problems;
     use crate::api::tests::{gate, handles};
     use crate::model::bounds::API_BODY_BYTES_MAX;
 
@@ -100,7 +100,7 @@ mod tests {
         let gate = gate(UserList::default());
         let caller = gate.authenticate(&HeaderMap::new(), ApiClient::LOCAL).await.unwrap();
         let visitor = Visitor { caller, client: ApiClient::LOCAL, token: "".into(), has_session: false };
-        let dashboard = Dashboard::new(handles(), gate, api, ConditionStartTimes::default());
+        let dashboard = Dashboard::new(handles(), gate, api, Problems::new(handles()));
         let reply = dashboard.send_request(&visitor, ApiRequest::get("/revision".to_owned())).await.unwrap();
         assert!(reply.body == expected, "the response is incomplete");
     }

@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use crate::history::TimelineEvent;
+use crate::model::PeerId;
 use crate::sys;
 
 /// Maximum number of different queries whose results are kept.
@@ -110,6 +112,18 @@ impl<V: Send + Sync + 'static> QueryCache<V> {
         entries.insert(key.to_owned(), Arc::clone(&entry));
         entry
     }
+}
+
+/// The latest events of a period, the newest first.
+#[derive(Debug, Default)]
+pub(super) struct EventList {
+    pub(super) events: Vec<TimelineEvent>,
+    /// Number of older events in the period that were left out, without those that were not read.
+    pub(super) left_out: usize,
+    /// True if some of the older events were not read.
+    pub(super) has_unread: bool,
+    /// Peers whose events are missing.
+    pub(super) missing: Vec<PeerId>,
 }
 
 #[cfg(test)]

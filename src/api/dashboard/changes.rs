@@ -11,7 +11,8 @@ use serde_json::Value;
 use super::action_pages::hidden_fields;
 use super::actions::Action;
 use super::api_request::ApiRequest;
-use super::event_list::{EventList, missing_peers_notice};
+use super::cache::EventList;
+use super::event_list::missing_peers_notice;
 use super::format::{TimeStyle, capitalized, time_element};
 use super::layout::{PageError, pending_notice};
 use super::page_context::PageContext;
@@ -141,7 +142,7 @@ pub(super) async fn show_revision(page: PageContext, Path(revision): Path<String
     let difference = |key: &str| serde_json::from_value::<Option<CatalogDiff>>(shown[key].clone()).ok().flatten();
     let rollback = difference("rollback_difference");
     let has_effect = rollback.as_ref().is_some_and(|diff| !diff.changes.is_empty() || !diff.other.is_empty());
-    let action = Action::find("rollback").filter(|action| has_effect && visitor.may(action.role));
+    let action = Action::find("rollback").filter(|action| has_effect && page.can_change() && visitor.may(action.role));
     let title = format!("Revision {revision}");
     let content = html! {
         h1 { "Revision " (revision) " of the catalog" }

@@ -9,6 +9,7 @@ use axum::response::Response;
 use maud::{Markup, html};
 
 use super::Dashboard;
+use super::cache::EventList;
 use super::filter_problems::{FilterProblem, describe_filter_problems};
 use super::format::{TimeStyle, capitalized, join_names, replace_underscores, time_element};
 use super::layout::pending_notice;
@@ -30,18 +31,6 @@ const EVENTS_MAX: usize = 300;
 const PAGES_MAX: usize = 16;
 /// Time after which a list is read again.
 const MAX_AGE: Duration = Duration::from_secs(2);
-
-/// The latest events of a period, the newest first.
-#[derive(Debug, Default)]
-pub(super) struct EventList {
-    pub(super) events: Vec<TimelineEvent>,
-    /// Number of older events in the period that were left out, without those that were not read.
-    pub(super) left_out: usize,
-    /// True if some of the older events were not read.
-    pub(super) has_unread: bool,
-    /// Peers whose events are missing.
-    pub(super) missing: Vec<PeerId>,
-}
 
 impl Dashboard {
     /// Returns the events that match `only`; `None` while they are read for the first time.

@@ -99,6 +99,16 @@ pub(super) fn replace_underscores(name: &str) -> String {
     name.replace('_', " ")
 }
 
+/// Shows the parts of a message that are between backticks as code.
+pub(super) fn with_code(text: &str) -> Markup {
+    let parts: Vec<&str> = text.split('`').collect();
+    // A backtick without a partner may be part of a user's text.
+    if parts.len().is_multiple_of(2) {
+        return html! { (text) };
+    }
+    html! { @for (at, part) in parts.iter().enumerate() { @if at % 2 == 0 { (part) } @else { code { (part) } } } }
+}
+
 /// Joins names with commas.
 pub(super) fn join_names(names: &[impl ToString]) -> String {
     names.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
@@ -149,6 +159,13 @@ mod tests {
             (format_measurement(None, "ms"), format_measurement(Some(1.5), "ms")),
             ("\u{2013}".into(), "1.5\u{a0}ms".into())
         );
+    }
+
+    #[test]
+    fn backticks_mark_code() {
+        for (text, shown) in [("Run `a <b>`.", "Run <code>a &lt;b&gt;</code>."), ("it`s", "it`s"), ("", "")] {
+            assert_eq!(with_code(text).into_string(), shown);
+        }
     }
 
     #[test]

@@ -1,14 +1,15 @@
-//! The pools and the regions on the overview, each with its usable nodes and its load.
+//! The pools and the regions on the overview, each with its usable nodes and its traffic.
 
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
 
 use super::format::format_measurement;
-use super::problems::ProblemSources;
 use super::query::percent_encode;
 use super::table_head::table_head;
-use crate::api::pools::VerdictCounts;
+use super::traffic::{NodeTraffic, NodeTrafficList};
+use crate::api::verdict_counts::VerdictCounts;
+use crate::problems::{Problem, ProblemCode};
 use crate::report::format_count;
 use crate::view::View;
 
@@ -22,12 +23,13 @@ pub(super) struct NodeGroup {
     usable: usize,
     total: usize,
     in_flight: u32,
+    traffic: Option<NodeTraffic>,
     /// State of the group that differs from normal, such as `full` or `shifted`.
     state: Vec<String>,
 }
 
 /// Returns all pools. Those with missing nodes come first.
-pub(super) fn pool_rows(view: &View) -> Vec<NodeGroup> {
+pub(super) fn pool_rows(view: &View, traffic: &NodeTrafficList) -> Vec<NodeGroup> {
     let mut rows: Vec<NodeGroup> = view
         .pools()
         .map(|pool| {
@@ -37,6 +39,11 @@ pub(super) fn pool_rows(view: &View) -> Vec<NodeGroup> {
                 usable: VerdictCounts::from_nodes(&pool.nodes).usable,
                 total: pool.nodes.len(),
                 in_flight: pool.live.in_flight_everywhere(),
+                traffic: pool
+                    .nodes
+                    .iter()
+                    .filter_map(|node| traffic.get(&node.node.id).copied())
+                    .reduce(NodeTraffic::plus),
                 state: (waiting > 0)
                     .then(|| format!("{} waiting", format_count(waiting, "request")))
                     .into_iter()
@@ -49,7 +56,7 @@ pub(super) fn pool_rows(view: &View) -> Vec<NodeGroup> {
 }
 
 /// Returns all regions with nodes, and those that are shifted.
-pub(super) fn region_rows(view: &View, sources: &ProblemSources) -> Vec<NodeGroup> {
+pub(super) fn region_rows(view: &View, problems: &[Problem], traffic: &NodeTrafficList) -> Vec<NodeGroup> {
     let mut rows: BTreeMap<String, NodeGroup> = BTreeMap::new();
     for node in view.pools().flat_map(|pool| &pool.nodes) {
         let region = view.region_of(&node.node).as_str();
@@ -61,11 +68,12 @@ pub(super) fn region_rows(view: &View, sources: &ProblemSources) -> Vec<NodeGrou
         row.total += 1;
         row.usable += usize::from(node.is_usable());
         row.in_flight += node.live.in_flight_everywhere();
+        row.traffic = row.traffic.into_iter().chain(traffic.get(&node.node.id).copied()).reduce(NodeTraffic::plus);
     }
-    let full = sources.full_regions.iter().map(|region| (&region.name, "full"));
-    let shifted = sources.shifted_regions.iter().map(|region| (&region.name, "shifted"));
-    for (region, state) in full.chain(shifted) {
-        rows.entry(region.clone()).or_default().state.push(state.to_owned());
+    for (code, state) in [(ProblemCode::RegionFull, "full"), (ProblemCode::RegionShifted, "shifted")] {
+        for region in problems.iter().filter(|problem| problem.code == code).flat_map(|problem| &problem.region) {
+            rows.entry(region.to_string()).or_default().state.push(state.to_owned());
+        }
     }
     rows.into_iter().map(|(name, row)| NodeGroup { name, ..row }).collect()
 }
@@ -73,8 +81,14 @@ pub(super) fn region_rows(view: &View, sources: &ProblemSources) -> Vec<NodeGrou
 /// Shows pools or regions. `kind`: `Pool` or `Region`.
 pub(super) fn group_table(kind: &'static str, rows: &[NodeGroup]) -> Markup {
     let id = format!("{}s", kind.to_lowercase());
-    let columns =
-        [(kind, None), ("Usable nodes", Some("number")), ("Active requests", Some("number wide")), ("State", None)];
+    let columns = [
+        (kind, None),
+        ("Usable nodes", None),
+        ("Requests", Some("number")),
+        ("Errors", Some("number")),
+        ("Response", Some("number")),
+        ("Active", Some("number wide")),
+    ];
     html! {
         section aria-labelledby=(id) {
             h2 #(id) { (kind) "s" }
@@ -87,9 +101,14 @@ pub(super) fn group_table(kind: &'static str, rows: &[NodeGroup]) -> Markup {
                                 th scope="row" {
                                     a href=(format!("/ui/{id}/{}", percent_encode(&row.name))) { (row.name) }
                                 }
-                                td.number { (usable_nodes(row.usable, row.total)) }
+                                td {
+                                    (usable_nodes(row.usable, row.total))
+                                    @for state in &row.state { ", " (state) }
+                                }
+                                td.number { (format_measurement(row.traffic.map(|of| of.per_second), "/s")) }
+                                td.number { (format_measurement(row.traffic.and_then(|of| of.errors_percent), "%")) }
+                                td.number { (format_measurement(row.traffic.and_then(|of| of.response_ms), "ms")) }
                                 td.number.wide { (format_measurement(Some(row.in_flight.into()), "")) }
-                                td { (row.state.join(", ")) }
                             }
                         }
                     }
@@ -101,9 +120,16 @@ pub(super) fn group_table(kind: &'static str, rows: &[NodeGroup]) -> Markup {
     }
 }
 
+/// Shows the name of a pool as a link to its page.
+pub(super) fn pool_link(pool: &str) -> Markup {
+    html! { a href=(format!("/ui/pools/{}", percent_encode(pool))) { (pool) } }
+}
+
 /// Shows how many nodes are usable. A missing one is marked by a symbol, and not only by a color.
 fn usable_nodes(usable: usize, total: usize) -> Markup {
     html! {
-        @if usable < total { span.warning { "! " (usable) " of " (total) } } @else { (usable) " of " (total) }
+        @if usable == 0 && total > 0 { span.critical { "\u{2715} 0 of " (total) } }
+        @else if usable < total { span.warning { "! " (usable) " of " (total) } }
+        @else { (usable) " of " (total) }
     }
 }

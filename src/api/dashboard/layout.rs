@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::format::{TimeStyle, capitalized, time_element};
 use super::visitor::TOKEN_FIELD;
 use crate::api::error::ApiError;
-use crate::api::health_report::HealthStatus;
+use crate::problems::HealthStatus;
 
 /// Directives for browsers: a page loads only the files of its own peer, and no other site can show it in a frame.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self' data:; \
@@ -18,9 +18,12 @@ const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; style-src 'self'; scr
 const REFRESH_MS: u32 = 2_000;
 
 /// Pages in the navigation.
-const NAVIGATION: [(&str, &str); 6] = [
+const NAVIGATION: [(&str, &str); 9] = [
     ("/ui/", "Overview"),
     ("/ui/nodes", "Nodes"),
+    ("/ui/routes", "Routes"),
+    ("/ui/listeners", "Listeners"),
+    ("/ui/certificates", "Certificates"),
     ("/ui/peers", "Peers"),
     ("/ui/events", "Events"),
     ("/ui/changes", "Changes"),
@@ -37,7 +40,8 @@ pub(super) struct PageFrame {
     pub(super) user: Option<(String, &'static str)>,
     /// Page token, if the user can log out.
     pub(super) logout_token: Option<String>,
-    pub(super) health: HealthStatus,
+    /// Health of the cluster; `None`: it has no nodes yet.
+    pub(super) health: Option<HealthStatus>,
     /// The other peers with the addresses of this page there.
     pub(super) other_peers: Vec<(String, String)>,
     pub(super) path: String,
@@ -62,7 +66,7 @@ pub(super) fn health_class_symbol_word(status: HealthStatus) -> (&'static str, &
 
 /// Puts the content of a page into its frame.
 pub(super) fn wrap_in_frame(frame: &PageFrame, title: &str, content: &Markup) -> Markup {
-    let (class, symbol, word) = health_class_symbol_word(frame.health);
+    let (class, symbol, word) = frame.health.map_or(("empty", "i", "No servers yet"), health_class_symbol_word);
     let place = frame.cluster.as_deref().unwrap_or(&frame.peer);
     document(
         &format!("{title} \u{2013} {place}"),

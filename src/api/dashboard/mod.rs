@@ -10,33 +10,35 @@
 //! | `visitor.rs`, `login.rs` | who sees a page: sessions, page tokens |
 //! | `page_context.rs` | what every page needs from its request |
 //! | `layout.rs`, `assets.rs`, `format.rs`, `plot.rs`, `table_head.rs` | the look of all pages |
-//! | `problems.rs`, `conditions.rs`, `other_regions.rs`, `snapshot.rs` | what is wrong, and since when |
+//! | `problems.rs` | what is wrong, with a link to the cause |
 //! | `query.rs`, `time_range.rs`, `node_list.rs`, `filter_problems.rs` | filters and periods in URLs |
 //! | `cache.rs`, `traffic.rs`, `event_list.rs` | data that all peers must be asked for |
 //! | `actions.rs`, `action_pages.rs`, `runs.rs` | what users can do, and the results |
 //! | `overview.rs`, `node_page.rs`, `pool_page.rs`, `peer_list.rs`, `changes.rs`, `explain_page.rs` | the pages |
+//! | `route_table.rs`, `listener_table.rs`, `certificate_table.rs` | the pages about settings |
+//! | `first_steps.rs` | the overview while there are no nodes |
 
 mod action_buttons;
 mod action_pages;
 mod action_results;
 mod actions;
-mod alert_problems;
 mod api_request;
 mod assets;
 mod cache;
+mod certificate_table;
 mod changes;
-mod conditions;
 mod event_list;
 mod explain_page;
 mod filter_problems;
+mod first_steps;
 mod format;
 mod group_table;
 mod layout;
+mod listener_table;
 mod login;
 mod node_list;
 mod node_page;
 mod node_table;
-mod other_regions;
 mod overview;
 mod page_context;
 mod peer_list;
@@ -45,9 +47,9 @@ mod plot;
 mod pool_page;
 mod problems;
 mod query;
+mod route_table;
 mod routes;
 mod runs;
-mod snapshot;
 mod speed_test_table;
 mod table_head;
 #[cfg(test)]
@@ -59,16 +61,16 @@ mod visitor;
 
 use axum::Router;
 
-pub(super) use self::conditions::ConditionStartTimes;
 pub(super) use self::routes::{add_pages, redirect_browser_to_dashboard, show_error_if_page};
 
-use self::cache::QueryCache;
-use self::event_list::EventList;
-use self::peers::{PeerInfo, convert_response};
+use self::cache::{EventList, QueryCache};
+use self::peers::{LeaderInfo, PeerInfo, convert_response};
 use self::runs::ActionRuns;
 use self::traffic::{NodeTrafficList, TrafficHistory};
 use super::access::Authenticator;
+use super::electors::LeaderResponse;
 use super::peers::all_peers;
+use super::problems::Problems;
 use crate::model::SpeedTestResult;
 use crate::peer::Handles;
 
@@ -79,7 +81,7 @@ pub(super) struct Dashboard {
     gate: Authenticator,
     /// The API, for requests within the process.
     api: Router,
-    conditions: ConditionStartTimes,
+    problems: Problems,
     traffic: QueryCache<TrafficHistory>,
     node_traffic: QueryCache<NodeTrafficList>,
     events: QueryCache<EventList>,
@@ -89,18 +91,23 @@ pub(super) struct Dashboard {
 
 impl Dashboard {
     /// Creates the state of the pages. `api`: the router of the API.
-    pub(super) fn new(handles: Handles, gate: Authenticator, api: Router, conditions: ConditionStartTimes) -> Self {
+    pub(super) fn new(handles: Handles, gate: Authenticator, api: Router, problems: Problems) -> Self {
         Self {
             handles,
             gate,
             api,
-            conditions,
+            problems,
             traffic: QueryCache::default(),
             node_traffic: QueryCache::default(),
             events: QueryCache::default(),
             speed_tests: QueryCache::default(),
             runs: ActionRuns::default(),
         }
+    }
+
+    /// Returns the leader and the electors, as the API shows them.
+    fn leader(&self) -> LeaderInfo {
+        convert_response(&LeaderResponse::from_handles(&self.handles))
     }
 
     /// Returns all peers, as the API lists them.

@@ -80,6 +80,8 @@ pub(super) struct NodeRow<'v> {
     /// Its address, written only for the nodes that are shown or searched.
     pub(super) address: &'v (dyn Display + Sync),
     pub(super) status: NodeStatus,
+    /// Role of a PostgreSQL server.
+    pub(super) role: Option<&'static str>,
     pub(super) weight: u16,
     pub(super) score: f64,
     pub(super) connections: u32,
@@ -251,6 +253,7 @@ mod tests {
             server: Some("rack-1"),
             address: &ADDRESS,
             status,
+            role: None,
             weight: 1,
             score: 100.0,
             connections: 0,

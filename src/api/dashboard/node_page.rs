@@ -7,9 +7,9 @@ use maud::{Markup, html};
 use serde_json::Value;
 
 use super::action_buttons::node_action_buttons;
-use super::conditions::{Condition, is_unexpectedly_down};
 use super::event_list::event_section;
 use super::format::{capitalized, elapsed_time, format_measurement, join_names};
+use super::group_table::pool_link;
 use super::layout::PageError;
 use super::node_table::{node_status, status_mark};
 use super::page_context::PageContext;
@@ -19,9 +19,11 @@ use super::table_head::{Column, table_head};
 use super::traffic_plots::history_section;
 use crate::api::draining::drain_progress;
 use crate::api::error::ApiError;
+use crate::api::instances::{NodeSources, SourceResponse};
 use crate::balance::score::{ScoreFactor, score_factors};
 use crate::history::HistoryFilter;
 use crate::model::{Health, NodeId};
+use crate::problems::is_unexpectedly_down;
 use crate::view::{NodeView, PeerObservation, PoolView, View};
 
 /// The columns of the table of health checks.
@@ -44,7 +46,7 @@ pub(super) async fn show(page: PageContext, Path(id): Path<String>) -> Result<Re
         dashboard.speed_tests_if_loaded(&node.node.id),
         drain_progress(&dashboard.handles, &node.node.id),
     );
-    let down_since = dashboard.conditions.start_ms(&Condition::NodeDown(node.node.id.clone()));
+    let down_since = dashboard.problems.down_since_ms(&node.node.id);
     let content = html! {
         h1 { "Node " (id) " " (status_mark(node_status(&view, pool, node))) }
         (outage_notice(node, down_since, page.now_ms))
@@ -55,8 +57,8 @@ pub(super) async fn show(page: PageContext, Path(id): Path<String>) -> Result<Re
             }
         }
         @if let Some(drain) = &drain { (drain_text(drain)) }
-        (node_action_buttons(&page.visitor, node))
-        (facts(&view, pool, node))
+        (node_action_buttons(&page, pool, node))
+        (facts(&view, pool, node, &NodeSources::new(&dashboard.handles).of(&node.node)))
         div.columns {
             (check_table(&view.opinions(&node.node.id).unwrap_or_default(), node))
             (score_table(node))
@@ -107,7 +109,7 @@ fn drain_text(drain: &Value) -> Markup {
     }
 }
 
-fn facts(view: &View, pool: &PoolView, node: &NodeView) -> Markup {
+fn facts(view: &View, pool: &PoolView, node: &NodeView, source: &SourceResponse) -> Markup {
     let of = &node.node;
     let (pool, region) = (pool.pool.name.as_str(), view.region_of(of).as_str());
     let active = node.live.in_flight_everywhere();
@@ -115,13 +117,15 @@ fn facts(view: &View, pool: &PoolView, node: &NodeView) -> Markup {
     let fact = |name: &str, value: String| html! { div { dt { (name) } dd { (value) } } };
     html! {
         dl.facts {
-            div { dt { "Pool" } dd { a href=(format!("/ui/pools/{}", percent_encode(pool))) { (pool) } } }
+            div { dt { "Pool" } dd { (pool_link(pool)) } }
             div { dt { "Region" } dd { a href=(format!("/ui/regions/{}", percent_encode(region))) { (region) } } }
             (fact("Address", of.address.to_string()))
             @if of.address.literal().is_none() {
                 (fact("Resolves to", if resolved.is_empty() { "nothing".to_owned() } else { resolved }))
             }
             @if let Some(server) = &of.server { (fact("Server", server.to_string())) }
+            (fact("Source", source.describe()))
+            @if let Some(until) = &source.until { (fact("Counts until", until.clone())) }
             (fact("Weight", of.weight.get().to_string()))
             (fact("Connections", format!("{active} active, at most {} for each peer", of.max_connections)))
             @if of.backup { (fact("Backup", "used only if no other node is usable".to_owned())) }

@@ -8,15 +8,16 @@ use axum::response::Response;
 use maud::{Markup, html};
 
 use super::Dashboard;
-use super::conditions::is_full;
 use super::filter_problems::{FilterProblem, describe_filter_problems};
 use super::format::{format_measurement, replace_underscores};
+use super::group_table::pool_link;
 use super::node_list::{NodeFilter, NodeRow, NodeStatus, PAGE_SIZE, SortColumn};
 use super::page_context::PageContext;
 use super::query::{PageQuery, percent_encode};
 use super::traffic::{NodeTrafficList, load_node_traffic};
 use crate::history::HistoryFilter;
 use crate::model::{AdminState, RunState, ServerId, Verdict};
+use crate::problems::is_full;
 use crate::report::format_count;
 use crate::sys;
 use crate::view::{LocalStatus, NodeView, PoolView, View};
@@ -85,7 +86,7 @@ pub(super) async fn show(page: PageContext) -> Response {
 
 impl Dashboard {
     /// Returns the recent traffic of the nodes of a pool or of all; `None` while it is read for the first time.
-    async fn node_traffic_if_loaded(&self, pool: Option<&str>) -> Option<Arc<NodeTrafficList>> {
+    pub(super) async fn node_traffic_if_loaded(&self, pool: Option<&str>) -> Option<Arc<NodeTrafficList>> {
         let only = HistoryFilter { pool: pool.and_then(|pool| pool.parse().ok()), ..HistoryFilter::default() };
         let load = |_| load_node_traffic(self.handles.clone(), only, sys::wall_now_ms());
         self.node_traffic.get(pool.unwrap_or_default(), (MAX_AGE, Self::PATIENCE), load).await
@@ -107,6 +108,11 @@ impl PageContext {
             server: node.node.server.as_ref().map(ServerId::as_str),
             address: &node.node.address,
             status: node_status(&view, pool, node),
+            // The last known role of any other node would look like a second primary.
+            role: node
+                .replication
+                .filter(|_| node.state.verdict != Verdict::Down && !pool.is_outdated_primary(node))
+                .map(|of| of.role.name()),
             weight: node.node.weight.get(),
             score: node.health_score(),
             connections: node.live.in_flight_everywhere(),
@@ -170,20 +176,28 @@ fn table(rows: &[NodeRow<'_>], filter: &NodeFilter, query: &PageQuery, path: &st
         let (link, order) = sort_link(column, filter, query, path);
         html! { th.(class) scope="col" aria-sort=[order] { a href=(link) data-part { (title) } } }
     };
+    // The page of a pool has its name at the top, and the CPU usage of most nodes is not known.
+    let has_pool = filter.pool.is_none();
+    let has_cpu = rows.iter().any(|row| row.cpu_percent.is_some());
+    let columns = || COLUMNS.into_iter().filter(|(column, ..)| has_cpu || *column != SortColumn::Cpu);
     html! {
         div.table {
             table aria-label="Nodes" {
                 thead { tr {
                     (head(SortColumn::Name, "Node", "name"))
                     (head(SortColumn::State, "State", "state"))
-                    @for (column, title, _, is_wide) in COLUMNS { (head(column, title, cell_class(column, is_wide))) }
+                    @if has_pool { (head(SortColumn::Pool, "Pool", "wide")) }
+                    th.wide scope="col" { "Address" }
+                    @for (column, title, _, is_wide) in columns() { (head(column, title, cell_class(column, is_wide))) }
                 } }
                 tbody {
                     @for row in rows {
                         tr data-key=(row.id) {
                             th scope="row" { a href=(format!("/ui/nodes/{}", percent_encode(row.id))) { (row.id) } }
-                            td { (status_mark(row.status)) }
-                            @for (column, _, value, is_wide) in COLUMNS {
+                            td { (status_mark(row.status)) @if let Some(role) = row.role { ", " (role) } }
+                            @if has_pool { td.wide.one-line { (pool_link(row.pool)) } }
+                            td.wide.one-line { (row.address) }
+                            @for (column, _, value, is_wide) in columns() {
                                 td.(cell_class(column, is_wide)) { (value(row)) }
                             }
                         }
@@ -197,7 +211,8 @@ fn table(rows: &[NodeRow<'_>], filter: &NodeFilter, query: &PageQuery, path: &st
 /// Returns the classes of the cells in a column.
 fn cell_class(column: SortColumn, is_wide: bool) -> &'static str {
     match (column, is_wide) {
-        (SortColumn::Region, _) => "wide",
+        (SortColumn::Region, _) => "wide one-line",
+        (SortColumn::Latency | SortColumn::Cpu | SortColumn::Weight, _) => "number widest",
         (_, true) => "number wide",
         (_, false) => "number",
     }

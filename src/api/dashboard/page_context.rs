@@ -7,14 +7,17 @@ use axum::extract::rejection::ExtensionRejection;
 use axum::http::request::Parts;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
-use maud::Markup;
+use maud::{Markup, html};
 
 use super::Dashboard;
+use super::first_steps::is_empty;
 use super::layout::{PageFrame, html_response, wrap_in_frame};
 use super::peers::dashboard_address;
 use super::query::PageQuery;
 use super::time_range::TimeRange;
 use super::visitor::Visitor;
+use crate::api::health_report::health_status;
+use crate::gossip::leader_known_elsewhere;
 use crate::sys;
 
 /// The request for a page.
@@ -64,23 +67,46 @@ impl PageContext {
         html_response(StatusCode::OK, wrap_in_frame(&self.frame(false), title, content))
     }
 
-    fn frame(&self, is_live: bool) -> PageFrame {
-        let Self { dashboard, visitor, now_ms, uri, .. } = self;
-        let (health, _) = dashboard.health_and_leader(&dashboard.handles.view.load());
-        let peers = dashboard.peers();
+    /// Returns true if the cluster has a leader, without which nothing can be changed.
+    pub(super) fn can_change(&self) -> bool {
+        let (handles, state) = (&self.dashboard.handles, self.dashboard.handles.state());
+        handles.cluster.is_none() || state.leader().or(leader_known_elsewhere(&state.peers)).is_some()
+    }
+
+    /// Says that a page shows the settings of one peer, and links to the same page at the others.
+    pub(super) fn own_settings_notice(&self) -> Markup {
+        html! {
+            p.quiet {
+                "Each peer has its own, in its settings file. These are those of " b { (self.dashboard.handles.id) } "."
+                @for (at, (peer, address)) in self.at_other_peers().iter().enumerate() {
+                    (if at == 0 { " Other peers: " } else { ", " }) a href=(address) { (peer) }
+                }
+            }
+        }
+    }
+
+    /// Returns the other peers whose dashboard may be reachable, each with the address of this page there.
+    fn at_other_peers(&self) -> Vec<(String, String)> {
+        let peers = self.dashboard.peers();
         let own = peers.iter().find(|peer| peer.this).cloned().unwrap_or_default();
-        let page = uri.path_and_query().map_or("/ui/", |page| page.as_str());
+        let page = self.uri.path_and_query().map_or("/ui/", |page| page.as_str());
         let others = peers.iter().filter(|peer| !peer.this).filter_map(|peer| {
             let address = dashboard_address(peer, &own)?;
             Some((peer.id.clone()?, format!("{address}{page}")))
         });
+        others.collect()
+    }
+
+    fn frame(&self, is_live: bool) -> PageFrame {
+        let Self { dashboard, visitor, now_ms, uri, .. } = self;
+        let has_nodes = !is_empty(&dashboard.handles);
         PageFrame {
             cluster: dashboard.handles.cluster.as_ref().map(|cluster| cluster.name.to_string()),
             peer: dashboard.handles.id.to_string(),
             user: visitor.caller.user.as_ref().map(|user| (user.to_string(), visitor.caller.role.name())),
             logout_token: visitor.has_session.then(|| visitor.token.to_string()),
-            health: health.status,
-            other_peers: others.collect(),
+            health: has_nodes.then(|| health_status(&dashboard.problems.current())),
+            other_peers: self.at_other_peers(),
             path: uri.path().to_owned(),
             now_ms: *now_ms,
             is_live,

@@ -6,11 +6,11 @@ use maud::{Markup, html};
 use super::event_list::event_section;
 use super::format::{elapsed_time, format_duration, format_measurement, join_names, replace_underscores};
 use super::page_context::PageContext;
-use super::peers::{PeerInfo, dashboard_address};
-use super::snapshot::LeaderInfo;
+use super::peers::{LeaderInfo, PeerInfo, dashboard_address};
 use super::table_head::{Column, table_head};
 use super::time_range::TimeRange;
 use crate::history::HistoryFilter;
+use crate::problems::{Now, no_leader};
 
 /// The columns of the table on the overview.
 const COLUMNS: [Column; 5] =
@@ -83,7 +83,7 @@ pub(super) fn peer_table(list: &PeerList<'_>) -> Markup {
 /// `GET /ui/peers`: each peer with the state of its connection to this one.
 pub(super) async fn show(page: PageContext) -> Response {
     let dashboard = &page.dashboard;
-    let (_, leader) = dashboard.health_and_leader(&dashboard.handles.view.load());
+    let leader = dashboard.leader();
     let peers = dashboard.peers();
     let list = PeerList { peers: &peers, leader: &leader };
     let events = dashboard.events_if_loaded(HistoryFilter::default(), TimeRange::default()).await;
@@ -91,7 +91,7 @@ pub(super) async fn show(page: PageContext) -> Response {
         h1 { "Peers" }
         @match &leader.leader {
             Some(peer) => p { "Peer " strong { (peer.id) } " is the leader of term " (leader.term) "." },
-            None => p.warning { "! There is no leader. Changes are unavailable; traffic is not affected." },
+            None => p.warning { "! " (no_leader(&dashboard.handles.state(), Now::read()).summary()) },
         }
         @for warning in &leader.warnings { p.warning { "! " (warning) } }
         @for peer in &peers { (peer_section(&list, peer, page.now_ms)) }

@@ -84,6 +84,24 @@ pub(super) fn dashboard_address(peer: &PeerInfo, own: &PeerInfo) -> Option<Strin
     Some(format!("{scheme}://{}", SocketAddr::new(ip, authority.port())))
 }
 
+/// The leader and the electors, with the fields of `/api/v1/leader`.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct LeaderInfo {
+    pub(super) leader: Option<LeadingPeerInfo>,
+    pub(super) term: u64,
+    pub(super) since: String,
+    pub(super) electors: Vec<LeadingPeerInfo>,
+    pub(super) warnings: Vec<String>,
+}
+
+/// A leader or an elector.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct LeadingPeerInfo {
+    pub(super) id: String,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

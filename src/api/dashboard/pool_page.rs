@@ -9,21 +9,20 @@ use super::event_list::event_section;
 use super::format::{TimeStyle, format_measurement, replace_underscores, time_element};
 use super::layout::PageError;
 use super::node_list::NodeFilter;
-use super::other_regions::OtherRegionsStatus;
 use super::page_context::PageContext;
-use super::problems::ShiftedRegion;
-use super::snapshot::shifted_regions;
 use super::traffic_plots::history_section;
 use crate::api::error::ApiError;
+use crate::catalog::ManagedShift;
 use crate::history::HistoryFilter;
 use crate::model::{PoolName, RegionName};
 use crate::peer::Handles;
+use crate::problems::OtherRegionsStatus;
 use crate::sys;
 use crate::view::{PoolView, RegionLoad};
 
 /// `GET /ui/pools/{pool}`: a pool.
 pub(super) async fn show_pool(page: PageContext, Path(name): Path<String>) -> Result<Response, PageError> {
-    let PageContext { dashboard, visitor, query, .. } = &page;
+    let PageContext { dashboard, query, .. } = &page;
     let view = dashboard.handles.view.load();
     let pool = name.parse::<PoolName>().ok().and_then(|name| view.pool(&name));
     let Some(pool) = pool else {
@@ -35,7 +34,7 @@ pub(super) async fn show_pool(page: PageContext, Path(name): Path<String>) -> Re
     let content = html! {
         h1 { "Pool " (name) }
         (pool_facts(pool, &dashboard.handles))
-        (pool_action_buttons(visitor, pool))
+        (pool_action_buttons(&page, pool))
         (page.history_and_nodes(only, &filter).await)
     };
     Ok(page.respond_with_live_page(&format!("Pool {name}"), &content))
@@ -64,17 +63,16 @@ fn pool_facts(pool: &PoolView, handles: &Handles) -> Markup {
 
 /// `GET /ui/regions/{region}`: a region.
 pub(super) async fn show_region(page: PageContext, Path(name): Path<String>) -> Result<Response, PageError> {
-    let PageContext { dashboard, visitor, query, .. } = &page;
+    let PageContext { dashboard, query, .. } = &page;
     let view = dashboard.handles.view.load();
     let nodes = || view.pools().flat_map(|pool| &pool.nodes).map(|node| view.region_of(&node.node));
     let written = || view.regions().get(&name.parse().ok()?);
     let applied = dashboard.handles.agreed.catalog.applied();
-    let shifts = applied.managed().map(|managed| shifted_regions(managed, &view)).unwrap_or_default();
-    let shift = shifts.iter().find(|shift| shift.name == name);
+    let shift = applied.managed().and_then(|managed| managed.shifts.get(&name.parse::<RegionName>().ok()?));
     let found = nodes().find(|region| region.as_str() == name).cloned();
     let found = found.or_else(|| written().map(|region| region.name.clone()));
     // A shift lasts longer than the last node of its region.
-    let Some(region) = found.or_else(|| shift?.name.parse().ok()) else {
+    let Some(region) = found.or_else(|| shift.and(name.parse().ok())) else {
         return Err(ApiError::unknown("region", &name, nodes().map(RegionName::as_str)).into());
     };
     let load = view.region_loads(sys::now()).remove(&region).filter(|load| load.capacity.is_finite());
@@ -85,7 +83,7 @@ pub(super) async fn show_region(page: PageContext, Path(name): Path<String>) -> 
         written().map(|region| region.prefer.iter().map(RegionName::as_str).collect()).unwrap_or_default();
     let content = html! {
         h1 { "Region " (name) }
-        @if let Some(shift) = shift { (shift_notice(shift)) }
+        @if let Some(shift) = shift { (shift_notice(shift, others)) }
         @if let Some(load) = &load { (load_notice(load, others)) }
         dl.facts {
             @if let Some(load) = &load {
@@ -105,7 +103,7 @@ pub(super) async fn show_region(page: PageContext, Path(name): Path<String>) -> 
             }
             @if !preferred.is_empty() { div { dt { "Traffic goes next to" } dd { (preferred.join(", ")) } } }
         }
-        (region_action_buttons(visitor, &name, shift.is_some()))
+        (region_action_buttons(&page, &name, shift.is_some(), others))
         (page.history_and_nodes(only, &filter).await)
     };
     Ok(page.respond_with_live_page(&format!("Region {name}"), &content))
@@ -145,18 +143,18 @@ fn load_notice(load: &RegionLoad, others: OtherRegionsStatus) -> Markup {
     }
 }
 
-fn shift_notice(shift: &ShiftedRegion) -> Markup {
+fn shift_notice(shift: &ManagedShift, others: OtherRegionsStatus) -> Markup {
     html! {
         p.warning {
-            @if shift.others == OtherRegionsStatus::Usable {
-                "! Traffic is shifted to " (shift.to.as_deref().unwrap_or("other regions")) " since "
-                (time_element(shift.since_ms, TimeStyle::Full)) ", and " (shift.stays_percent) " % stays."
+            @if others == OtherRegionsStatus::Usable {
+                "! Traffic is shifted to " (shift.to.as_ref().map_or("other regions", RegionName::as_str)) " since "
+                (time_element(shift.at_ms, TimeStyle::Full)) ", and " (shift.stays_percent) " % stays."
             } @else {
-                "! Traffic was shifted at " (time_element(shift.since_ms, TimeStyle::Full))
+                "! Traffic was shifted at " (time_element(shift.at_ms, TimeStyle::Full))
                 ", but stays here: no other region can serve it."
             }
             @if !shift.by.is_empty() { " Shifted by " (shift.by) "." }
-            @if !shift.reason.is_empty() { " Reason: " (shift.reason) "." }
+            @if !shift.why.is_empty() { " Reason: " (shift.why) "." }
             @if let Some(until) = shift.until_ms { " It returns at " (time_element(until, TimeStyle::Full)) "." }
         }
     }
@@ -205,5 +203,15 @@ mod tests {
             let notice = notice(demand, capacity, others);
             assert!(notice.ends_with(&format!("{expected}</p>")), "{notice}");
         }
+    }
+
+    #[tokio::test]
+    async fn only_regions_with_nodes_of_the_same_pools_can_help() {
+        // Pool `web` has one node in `eu-west`, which is up, and others in the default region, which are not.
+        let view = crate::api::tests::handles().view.load();
+        let find = |region: &str| OtherRegionsStatus::from_view(&view, &region.parse().unwrap());
+        assert_eq!(find("eu-west"), OtherRegionsStatus::Down);
+        assert_eq!(find("default"), OtherRegionsStatus::Usable);
+        assert_eq!(find("us-east"), OtherRegionsStatus::Usable, "it has no nodes of its own");
     }
 }

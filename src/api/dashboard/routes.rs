@@ -14,8 +14,8 @@ use tower_http::timeout::TimeoutLayer;
 use super::layout::PageError;
 use super::visitor::require_login;
 use super::{
-    Dashboard, action_pages, assets, changes, event_list, explain_page, login, node_page, node_table, overview,
-    peer_list, pool_page,
+    Dashboard, action_pages, assets, certificate_table, changes, event_list, explain_page, listener_table, login,
+    node_page, node_table, overview, peer_list, pool_page, route_table,
 };
 use crate::api::request_body::read_body;
 use crate::api::router::REQUEST_TIMEOUT;
@@ -33,6 +33,9 @@ pub(in crate::api) fn add_pages(router: Router, dashboard: Dashboard) -> Router 
         .route("/ui/nodes/{node}", get(node_page::show))
         .route("/ui/pools/{pool}", get(pool_page::show_pool))
         .route("/ui/regions/{region}", get(pool_page::show_region))
+        .route("/ui/routes", get(route_table::show))
+        .route("/ui/listeners", get(listener_table::show))
+        .route("/ui/certificates", get(certificate_table::show))
         .route("/ui/peers", get(peer_list::show))
         .route("/ui/events", get(event_list::show))
         .route("/ui/changes", get(changes::show))

@@ -11,8 +11,11 @@ use crate::api::access::{Credential, PasswordHash, User, UserList, UserRole};
 use crate::api::router::router;
 use crate::api::tests::{gate, handles};
 
-const PAGES: [&str; 14] = [
+const PAGES: [&str; 17] = [
     "/ui/",
+    "/ui/routes",
+    "/ui/listeners",
+    "/ui/certificates",
     "/ui/nodes",
     "/ui/nodes?q=web&sort=score&order=reversed&page=2",
     "/ui/nodes/web-1",
@@ -91,6 +94,7 @@ fn users() -> UserList {
     let user = |name: &str, role: UserRole| User {
         name: name.parse().unwrap(),
         role,
+        registers: None,
         credential: Credential::Password(PasswordHash::of(&format!("password of {name}")).unwrap()),
         expires_at: None,
     };
@@ -118,9 +122,9 @@ async fn every_page_is_served_with_strict_headers_and_without_inline_code() {
 async fn the_overview_says_what_is_wrong_and_links_to_the_cause() {
     let page = Browser::new(UserList::default()).get("/ui/").await.text;
     for part in [
-        "data-key=\"node:web-2\"",
-        "Node web-2 of pool web is down: ok 200 in 1.5 ms.",
-        "href=\"/ui/nodes/web-2\"",
+        "data-key=\"nodes_missing:web\"",
+        "2 of 2 nodes of pool web are unavailable: web-2 (ok 200 in 1.5 ms), web-3 (unknown).",
+        "href=\"/ui/pools/web\"",
         "!</span> Degraded",
     ] {
         assert!(page.contains(part), "{part} in {page}");

@@ -41,13 +41,29 @@ pub(super) struct TrafficHistory {
     pub(super) missing: Vec<PeerId>,
 }
 
-/// Recent traffic of one node.
+/// Recent traffic of one node, or the sum of several.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct NodeTraffic {
     pub(super) per_second: f64,
     /// Percentage of errors; `None`: there were no requests.
     pub(super) errors_percent: Option<f64>,
     pub(super) response_ms: Option<f64>,
+}
+
+impl NodeTraffic {
+    /// Returns the traffic of both. Errors and response times count by the number of requests.
+    pub(super) fn plus(self, other: Self) -> Self {
+        let mean = |value: fn(&Self) -> Option<f64>| {
+            let mut mean = WeightedMean::default();
+            [self, other].iter().for_each(|of| mean.add(value(of), of.per_second));
+            mean.get()
+        };
+        Self {
+            per_second: self.per_second + other.per_second,
+            errors_percent: mean(|of| of.errors_percent),
+            response_ms: mean(|of| of.response_ms),
+        }
+    }
 }
 
 /// The recent traffic of all nodes that had any.
@@ -208,6 +224,14 @@ mod tests {
         };
         let expected = [point(0, 40, 2, Some(5.0), Some(20.0)), point(30_000, 0, 1, None, None)];
         assert_eq!(add_up_regions(&samples), expected);
+    }
+
+    #[test]
+    fn the_traffic_of_nodes_is_added_up_by_their_requests() {
+        let traffic = |per_second, errors_percent, response_ms| NodeTraffic { per_second, errors_percent, response_ms };
+        let nodes =
+            [traffic(3.0, Some(0.0), Some(10.0)), traffic(0.0, None, None), traffic(1.0, Some(100.0), Some(50.0))];
+        assert_eq!(nodes.into_iter().reduce(NodeTraffic::plus), Some(traffic(4.0, Some(25.0), Some(20.0))));
     }
 
     #[test]

@@ -11,6 +11,7 @@ use axum::response::{IntoResponse, Response};
 use super::layout::PageError;
 use super::{Dashboard, login};
 use crate::api::access::{ApiClient, Caller, SessionUse, UserRole, session_id};
+use crate::api::error::ApiError;
 
 /// Header of requests with which an open page updates itself. They do not keep a session alive.
 const REFRESH: HeaderName = HeaderName::from_static("evenkeel-refresh");
@@ -31,7 +32,7 @@ pub(super) struct Visitor {
 impl Visitor {
     /// Returns true if the user may do what needs this role.
     pub(super) fn may(&self, role: UserRole) -> bool {
-        self.caller.role >= role
+        self.caller.role.includes(role)
     }
 
     /// Returns the name of the user, or the address of the client if the API has no users. The history of the catalog
@@ -67,6 +68,9 @@ pub(super) async fn require_login(
         }
         None => return Ok(login::redirect_to_login(&request)),
     };
+    if let Some(user) = caller.user.as_ref().filter(|_| !caller.role.includes(UserRole::Viewer)) {
+        return Err(ApiError::forbidden(user, caller.role, UserRole::Viewer).into());
+    }
     let token = gate.csrf_token(&identity).into();
     request.extensions_mut().insert(Visitor { caller, client, token, has_session });
     Ok(next.run(request).await)

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+pub(crate) use plans::ScaleDirection;
 pub(super) use plans::{
     MoveNodeRequest, ScalePoolRequest, forget_node, move_node, resolve_plan, scale, scale_down, scale_up,
 };
@@ -56,7 +57,9 @@ fn find_server(handles: &Handles, id: &str) -> Result<ServerId, ApiError> {
     let applied = handles.agreed.catalog.applied();
     let names = || applied.catalog.servers().iter().map(|server| server.id.as_str());
     let found = applied.catalog.servers().iter().find(|server| server.id.as_str() == id);
-    found.map(|server| server.id.clone()).ok_or_else(|| ApiError::unknown("server", id, names()))
+    // A discovered server stays on the blacklist while its source does not list it.
+    let missing = || managed(&applied)?.servers.keys().find(|server| server.as_str() == id);
+    found.map(|server| &server.id).or_else(missing).cloned().ok_or_else(|| ApiError::unknown("server", id, names()))
 }
 
 fn find_pool(handles: &Handles, name: &str) -> Result<PoolName, ApiError> {

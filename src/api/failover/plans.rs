@@ -56,10 +56,10 @@ pub(in crate::api) struct ScalePoolRequest {
     direction: ScaleDirection,
 }
 
-#[derive(Clone, Copy, Deserialize, Eq, JsonSchema, PartialEq)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, serde::Serialize, clap::ValueEnum)]
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "Direction")]
-enum ScaleDirection {
+pub(crate) enum ScaleDirection {
     Up,
     Down,
 }

@@ -4,9 +4,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::UNIX_EPOCH;
 
 use super::writer::{EncodeResult, MetricReader, MetricsWriter};
-use crate::api::router::ApiState;
+use crate::api::state::ApiState;
+use crate::certificates::OrderedCertificate;
 use crate::history::{self, HistoryCounters};
-use crate::peer::supervise::ChildState;
+use crate::supervise::{ChildState, ChildStatus};
 use crate::sys::ProcessUsage;
 use crate::telemetry::metrics;
 
@@ -23,9 +24,28 @@ pub(super) fn write_metrics(state: &ApiState, page: &mut MetricsWriter<'_>) -> E
     page.write_metric(metrics::CHILD_RESTARTS, children.iter().map(|of| ([of.name.as_str()], of.restarts)))?;
     let given_up = children.iter().map(|of| ([of.name.as_str()], of.state == ChildState::GivenUp));
     page.write_metric(metrics::CHILD_GIVEN_UP, given_up)?;
-    let certificates = handles.agreed.alerts.certificates.now();
+    let figures = |read: fn(&ChildStatus) -> Option<f64>| {
+        children.iter().filter_map(move |of| Some(([of.name.as_str()], read(of)?)))
+    };
+    page.write_metric(metrics::CHILD_EVENTS, children.iter().filter_map(|of| Some(([of.name.as_str()], of.events?))))?;
+    page.write_metric(metrics::CHILD_QUEUE, figures(|of| Some(of.queue? as f64)))?;
+    page.write_metric(metrics::CHILD_LONGEST_STEP, figures(|of| Some(of.longest_step_ms? / 1e3)))?;
+    let certificates = handles.agreed.alerts.certificates.first_to_end();
     let ends = certificates.iter().map(|(purpose, period)| ([purpose.as_str()], period.end_ms() / 1_000));
-    page.write_metric(metrics::CERTIFICATE_EXPIRY, ends)?;
+    let ordered = handles.agreed.certificates.list();
+    let of_ordered = |read: fn(&OrderedCertificate) -> Option<u64>| {
+        ordered.iter().filter_map(move |of| Some(([of.wanted.name()], read(of)?)))
+    };
+    let ordered_ends = of_ordered(|of| Some(of.status.issued.as_ref()?.expires_ms / 1_000));
+    page.write_metric(metrics::CERTIFICATE_EXPIRY, ends.chain(ordered_ends))?;
+    page.write_metric(metrics::CERTIFICATE_NEXT_ORDER, of_ordered(|of| Some(of.next_order().1 / 1_000)))?;
+    page.write_metric(
+        metrics::CERTIFICATE_FAILURES,
+        of_ordered(|of| Some(of.failure().map_or(0, |of| of.count.into()))),
+    )?;
+    let held = handles.agreed.addresses.list().into_iter();
+    let held: Vec<_> = held.map(|(address, is_held)| (address.to_string(), is_held)).collect();
+    page.write_metric(metrics::ADDRESS_HELD, held.iter().map(|(address, is_held)| ([address.as_str()], *is_held)))?;
 
     // A peer that stores no history on disk has no counters of it.
     let counts = handles.history.counts();

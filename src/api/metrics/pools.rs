@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::nodes;
 use super::writer::{EncodeResult, MetricReader, MetricsWriter};
-use crate::api::pools::VerdictCounts;
+use crate::api::verdict_counts::VerdictCounts;
 use crate::peer::Handles;
 use crate::telemetry::metrics;
 use crate::view::PoolView;

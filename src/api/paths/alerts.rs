@@ -1,14 +1,17 @@
-//! Operations for alerts, their receivers and silences.
+//! Operations for problems, alerts, their receivers and silences.
 
 use crate::api::access::UserRole::Operator;
 use crate::api::operation::{ApiOperation, delete_operation, get_operation, post_operation};
 use crate::api::parameters::{POOL, REGION};
-use crate::api::{alerts, silences};
+use crate::api::{alerts, problems, silences};
 use crate::catalog::WriteReceipt;
 
 /// Returns the operations for alerts.
 pub(super) fn operations() -> Vec<ApiOperation> {
     vec![
+        get_operation("/api/v1/problems", "List everything that is wrong, the most important first", problems::list)
+            .with_list_response::<problems::ProblemResponse>()
+            .with_query([POOL, REGION]),
         get_operation("/api/v1/alerts", "List active alerts", alerts::list)
             .with_list_response::<alerts::AlertResponse>()
             .with_query([POOL, REGION]),

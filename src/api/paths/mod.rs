@@ -1,8 +1,10 @@
 //! Table of all API operations: path, method, required role, request and response. The router, access control and the
 //! OpenAPI document are all built from it. Each file has the operations for one subject.
 
+mod addresses;
 mod alerts;
 mod catalog;
+mod certificates;
 mod cluster;
 mod compat_countries;
 mod compat_nodes;
@@ -28,6 +30,8 @@ pub(super) fn operations() -> Vec<ApiOperation> {
         resources::operations,
         failover::operations,
         routing::operations,
+        addresses::operations,
+        certificates::operations,
         alerts::operations,
         speed_tests::operations,
         history::operations,

@@ -1,11 +1,13 @@
 //! Operations that show pools and nodes with their state.
 
-use crate::api::access::UserRole::Admin;
-use crate::api::operation::{ApiOperation, get_operation, post_operation};
-use crate::api::parameters::POOL;
+use crate::api::access::UserRole::{Admin, Register};
+use crate::api::operation::{ApiOperation, delete_operation, get_operation, post_operation, put_operation};
+use crate::api::parameters::{INSTANCE_ADDRESS, INSTANCE_PORT, POOL};
 use crate::api::resources::{ResourceResponse, add_node};
-use crate::api::{nodes, pools};
+use crate::api::{instances, nodes, observations, pools, registration};
 use crate::catalog::{ResourceKind, WriteReceipt};
+
+const SELF: &str = "/api/v1/pools/{pool}/nodes/self";
 
 /// Returns the operations for the state of pools and nodes.
 pub(super) fn operations() -> Vec<ApiOperation> {
@@ -20,6 +22,14 @@ pub(super) fn operations() -> Vec<ApiOperation> {
             .with_resource_body(ResourceKind::Node)
             .with_response::<WriteReceipt>()
             .with_statuses(&[201]),
+        put_operation(SELF, Register, "Register an instance, or renew its lease", registration::register)
+            .with_body::<registration::RegisterRequest>()
+            .with_response::<registration::LeaseResponse>(),
+        delete_operation(SELF, Register, "End the lease of an instance", registration::deregister)
+            .with_query([INSTANCE_PORT, INSTANCE_ADDRESS])
+            .with_response::<registration::LeaseEndResponse>(),
+        get_operation("/api/v1/instances", "List discovered and registered instances", instances::list)
+            .with_list_response::<instances::InstanceResponse>(),
         get_operation("/api/v1/nodes", "List nodes with their state and load", nodes::list)
             .with_list_response::<nodes::NodeResponse<'static>>()
             .with_query([POOL]),
@@ -28,8 +38,8 @@ pub(super) fn operations() -> Vec<ApiOperation> {
         get_operation(
             "/api/v1/nodes/{node}/observations",
             "List what each peer reports about a node",
-            nodes::observations,
+            observations::list,
         )
-        .with_list_response::<nodes::ObservationResponse>(),
+        .with_list_response::<observations::ObservationResponse>(),
     ]
 }

@@ -86,12 +86,11 @@ pub(super) fn in_cluster() -> Handles {
         api: "127.0.0.1:8080".into(),
         incarnation: 3,
         link: Arc::new(FixedLink(links)),
-        peers: watch::channel(peers).1,
-        speeds: watch::channel(Arc::default()).1,
-        containers: watch::channel(Arc::default()).1,
         gossip: Arc::<gossip::GossipCounters>::default(),
     };
-    Handles { cluster: Some(cluster), ..handles() }
+    let handles = Handles { cluster: Some(cluster), ..handles() };
+    handles.context().state.update(|state| state.peers = peers);
+    handles
 }
 
 /// Replaces times by `lately`, after a check that each is less than a minute ago.
@@ -286,9 +285,9 @@ async fn a_node_that_responds_to_no_request_makes_the_health_degraded() {
     let (status, health) = json_of(&handles, "/api/health").await;
     let message = "Node api-1 of pool api does not respond to requests.";
     assert_eq!((status, &health["status"]), (StatusCode::OK, &json!("degraded")));
-    let since = &health["reasons"][0]["since"];
-    assert_eq!(health["reasons"], json!([{"code": "nodes_not_responding", "message": message, "since": since}]));
-    let since: jiff::Timestamp = since.as_str().unwrap().parse().unwrap();
+    assert_eq!(health["reasons"], json!([{"code": "nodes_not_responding", "message": message}]));
+    let (_, problems) = json_of(&handles, "/api/v1/problems?pool=api").await;
+    let since: jiff::Timestamp = problems["items"][0]["since"].as_str().unwrap().parse().unwrap();
     let passed = jiff::Timestamp::try_from(sys::wall_now()).unwrap().duration_since(since);
     assert!((5..60).contains(&passed.as_secs()), "{health}");
     live.clear_suspicion();
@@ -318,7 +317,7 @@ async fn a_node_that_is_excluded_makes_the_health_degraded() {
 #[tokio::test]
 async fn a_node_that_only_this_peer_cannot_reach_makes_the_health_degraded() {
     let handles = healthy_handles();
-    let message = "This peer cannot reach node web-1 of pool web, which is up for other peers.";
+    let message = "Node web-1 of pool web is up for other peers, but this peer cannot reach it.";
     let reason = json!({"code": "nodes_out_of_reach", "message": message});
     for (own_vote, is_lost) in [(Health::Down, true), (Health::Up, false)] {
         handles.view.store(view_after_votes(Some(own_vote), Health::Up));
@@ -382,8 +381,12 @@ async fn a_peer_without_a_leader_is_degraded_and_ready() {
 #[tokio::test(start_paused = true)]
 async fn a_region_without_an_alternative_cannot_be_shifted() {
     let post = |path: String| Request::post(path).header(header::HOST, "localhost").body(Body::empty()).unwrap();
-    let mut alone = handles();
-    alone.agreed = consensus_handles(Catalog::new(vec![pool("web", vec![node("web-1", 8_001)])]).unwrap());
+    let alone = handles();
+    set_catalog(
+        &alone,
+        catalog::CatalogSource::File { desired: Arc::default() },
+        Catalog::new(vec![pool("web", vec![node("web-1", 8_001)])]).unwrap(),
+    );
     for action in ["shift", "drill"] {
         let response = ask(&alone, post(format!("/api/v1/regions/default/{action}"))).await;
         assert_eq!(response.status(), StatusCode::CONFLICT, "{action}");
@@ -414,8 +417,8 @@ async fn a_started_node_belongs_to_the_peer_that_has_moved_it() {
         etag: catalog::Etag::of(&committed.desired),
         body: Arc::new(committed),
     };
-    let mut handles = handles();
-    handles.agreed = consensus_handles_from(source, Catalog::default());
+    let handles = handles();
+    set_catalog(&handles, source, Catalog::default());
 
     let (_, status) = json_of(&handles, "/api/v1/failover").await;
     let started = &status["started"][0];

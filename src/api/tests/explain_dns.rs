@@ -1,12 +1,12 @@
 //! `GET /api/v1/explain/dns`.
 
 use super::*;
-use crate::dns::{DnsHandle, DnsServer, DnsSockets, DnsSources, NameSettings, PeerAvailability, Settings};
+use crate::dns::{DnsHandle, DnsServer, DnsSockets, DnsSources, NameSettings, Settings};
 use crate::model::Endpoint;
 
 /// Returns the handle to a DNS server without sockets. It answers for `edge.example` with the address of this peer, and
 /// for `nodes.example` with those of the pool `web`.
-pub(super) fn dns_handle(view: &ViewCell) -> DnsHandle {
+pub(super) fn dns_handle(context: &PeerContext) -> DnsHandle {
     let name = |name: &str, pool: Option<&str>| NameSettings {
         name: name.parse().unwrap(),
         pool: pool.map(|pool| pool.parse().unwrap()),
@@ -19,12 +19,11 @@ pub(super) fn dns_handle(view: &ViewCell) -> DnsHandle {
         rate_limit: "10/s".parse().unwrap(),
         names: vec![name("edge.example", None), name("nodes.example", Some("web"))],
     };
+    let readiness = crate::readiness::Readiness::default();
+    readiness.set_ready();
     let sources = DnsSources {
         settings: watch::channel(Arc::new(settings)).1,
-        view: view.clone(),
-        own: Member { id: "ams-1".parse().unwrap(), region: RegionName::default() },
-        own_status: Arc::new(|| PeerAvailability::Alive),
-        others: None,
+        context: PeerContext { readiness, ..context.clone() },
         distances: watch::channel(Arc::default()).1,
     };
     DnsServer::new(DnsSockets::bind(&[]).unwrap(), sources, GeoCell::default()).handle()
@@ -61,7 +60,7 @@ async fn each_address_of_a_host_name_is_explained() {
     let second = endpoint(2).key(&web.node.id, &web.node.address);
     changes.add(&resolved, Event::Observed { node: second, observation });
     handles.view.store(Arc::new(resolved.with_changes(changes, sys::now())));
-    handles.dns = Some(dns_handle(&handles.view));
+    handles.dns = Some(dns_handle(handles.context()));
 
     let (_, explanation) = json_of(&handles, "/api/v1/explain/dns?name=nodes.example").await;
     assert_eq!(explanation["addresses"], json!(["10.0.0.1"]), "{explanation}");

@@ -17,7 +17,11 @@ fn add_limited_route(handles: &Handles) {
 
 #[tokio::test]
 async fn a_scrape_has_every_metric_exactly_once() {
-    let handles = in_cluster();
+    let mut handles = in_cluster();
+    let address = "192.0.2.10/24".parse().unwrap();
+    let floating = crate::addresses::FloatingAddress { address, interface: None, prefer: false, command: None };
+    let own = handles.context().own.id.clone();
+    handles.agreed.addresses = crate::addresses::AddressHandle::new(own, &[floating], Default::default());
     let front = &handles.listeners.now()[0];
     front.failures.timeouts_head.store(5, Relaxed);
     front.failures.timeouts_connect.store(4, Relaxed);
@@ -29,8 +33,14 @@ async fn a_scrape_has_every_metric_exactly_once() {
     node.live.note_response_time(Duration::from_millis(2));
     let until = std::time::SystemTime::UNIX_EPOCH + Duration::from_secs(7);
     let period = crate::tls::ValidityPeriod::new(std::time::SystemTime::UNIX_EPOCH, until);
-    handles.agreed.alerts.certificates.set([("API".to_owned(), period)].into());
+    handles.agreed.alerts.certificates.set(vec![crate::tls::CertificateUse::without_names("API", period)]);
     add_limited_route(&handles);
+    let desired = json!({ "acme": {}, "certificate": [{ "names": ["shop.example"] }] });
+    let ordering = catalog::schema::read_catalog(desired.as_object().unwrap(), catalog::schema::UnknownKeys::Refused);
+    handles
+        .context()
+        .state
+        .update(|state| Arc::make_mut(&mut state.applied).catalog = ordering.unwrap().catalog.into());
     handles.view.load().routes().entries()[0].limited.by_rate.store(6, Relaxed);
     let response = ask(&handles, get("/metrics")).await;
     assert!(response.headers()[header::CONTENT_TYPE].to_str().unwrap().starts_with("application/openmetrics-text"));
@@ -82,6 +92,7 @@ async fn a_scrape_has_every_metric_exactly_once() {
         "evenkeel_link_received_bytes_total{channel=\"hint\"} 0.0",
         "evenkeel_link_dropped_messages_total{channel=\"gossip\",why=\"late\"} 2.0",
         "evenkeel_heard_dropped_total 0.0",
+        "evenkeel_address_held{address=\"192.0.2.10\"} 0.0",
         "evenkeel_certificate_expiry_time_seconds{certificate=\"API\"} 7.0",
         "evenkeel_child_restarts_total{child=\"view\"} 0.0",
         "evenkeel_listener_requests_total{listener=\"front\"} 0.0",

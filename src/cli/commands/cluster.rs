@@ -2,11 +2,13 @@
 
 use clap::Subcommand;
 
+use crate::cli::addresses::{self, AddressesArgs};
 use crate::cli::apply::{self, ApplyArgs};
-use crate::cli::args::{PoolArgs, RequestArgs};
 use crate::cli::catalog::{self, CatalogArgs};
+use crate::cli::certificates::{self, CertificatesArgs};
 use crate::cli::electors::{self, ElectorsArgs};
 use crate::cli::explain::{self, ExplainArgs};
+use crate::cli::options::{PoolArgs, RequestArgs};
 use crate::cli::outcome::CliError;
 use crate::cli::{leader, nodes, peers, pools, status};
 
@@ -30,6 +32,10 @@ pub(in crate::cli) enum ClusterCommand {
     Apply(ApplyArgs),
     /// Show, compare or roll back the catalog: the pools, nodes and routes of the cluster
     Catalog(CatalogArgs),
+    /// List certificates with their next step, or add, check and renew those that the cluster orders
+    Certificates(CertificatesArgs),
+    /// List floating addresses with their holders, or move one to another peer
+    Addresses(AddressesArgs),
 }
 
 impl ClusterCommand {
@@ -45,6 +51,8 @@ impl ClusterCommand {
             Self::Electors(args) => electors::electors(args, color),
             Self::Apply(args) => apply::apply(args),
             Self::Catalog(args) => catalog::catalog(args, color),
+            Self::Certificates(args) => certificates::certificates(args, color),
+            Self::Addresses(args) => addresses::addresses(args, color),
         }
     }
 }

@@ -4,6 +4,7 @@ use clap::Subcommand;
 
 use crate::cli::completions::{self, CompletionsArgs};
 use crate::cli::context::{self, ContextArgs};
+use crate::cli::dashboard_setup::{self, DashboardSetupArgs};
 use crate::cli::demo::{self, DemoArgs};
 use crate::cli::keygen::{self, KeygenArgs};
 use crate::cli::man::{self, ManualArgs};
@@ -19,6 +20,8 @@ pub(in crate::cli) enum LocalCommand {
     Passwd(PasswdArgs),
     /// Create an API token for a program, and print the settings for it
     Token(TokenArgs),
+    /// Create a certificate and a login for the dashboard, and print the settings for them
+    DashboardSetup(DashboardSetupArgs),
     /// List or change contexts: saved API addresses and logins of clusters
     Context(ContextArgs),
     /// Print a completion script for your shell
@@ -36,6 +39,7 @@ impl LocalCommand {
             Self::Keygen(args) => keygen::keygen(args),
             Self::Passwd(args) => passwd::passwd(args),
             Self::Token(args) => token::token(args),
+            Self::DashboardSetup(args) => dashboard_setup::dashboard_setup(args),
             Self::Context(args) => context::context(args, color),
             Self::Completions(args) => completions::completions(args),
             Self::Man(args) => man::man(args),

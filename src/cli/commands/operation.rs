@@ -11,6 +11,7 @@ use crate::cli::failover::{self, FailoverArgs};
 use crate::cli::health::{self, HealthArgs};
 use crate::cli::outcome::CliError;
 use crate::cli::rebalance::{self, RebalanceArgs};
+use crate::cli::register::{self, RegisterArgs};
 use crate::cli::speed_test::{self, SpeedTestArgs};
 #[cfg(feature = "top")]
 use crate::cli::top::{self, TopArgs};
@@ -23,6 +24,8 @@ pub(in crate::cli) enum OperationCommand {
     Drain(DrainArgs),
     /// Send requests to a drained node again
     Undrain(UndrainArgs),
+    /// Keep an app on this machine registered as a node, and drain it before it stops
+    Register(RegisterArgs),
     /// Show the failover status, or move nodes, shift traffic and scale pools manually
     Failover(FailoverArgs),
     /// Measure the speed of nodes and of links between peers, or show earlier results
@@ -49,6 +52,7 @@ impl OperationCommand {
             Self::CheckNode(args) => check_node::check_node(args, color),
             Self::Drain(args) => drain::drain(args),
             Self::Undrain(args) => drain::undrain(args),
+            Self::Register(args) => register::register(args),
             Self::Failover(args) => failover::failover(args, color),
             Self::SpeedTest(args) => speed_test::speed_test(args, color),
             #[cfg(feature = "top")]

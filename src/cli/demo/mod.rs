@@ -156,10 +156,8 @@ fn record_changes(peers: &[DemoPeer], changes: &mut ChangeReporter) {
             let why = if of.state.verdict == Verdict::Up { "" } else { of.observation.last_result.as_str() };
             changes.record(peer.id(), of.node.id.as_str(), of.state.verdict.name(), why);
         }
-        if let Some(cluster) = &handles.cluster {
-            for row in cluster.peers.borrow().iter() {
-                changes.record(peer.id(), row.id.as_str(), row.state.name(), "");
-            }
+        for row in handles.state().peers.iter() {
+            changes.record(peer.id(), row.id.as_str(), row.state.name(), "");
         }
     }
 }

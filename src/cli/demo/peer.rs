@@ -15,7 +15,8 @@ use crate::catalog::schema::{self, UnknownKeys};
 use crate::election::Founders;
 use crate::gossip::Seed;
 use crate::history;
-use crate::link::{KeyRing, Protocols, TrustSource};
+use crate::keys::KeyRing;
+use crate::link::{Protocols, TrustSource};
 use crate::model::{Electors, ListenerName, PeerId, PoolName, Preset, RegionName};
 use crate::proxy::{ConnectionPoolSettings, HttpSettings, ListenerSettings, Protocol};
 use crate::{RunningPeer, StartError, api, config, peer, proxy, speed_test};
@@ -136,6 +137,8 @@ fn settings(number: u16, nodes: &[SampleNode], folder: &Path) -> Result<config::
             receivers: Default::default(),
             geo: None,
             dns: None,
+            addresses: Vec::new(),
+            sources: Vec::new(),
             history: Some(history::Settings { interval: Duration::from_secs(5), ..history::Settings::default() }),
             speed: speed_test::Settings::default(),
             id,

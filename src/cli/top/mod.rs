@@ -13,8 +13,8 @@ use ratatui::crossterm::event::{self, Event, KeyCode, KeyEventKind, KeyModifiers
 use tokio::runtime;
 use tokio::time::sleep;
 
-use super::args::RequestArgs;
 use super::client::block_on;
+use super::options::RequestArgs;
 use super::outcome::{CliError, print_result};
 use data::{ClusterSnapshot, fetch_snapshot};
 use layout::Screen;
@@ -25,7 +25,7 @@ Keys: q quits, s changes the sort order, the arrow keys scroll.
 With --json, it prints the current data once, as a JSON object with the fields cluster, leader, alerts, nodes.")]
 pub(super) struct TopArgs {
     /// Refresh interval in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 1, value_parser = super::args::parse_interval)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 1, value_parser = super::options::parse_interval)]
     every: u16,
     #[command(flatten)]
     request: RequestArgs,

@@ -2,7 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::link::{AuthorityFiles, KeyFileError, KeyRing, TrustError, TrustSource};
+use crate::keys::{KeyFileError, KeyRing};
+use crate::link::{AuthorityFiles, TrustError, TrustSource};
 use crate::model::{ClusterName, PeerId};
 use crate::proxy::certificate_files::warn_of_expiry;
 use crate::settings::{FILE, SectionReader, SettingType, ValueError, section};
@@ -29,11 +30,10 @@ section! {
         certificate_file: Option<PathBuf> = FILE.optional("none"),
         /// Private key of this certificate (PEM).
         certificate_key_file: Option<PathBuf> = FILE.optional("none"),
-        /// File with the key that signs the cookies of sticky sessions, as written by `evenkeel keygen`. Needed with
-        /// `authority_file`, because otherwise peers do not accept each other's cookies. Must be the same on every
-        /// peer.
+        /// File with the key that signs the cookies of sticky sessions, as written by `evenkeel keygen`. Must be the
+        /// same on every peer.
         cookie_key_file: Option<PathBuf> =
-            FILE.optional("the cluster key; with `authority_file`, each peer has a key of its own"),
+            FILE.optional("the cluster key; with `authority_file`, a key that the peers create and share"),
     }
 }
 

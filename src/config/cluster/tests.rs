@@ -5,7 +5,8 @@ use std::path::Path;
 
 use super::*;
 use crate::config::{LoadedSettings, SettingsError, SettingsFlags, SettingsSources, read_text};
-use crate::link::{ClusterKey, KeyRing, TrustSource};
+use crate::keys::{ClusterKey, KeyRing};
+use crate::link::TrustSource;
 
 /// A valid pool, which settings need besides the cluster.
 const POOL: &str = "[[pool]]\nname = \"web\"\nnode = [{ id = \"web-1\", address = \"127.0.0.1:3000\" }]\n";
@@ -228,7 +229,7 @@ fn expired_certificates_of_the_cluster_get_warnings() {
     let expired = loaded.warnings.iter().filter(|warning| warning.message.contains("the certificate has expired"));
     let keys: Vec<&str> = expired.map(|warning| warning.key.as_str()).collect();
     assert_eq!(keys, ["cluster.authority_file", "cluster.certificate_file"], "{:?}", loaded.warnings);
-    let certificates: Vec<String> = loaded.settings.certificates().into_keys().collect();
+    let certificates: Vec<String> = loaded.settings.certificates().into_iter().map(|of| of.purpose).collect();
     assert_eq!(certificates, ["cluster CA", "cluster certificate"]);
 }
 

@@ -1,7 +1,7 @@
 //! Invalid values for every key. Each error must name the key and say what it allows.
 
 use super::*;
-use crate::config::reference::descriptions;
+use crate::config::descriptions::descriptions;
 use crate::settings::KeyDescription;
 
 /// Returns the values just outside the range that `allowed` describes as `from A to B`, or nothing without a range.

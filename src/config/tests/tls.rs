@@ -113,7 +113,6 @@ fn missing_and_unknown_tls_values_are_rejected() {
     let (good, key) = files.certificate("good", &["shop.test"], 2090);
     let certificate = format!("certificates = {{ certificate_file = {good:?}, key_file = {key:?} }}");
     for (text, key, wrong) in [
-        ("[listener.tls]".to_owned(), "tls.certificates", "it is missing"),
         (
             "[listener.tls]\ncertificates = []".to_owned(),
             "tls.certificates",

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use super::address_name::includes;
 use super::conditions::{AlertInputs, ObservedCondition, build_alert, evaluate_conditions};
 use super::current::refresh_active_alerts;
 use super::machine::{AlertMachine, AlertTransition};
@@ -10,6 +9,7 @@ use super::summary::summarize_end;
 use crate::catalog::{AlertChange, ManagedAlert};
 use crate::model::bounds::{ALERT_NAMES_MAX, ALERTS_MAX};
 use crate::model::{Alert, AlertLevel, AlertSubject, Remedy};
+use crate::problems::address_name::includes;
 
 /// The results of one evaluation of all conditions.
 pub(super) struct AlertEvaluation {
@@ -37,7 +37,7 @@ fn find_changes(
 ) -> Vec<AlertChange> {
     let alerts = &inputs.managed.alerts;
     let clear_after = |subject: &AlertSubject| clear_after(subject, inputs);
-    let transitions = machine.find_transitions(observed, alerts, clear_after, inputs.now);
+    let transitions = machine.find_transitions(observed, alerts, clear_after, inputs.now.at);
     let mut room = ALERTS_MAX.saturating_sub(alerts.len());
     let (mut raises, other_transitions): (Vec<_>, Vec<_>) =
         transitions.into_iter().partition(|transition| matches!(transition, AlertTransition::Raise { .. }));

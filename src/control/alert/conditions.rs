@@ -1,18 +1,19 @@
 //! Evaluates the alert conditions at one moment: each condition is a row of one table, or a function beside it. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use super::address_name::format_address_name;
 use super::summary::{Affected, measured_limit, round_value, summarize};
 use super::traffic::{ClusterReport, PoolTraffic};
 use crate::balance::response_times::percentile_ms;
 use crate::catalog::{ManagedAlert, ManagedState};
 use crate::model::bounds::ALERT_NAMES_MAX;
 use crate::model::{
-    AdminState, Alert, AlertCondition, AlertPolicy, AlertSubject, Catalog, Node, NodeSpeed, PeerId, PlanStep, Pool,
-    RegionName, RunState, Verdict,
+    Alert, AlertCondition, AlertPolicy, AlertSubject, Catalog, Node, NodeSpeed, PeerId, PlanStep, Pool, RegionName,
+    RunState, Verdict,
 };
+use crate::problems::address_name::format_address_name;
+use crate::problems::{Now, is_enabled};
 use crate::report::Traffic;
 use crate::view::{NodeView, PoolView, View};
 
@@ -38,9 +39,7 @@ pub(super) struct AlertInputs<'a> {
     /// Peers that are unreachable and did not shut down cleanly.
     pub lost: &'a BTreeSet<PeerId>,
     /// The current time.
-    pub now: Instant,
-    /// The current time in milliseconds since 1970.
-    pub now_ms: u64,
+    pub now: Now,
 }
 
 /// A condition that is over its limit, or close to it.
@@ -200,7 +199,10 @@ fn is_end_unknown(alert: &Alert, inputs: &AlertInputs<'_>) -> bool {
             inputs.cluster_report.is_none_or(|report| report.is_partial)
         }
         // A peer that is lost cannot report that its disk works again, or that its certificate was replaced.
-        AlertCondition::HistoryFailing | AlertCondition::CertificateExpiring => {
+        AlertCondition::HistoryFailing
+        | AlertCondition::CertificateExpiring
+        | AlertCondition::CertificateLate
+        | AlertCondition::DiscoveryFailing => {
             inputs.cluster_report.is_none()
                 || inputs.lost.iter().any(|peer| alert.of.iter().any(|of| of == peer.as_str()))
         }
@@ -228,11 +230,6 @@ fn is_affected(node: &NodeView, subject: &AlertSubject, inputs: &AlertInputs<'_>
         let names_all = alert.of.len() == alert.count as usize;
         !names_all || alert.of.iter().chain(named).any(|affected| affected == node.node.id.as_str())
     })
-}
-
-/// Returns whether the node is supposed to serve traffic.
-pub(super) fn is_enabled(node: &NodeView) -> bool {
-    node.node.admin == AdminState::Enabled && node.node.run == RunState::Running
 }
 
 fn evaluate_nodes(
@@ -403,6 +400,12 @@ fn evaluate_cluster(inputs: &AlertInputs<'_>, observed: &mut Vec<ObservedConditi
     }
     for peer in inputs.cluster_report.iter().flat_map(|cluster_report| cluster_report.expiring_certificates.keys()) {
         observe(AlertCondition::CertificateExpiring, peer.to_string(), policy.down_for);
+    }
+    for name in inputs.cluster_report.iter().flat_map(|cluster_report| cluster_report.late_certificates.keys()) {
+        observe(AlertCondition::CertificateLate, name.clone(), policy.down_for);
+    }
+    for peer in inputs.cluster_report.iter().flat_map(|cluster_report| cluster_report.failing_sources.keys()) {
+        observe(AlertCondition::DiscoveryFailing, peer.to_string(), Duration::ZERO);
     }
     for intent in inputs.managed.intents.values().filter(|intent| intent.step == PlanStep::Abandoned) {
         observe(AlertCondition::PlanAbandoned, intent.node.to_string(), Duration::ZERO);

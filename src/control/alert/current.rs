@@ -12,6 +12,9 @@ use super::summary::{Affected, summarize_end};
 use crate::catalog::{ManagedAlert, ManagedAlerts};
 use crate::model::{Alert, AlertCondition};
 
+/// The beginning of the summary of an alert whose condition has ended, or nearly so.
+pub(super) const RECOVERING: &str = "recovering: ";
+
 /// The current values and texts of active alerts, by name. Each is used only while the catalog has the alert for which
 /// it was made.
 #[derive(Debug, Default)]
@@ -76,12 +79,12 @@ fn refresh_alert(alert: &Alert, observed: &[ObservedCondition], inputs: &AlertIn
     }
     // The alert continues for a while after its condition has ended, because the condition may return.
     if observed.is_empty() {
-        let summary = format!("recovering: {}", summarize_end(alert));
+        let summary = format!("{RECOVERING}{}", summarize_end(alert));
         return Some(Alert { value: None, summary, ..alert.clone() });
     }
     let near = affected(|observed| observed.value.is_some());
     let now = (!near.is_empty()).then(|| build_alert(&alert.subject, near, inputs))?;
-    Some(Alert { summary: format!("recovering: {}", now.summary), ..now })
+    Some(Alert { summary: format!("{RECOVERING}{}", now.summary), ..now })
 }
 
 #[cfg(test)]
@@ -91,7 +94,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::alert::conditions::tests::{first_view_of, with_inputs};
+    use crate::alert::conditions::tests::{view_of_outage, with_inputs};
     use crate::alert::traffic::ClusterReport;
     use crate::catalog::ManagedState;
     use crate::model::{Catalog, Node, Pool};
@@ -123,9 +126,10 @@ mod tests {
         let (now, catalog, observed) = (sys::now(), catalog(nodes), observed.collect::<Vec<_>>());
         let alerts: ManagedAlerts = [(managed.alert.subject.to_string(), managed.clone())].into();
         let state = ManagedState { alerts, ..ManagedState::default() };
-        let measured = with_inputs(&first_view_of(&catalog, now), &catalog, &ClusterReport::default(), now, |inputs| {
-            refresh_active_alerts(&observed, &AlertInputs { managed: &state, ..*inputs })
-        });
+        let measured =
+            with_inputs(&view_of_outage(&catalog, now), &catalog, &ClusterReport::default(), now, |inputs| {
+                refresh_active_alerts(&observed, &AlertInputs { managed: &state, ..*inputs })
+            });
         let current = CurrentAlerts::default();
         current.set(measured, &state.alerts);
         current.with_current_values(managed).alert
@@ -151,7 +155,7 @@ mod tests {
         assert!(now.summary.contains("CPU usage is 99 %; the limit is 80 %"), "{}", now.summary);
         assert_eq!(now.value, Some(99.0));
         let now = shown(1, &managed, &[("web-0", Some(75.0), false)]);
-        assert!(now.summary.starts_with("recovering: node web-0 of pool web: CPU usage is 75 %"), "{}", now.summary);
+        assert!(now.summary.starts_with("recovering: Node web-0 of pool web: CPU usage is 75 %"), "{}", now.summary);
         let now = shown(1, &managed, &[("web-0", None, false)]);
         assert_eq!(now, managed.alert, "the value is unknown");
     }

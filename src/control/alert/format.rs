@@ -1,16 +1,17 @@
 //! Bodies of webhook messages, one format for each service.
 
 mod alertmanager;
+mod common;
 mod pagerduty;
 mod slack;
 mod teams;
 mod template;
 
+pub(super) use common::MessageContext;
 pub use template::{BodyTemplate, BodyTemplateError};
 
 use super::notification::Notice;
 use super::secret::Secret;
-use crate::model::AlertSubject;
 
 /// The service behind a webhook, which determines the format of the message body.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -31,15 +32,6 @@ pub enum MessageFormat {
     Alertmanager,
     /// JSON that a user wrote, with placeholders.
     Template(BodyTemplate),
-}
-
-/// Data for message bodies that is not part of the notice.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct MessageContext<'a> {
-    /// Name of the cluster that sends the message.
-    pub cluster: &'a str,
-    /// The time in milliseconds since 1970.
-    pub now_ms: u64,
 }
 
 impl MessageFormat {
@@ -85,20 +77,6 @@ impl MessageFormat {
             Self::Template(template) => template.possible_secrets().collect(),
             Self::Json | Self::Slack | Self::Teams | Self::Alertmanager => Vec::new(),
         }
-    }
-}
-
-/// Returns the key by which a service matches messages about the same alert, from its begin to its end. It does not
-/// depend on the leader.
-fn alert_key(subject: &AlertSubject, cluster: &str) -> String {
-    format!("{cluster}/{subject}")
-}
-
-/// Shortens a text that is longer than a service accepts, and ends it with "…".
-fn truncate(text: &str, chars_max: usize) -> String {
-    match text.char_indices().nth(chars_max) {
-        None => text.to_owned(),
-        Some(_) => text.chars().take(chars_max - 1).chain(['…']).collect(),
     }
 }
 

@@ -2,44 +2,49 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use super::current::CurrentAlerts;
+use super::current::{CurrentAlerts, RECOVERING};
 use super::notification::Notice;
 use super::receiver::Notifier;
 use super::reply::ReceiverReply;
 use super::traffic::PeerStatusReport;
-use crate::catalog::{CatalogHandle, ManagedAlert, ManagedAlerts, ManagedSilence};
+use crate::catalog::{ManagedAlert, ManagedAlerts, ManagedSilence};
+use crate::context::PeerContext;
+use crate::failover::FailoverHandle;
+use crate::history::{self, History};
 use crate::link::PeerCall;
-use crate::model::{PoolName, ReceiverName};
+use crate::model::{Alert, AlertLevel, PeerId, PoolName, ReceiverName};
+use crate::problems::{Problem, ProblemCode, RaisedAlert, Severity};
 use crate::sys;
 use crate::tls::CertificateList;
-use crate::view::{TrafficCounter, ViewCell};
 use crate::wire::Query;
+
+/// The timeout of a request for the report of another peer.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Access to a peer's alerts.
 #[derive(Clone)]
 pub struct AlertHandle {
-    /// Access to the catalog, which has the alerts of the cluster.
-    pub catalog: CatalogHandle,
+    /// Runs the remedies of alerts.
+    pub failover: FailoverHandle,
     /// Alerts that this peer raised itself, because there is no leader.
-    pub own: watch::Receiver<Arc<ManagedAlerts>>,
+    pub own: watch::Sender<Arc<ManagedAlerts>>,
     /// The current values of the alerts in the catalog.
     pub current: Arc<CurrentAlerts>,
-    /// The current view of the nodes.
-    pub view: ViewCell,
-    /// Counts the traffic of this peer.
-    pub traffic: TrafficCounter,
     /// The notification receivers in this peer's file.
     pub telling: Notifier,
-    /// Returns whether the history of this peer cannot be written.
-    pub history_failing: Arc<dyn Fn() -> bool + Send + Sync>,
+    /// The history of this peer, whose failure is an alert.
+    pub history: History,
     /// Returns the PostgreSQL pools whose primary has a listener on this peer.
     pub writer_pools: Arc<dyn Fn() -> BTreeSet<PoolName> + Send + Sync>,
     /// The certificates that this peer uses.
     pub certificates: CertificateList,
+    /// Describes the certificates of the catalog that are late, and the sources of nodes that fail.
+    pub problems: Arc<dyn Fn() -> Vec<Problem> + Send + Sync>,
 }
 
 impl std::fmt::Debug for AlertHandle {
@@ -59,8 +64,43 @@ pub struct ActiveAlert {
     pub silence: Option<(String, ManagedSilence)>,
 }
 
+impl ActiveAlert {
+    /// Notes this alert in the problems that it reports. Returns false if there are none.
+    pub fn mark_reported(&self, problems: &mut [Problem]) -> bool {
+        let reported = problems.iter_mut().filter(|problem| problem.is_reported_by(&self.alert.alert.subject));
+        reported.map(|problem| problem.alert = Some(self.to_raised())).count() > 0
+    }
+
+    /// Returns the alert as a problem that this peer has seen since the alert was raised, or since its own start at
+    /// `started_ms`. Returns `None` if the condition is over, and the alert ends soon.
+    pub fn to_problem(&self, started_ms: u64) -> Option<Problem> {
+        let Alert { subject, level, of, summary, .. } = &self.alert.alert;
+        let severity = match level {
+            _ if summary.starts_with(RECOVERING) => return None,
+            _ if self.silence.is_some() => Severity::Notice,
+            AlertLevel::Critical => Severity::Critical,
+            AlertLevel::Warning => Severity::Warning,
+        };
+        let (message, advice) = summary.split_at(summary.find(". ").map_or(summary.len(), |end| end + 1));
+        Some(Problem {
+            severity,
+            pool: subject.pool.clone(),
+            region: subject.region.clone(),
+            name: subject.condition.name().to_owned(),
+            of: of.clone(),
+            since_ms: Some(self.alert.at_ms.max(started_ms)),
+            alert: Some(self.to_raised()),
+            ..Problem::new(ProblemCode::Alert, message, advice.trim_start())
+        })
+    }
+
+    fn to_raised(&self) -> RaisedAlert {
+        RaisedAlert { name: self.name.clone(), at_ms: self.alert.at_ms, is_silenced: self.silence.is_some() }
+    }
+}
+
 /// A request for the status report of another peer.
-pub(super) struct StatusReportRequest;
+struct StatusReportRequest;
 
 impl PeerCall for StatusReportRequest {
     type Response = PeerStatusReport;
@@ -104,9 +144,18 @@ pub enum NoticeOutcome {
 }
 
 impl AlertHandle {
+    pub(super) fn context(&self) -> &PeerContext {
+        self.failover.catalog().context()
+    }
+
+    /// Requests the report of another peer; `None`: it does not respond.
+    pub(super) fn request_report(&self, peer: &PeerId) -> impl Future<Output = Option<PeerStatusReport>> + use<> {
+        self.context().call(peer, StatusReportRequest, REPORT_TIMEOUT)
+    }
+
     /// Returns the active alerts with their current values, by name.
     pub fn raised(&self) -> Vec<ActiveAlert> {
-        let (applied, now_ms) = (self.catalog.applied(), sys::wall_now_ms());
+        let (applied, now_ms) = (self.failover.catalog().applied(), sys::wall_now_ms());
         let managed = applied.managed();
         let of_cluster = managed.map(|managed| &managed.alerts);
         let own = Arc::clone(&self.own.borrow());
@@ -123,17 +172,27 @@ impl AlertHandle {
     /// Returns this peer's report: its traffic, whether its history works, its certificates that expire soon, and the
     /// current alerts: those of the cluster if it leads, otherwise those that it raised itself.
     pub fn status_report(&self) -> PeerStatusReport {
-        let view = self.view.load();
-        let leads = self.catalog.watch_election_status().borrow().leads().is_some();
-        let report =
-            PeerStatusReport::new(&view, self.traffic.count(&view), (self.history_failing)(), (self.writer_pools)());
+        let PeerContext { view, state, traffic, .. } = self.context();
+        let (view, leads) = (view.load(), state.load().election.leads().is_some());
+        let history_failing = self.history.counts().is_some_and(|counts| counts.state() == history::State::Failing);
+        let report = PeerStatusReport::new(&view, traffic.count(&view), history_failing, (self.writer_pools)());
         let raised = || {
             let own = Arc::clone(&self.own.borrow());
             let active = own.values().filter(|alert| alert.cleared_ms.is_none());
             active.map(|alert| alert.alert.clone()).collect()
         };
+        let problems = (self.problems)();
+        let with_code = |code: ProblemCode| problems.iter().filter(move |problem| problem.code == code);
+        let late = with_code(ProblemCode::CertificateLate).filter(|_| leads);
+        // Reports are too rare for the leader to tell how long a source has failed.
+        let down_for = state.load().applied.catalog.alerts(None).down_for;
+        let has_lasted = |since_ms| Duration::from_millis(sys::wall_now_ms().saturating_sub(since_ms)) >= down_for;
+        let failing = with_code(ProblemCode::DiscoveryFailing).find(|problem| problem.since_ms.is_some_and(has_lasted));
         PeerStatusReport {
             expiring_certificates: self.certificates.expiring(sys::wall_now()),
+            // All peers know the same ones, so only the leader reports them.
+            late_certificates: late.map(|problem| (problem.name.clone(), problem.summary())).collect(),
+            failing_source: failing.map(Problem::summary),
             alerts: if leads { self.current.list() } else { raised() },
             ..report
         }

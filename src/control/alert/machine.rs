@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use super::address_name::{includes, is_address_of, split_address_name};
 use super::conditions::ObservedCondition;
 use crate::catalog::ManagedAlerts;
 use crate::model::{Alert, AlertSubject};
+use crate::problems::address_name::{includes, is_address_of, split_address_name};
 
 /// A change of an alert that is to be committed.
 #[derive(Clone, Debug, PartialEq)]

@@ -16,10 +16,9 @@
 //! `receiver.rs` sends notifications to webhooks (`webhook.rs`) and commands, in the format of each service
 //! (`format.rs`). If the leader cannot deliver one, other peers try (`notifier/senders.rs`). `secret.rs` removes
 //! secrets from all messages about webhooks. `resend.rs` sends active alerts again to services that need that; each
-//! peer does this by itself. Silences are in the catalog (`catalog/managed/silence.rs`). `peer/alerts.rs` starts the
+//! peer does this by itself. Silences are in the catalog (`catalog/managed/silence.rs`). `remedies.rs` starts the
 //! remedies.
 
-mod address_name;
 mod changes;
 mod conditions;
 mod current;
@@ -32,6 +31,7 @@ mod notifier;
 mod receiver;
 #[cfg(test)]
 mod released;
+mod remedies;
 mod reply;
 mod resend;
 mod secret;
@@ -40,13 +40,36 @@ mod test_message;
 mod traffic;
 mod webhook;
 
+use std::time::Duration;
+
+use crate::part::Inbox;
+use crate::saved::SavedFile;
+use crate::supervise::ChildSpec;
+use crate::sys::DataFolder;
+
 pub use format::{BodyTemplate, BodyTemplateError, MessageFormat};
 pub use handle::{ActiveAlert, AlertHandle};
 pub use notification::{Notice, NoticeState};
-pub use notifier::{Arguments, RemedyFuture, SpeedLookup, run_alerts};
 pub use receiver::{Notifier, Receivers};
 pub use reply::ReceiverReply;
-pub use resend::repeat_alerts;
 pub use secret::Secret;
 pub use test_message::{ReceiverTest, UnknownReceiverError};
 pub use webhook::{Webhook, WebhookUrl, WebhookUrlError};
+
+/// The file with the alerts that this peer has raised itself, because there was no leader. After a restart, it can
+/// still tell their receivers that they are over.
+pub const OWN_ALERTS: SavedFile = SavedFile {
+    name: "alerts.json",
+    bytes_max: 64 * 1024,
+    pause: Duration::ZERO,
+    if_lost: "Receivers may not learn that an alert about a missing leader is over.",
+};
+
+/// Returns the children that run the alerts of a peer.
+pub fn alert_children(handle: &AlertHandle, folder: &DataFolder) -> [ChildSpec; 3] {
+    [
+        OWN_ALERTS.child("own-alerts", folder, handle.own.subscribe()),
+        ChildSpec::part::<notifier::AlertRunner>(handle.context(), handle.clone(), Inbox::default()),
+        ChildSpec::task("alert-repeats", handle.clone(), resend::repeat_alerts),
+    ]
+}

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::summary::summarize_end;
 use crate::model::{Alert, AlertCondition, AlertSubject, PeerId};
+use crate::problems::format_time;
 
 /// The state of an alert in a notification.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -125,12 +126,6 @@ fn format_duration(seconds: i64) -> String {
     };
     let units = units.into_iter().filter(|(count, _)| *count > 0).map(|(count, unit)| format!("{count} {unit}"));
     units.collect::<Vec<_>>().join(" ")
-}
-
-/// Formats a time in milliseconds since 1970 as RFC 3339.
-pub(super) fn format_time(ms: u64) -> String {
-    let at = i64::try_from(ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
-    at.unwrap_or(jiff::Timestamp::UNIX_EPOCH).to_string()
 }
 
 #[cfg(test)]

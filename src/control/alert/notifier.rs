@@ -3,38 +3,35 @@
 //! catalog as events.
 
 mod delivery;
-mod leader_alerts;
 mod leader_tasks;
 mod no_leader;
 mod senders;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-
-use tokio::sync::watch;
-use tokio::task::{JoinSet, spawn_blocking};
-use tokio::time::sleep_until;
 
 use super::changes::{AlertEvaluation, evaluate};
 use super::conditions::AlertInputs;
 use super::events::events_between;
 use super::handle::AlertHandle;
 use super::machine::AlertMachine;
-use crate::catalog::{AlertChange, AppliedCatalog, CatalogChange, CatalogSource, ManagedAlerts};
+use super::traffic::PeerStatusReport;
+use crate::catalog::{AppliedCatalog, CatalogBody, CatalogSource, CatalogWriteError, ManagedAlerts};
+use crate::context::PeerContext;
 use crate::election::ElectionStatus;
-use crate::gossip::{PeerRow, lost_peers};
-use crate::link::Link;
-use crate::model::{Alert, Node, NodeSpeed, PeerId, Remedy};
+use crate::model::{Alert, PeerId, ReceiverName, Term};
+use crate::part::{Part, Step, follow};
+use crate::problems::Now;
 use crate::sys;
-use crate::telemetry::events::EventLog;
-use delivery::{ContactedReceiver, Deliveries, DueNotification, RetryState, record_notifications};
-use leader_alerts::LeaderAlerts;
+use delivery::{ContactedReceiver, DueNotification, RetryState};
 use leader_tasks::LeaderTasks;
+use senders::DeliveryError;
 
-/// The same at an elector that is not the leader. A new leader may raise an alert later by this time.
+/// Interval at which a peer that does not lead requests the current values of active alerts.
+const LEADER_ALERTS_INTERVAL: Duration = Duration::from_secs(5);
+/// Interval at which an elector that is not the leader evaluates the conditions. A new leader may raise an alert later
+/// by this time.
 const TIMER_INTERVAL: Duration = Duration::from_secs(2);
 /// The pause after an evaluation, and after a change of the catalog that follows it, is at least this multiple of the
 /// time that they took. With many nodes, each of them costs CPU time, and an outage raises alerts one after the other.
@@ -42,37 +39,11 @@ const PAUSE_TIMES: u32 = 25;
 /// The longest of these pauses.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// A function that returns the result of the newest speed test of a node.
-pub type SpeedLookup = dyn Fn(&Node) -> Option<NodeSpeed> + Send + Sync;
-
-/// A remedy in progress. Its result is the outcome in words, or the reason why nothing could be done.
-pub type RemedyFuture = Pin<Box<dyn Future<Output = Result<String, String>> + Send>>;
-
-/// The inputs of [`run_alerts`], the same at every start.
-#[derive(Clone)]
-pub struct Arguments {
-    /// The id of this peer.
-    pub own: PeerId,
-    /// Access to the peer's alerts, catalog and receivers.
-    pub handle: AlertHandle,
-    /// Connections to the other peers; `None` in a cluster of one.
-    pub link: Option<Arc<dyn Link>>,
-    /// The other peers and their states.
-    pub peers: Option<watch::Receiver<Arc<Vec<PeerRow>>>>,
-    /// Returns the result of the newest speed test of a node.
-    pub speed_of: Arc<SpeedLookup>,
-    /// Starts a remedy for an alert.
-    pub remedy: Arc<dyn Fn(Remedy, Alert) -> RemedyFuture + Send + Sync>,
-    /// The events of this peer.
-    pub events: EventLog,
-    /// The alerts that this peer raised itself while there is no leader, for the API.
-    pub shown: watch::Sender<Arc<ManagedAlerts>>,
-}
-
-struct AlertRunner {
-    arguments: Arguments,
-    status: watch::Receiver<Arc<ElectionStatus>>,
-    applied: watch::Receiver<Arc<AppliedCatalog>>,
+pub(super) struct AlertRunner {
+    context: PeerContext,
+    handle: AlertHandle,
+    /// The catalog whose alerts are in `committed`.
+    applied: Arc<AppliedCatalog>,
     /// The alerts whose changes were recorded as events.
     committed: ManagedAlerts,
     /// The timers of the conditions. Every elector keeps them, so that a new leader does not begin to wait again.
@@ -84,11 +55,14 @@ struct AlertRunner {
     /// The time from which on an elector that is not the leader evaluates the conditions again.
     timers_at: Instant,
     leader_tasks: Option<LeaderTasks>,
-    leader_alerts: LeaderAlerts,
+    /// The time at which the leader is asked for its alerts again; `None` while a request is open.
+    leader_alerts_at: Option<Instant>,
     /// Alerts that this peer raised itself while there is no leader.
     own: ManagedAlerts,
     tries: BTreeMap<DueNotification, RetryState>,
-    deliveries: Deliveries,
+    /// The last peer that could not send a notification, by receiver. As long as there are notifications for the
+    /// receiver, the next try begins with the next peer.
+    failed_senders: BTreeMap<ReceiverName, PeerId>,
     on_their_way: BTreeSet<DueNotification>,
     /// Receivers that may know an active alert.
     contacted: BTreeSet<ContactedReceiver>,
@@ -97,51 +71,122 @@ struct AlertRunner {
     /// The time of the last evaluation. There is none while the catalog is changed after the previous one.
     evaluated_at: Instant,
     evaluate_at: Instant,
+    is_evaluating: bool,
 }
 
-/// Runs the alerts for as long as the peer runs.
-pub async fn run_alerts(arguments: Arguments) {
-    let (status, applied) = (arguments.handle.catalog.watch_election_status(), arguments.handle.catalog.follow());
-    let committed = committed_alerts(&applied.borrow());
-    let own = ManagedAlerts::clone(&arguments.shown.borrow());
-    let mut runner = AlertRunner {
-        own,
-        arguments,
-        status,
-        applied,
-        committed,
-        machine: AlertMachine::default(),
-        started_at: sys::now(),
-        led_at: sys::now(),
-        timers_at: sys::now(),
-        leader_tasks: None,
-        leader_alerts: LeaderAlerts::default(),
-        tries: BTreeMap::new(),
-        deliveries: Deliveries::default(),
-        on_their_way: BTreeSet::new(),
-        contacted: BTreeSet::new(),
-        done: BTreeSet::new(),
-        evaluated_at: sys::now(),
-        evaluate_at: sys::now(),
-    };
-    loop {
-        runner.update_leader_tasks();
-        if runner.evaluate_at <= sys::now() {
-            if runner.leader_tasks.as_ref().is_none_or(|leader_tasks| leader_tasks.writing.is_empty()) {
-                runner.evaluated_at = sys::now();
+pub(super) enum AlertEvent {
+    /// The conditions were evaluated.
+    Evaluated(Box<Evaluated>),
+    /// The changes of alerts were committed, or refused.
+    Written(Result<(), CatalogWriteError>),
+    /// The response of a peer to the leader's request for its report.
+    Reported(PeerId, Option<PeerStatusReport>),
+    /// The current alerts of the leader, and those that were in the catalog when they were requested. If the catalog
+    /// has changed meanwhile, the response may describe the state before.
+    FromLeader(Vec<Alert>, ManagedAlerts),
+    /// The remedy of an alert is over: its name, and the revision in which it began.
+    Remedied((String, u64)),
+    Delivered(DueNotification, Result<(), DeliveryError>),
+}
+
+/// An evaluation of the conditions, with what it was based on.
+pub(super) struct Evaluated {
+    machine: AlertMachine,
+    result: AlertEvaluation,
+    body: Arc<CatalogBody>,
+    term: Option<Term>,
+}
+
+type AlertStep = Step<AlertEvent>;
+
+impl Part for AlertRunner {
+    const NAME: &'static str = "alerts";
+    type Setup = AlertHandle;
+    type Event = AlertEvent;
+
+    async fn start(context: PeerContext, handle: AlertHandle) -> Result<Self, String> {
+        let (applied, now) = (Arc::clone(&context.state.load().applied), sys::now());
+        let own = ManagedAlerts::clone(&handle.own.borrow());
+        Ok(Self {
+            context,
+            handle,
+            committed: committed_alerts(&applied),
+            applied,
+            machine: AlertMachine::default(),
+            started_at: now,
+            led_at: now,
+            timers_at: now,
+            leader_tasks: None,
+            leader_alerts_at: Some(now),
+            own,
+            tries: BTreeMap::new(),
+            failed_senders: BTreeMap::new(),
+            on_their_way: BTreeSet::new(),
+            contacted: BTreeSet::new(),
+            done: BTreeSet::new(),
+            evaluated_at: now,
+            evaluate_at: now,
+            is_evaluating: false,
+        })
+    }
+
+    fn on_wake(&mut self, step: &mut AlertStep) {
+        let term = step.state.election.leads();
+        if self.term() != term {
+            self.leader_tasks = term.map(|term| LeaderTasks::new(term, step.now));
+        }
+        if follow(&mut self.applied, &step.state.applied) {
+            let alerts = committed_alerts(&self.applied);
+            for event in events_between(&self.committed, &alerts, &self.context.own.id, sys::wall_now_ms()) {
+                self.context.events.push(event);
             }
-            runner.update_no_leader_alert();
-            runner.request_status_reports();
-            runner.request_leader_alerts();
-            runner.evaluate_alerts().await;
-            runner.send_due_notifications();
-            let interval = runner.arguments.handle.view.load().pass_interval();
-            runner.evaluate_at = runner.pause_end().max(runner.evaluated_at + interval);
+            self.committed = alerts;
         }
-        if !runner.handle_next_event().await {
-            // The peer is shutting down.
-            std::future::pending::<()>().await;
+    }
+
+    fn on_event(&mut self, event: AlertEvent, step: &mut AlertStep) {
+        match (event, &mut self.leader_tasks) {
+            (AlertEvent::Evaluated(evaluated), _) => {
+                self.apply_evaluation(*evaluated, step);
+                self.finish_round(step);
+            }
+            (AlertEvent::Delivered(due, result), _) => self.handle_send_result(due, result, step.now),
+            (AlertEvent::FromLeader(alerts, committed), leader) => {
+                self.leader_alerts_at = Some(step.now + LEADER_ALERTS_INTERVAL);
+                if leader.is_none() {
+                    self.handle.current.set(alerts, &committed);
+                }
+            }
+            (AlertEvent::Written(written), Some(leader)) => {
+                leader.is_writing = false;
+                match written {
+                    // Commits soon that the notifications were sent, not at the next regular evaluation.
+                    Ok(()) => self.evaluate_at = self.pause_end(step.now),
+                    // The next evaluation tries again.
+                    Err(refused) => tracing::debug!(%refused, "Cannot save the state of alerts; trying again"),
+                }
+            }
+            (AlertEvent::Reported(peer, report), Some(leader)) => leader.add_report(&peer, report, step.now),
+            (AlertEvent::Remedied(alert), Some(leader)) => _ = leader.remedied.insert(alert, true),
+            // These are results of a leader's tasks, which end with its term.
+            (AlertEvent::Written(_) | AlertEvent::Reported(..) | AlertEvent::Remedied(_), None) => {}
         }
+    }
+
+    fn advance(&mut self, step: &mut AlertStep) -> Option<Instant> {
+        if !self.is_evaluating && self.evaluate_at <= step.now {
+            if self.leader_tasks.as_ref().is_none_or(|leader| !leader.is_writing) {
+                self.evaluated_at = step.now;
+            }
+            self.update_no_leader_alert(&step.state, step.now);
+            self.request_status_reports(step);
+            self.request_leader_alerts(step);
+            self.start_evaluation(step);
+            if !self.is_evaluating {
+                self.finish_round(step);
+            }
+        }
+        (!self.is_evaluating).then_some(self.evaluate_at)
     }
 }
 
@@ -151,89 +196,44 @@ fn pause_after(took: Duration) -> Duration {
 }
 
 fn committed_alerts(applied: &AppliedCatalog) -> ManagedAlerts {
-    match &applied.source {
-        CatalogSource::File { .. } => ManagedAlerts::new(),
-        CatalogSource::Committed { body, .. } => body.managed.alerts.clone(),
-    }
+    applied.managed().map(|managed| managed.alerts.clone()).unwrap_or_default()
 }
 
 impl AlertRunner {
-    /// Waits for the next event and handles it. Returns false if the peer is shutting down.
-    async fn handle_next_event(&mut self) -> bool {
-        let (mut no_reports, mut no_writes, mut no_remedies) = (JoinSet::new(), JoinSet::new(), JoinSet::new());
-        let (report_requests, writing, remedying) = match &mut self.leader_tasks {
-            Some(leader_tasks) => {
-                (&mut leader_tasks.report_requests, &mut leader_tasks.writing, &mut leader_tasks.remedying)
-            }
-            None => (&mut no_reports, &mut no_writes, &mut no_remedies),
-        };
-        tokio::select! {
-            changed = self.status.changed() => return changed.is_ok(),
-            changed = self.applied.changed() => {
-                self.record_alert_events();
-                return changed.is_ok();
-            }
-            Some(Ok((peer, report))) = report_requests.join_next(), if !report_requests.is_empty() => {
-                if let (Some(leader_tasks), Some(report)) = (&mut self.leader_tasks, report) {
-                    leader_tasks.traffic.add_report(&peer, report, sys::now());
-                }
-            }
-            Some(Ok((alerts, committed))) = self.leader_alerts.request.join_next(),
-                if !self.leader_alerts.request.is_empty() =>
-            {
-                self.arguments.handle.current.set(alerts, &committed);
-            }
-            Some(written) = writing.join_next(), if !writing.is_empty() => match written {
-                // Commits soon that the notifications were sent, not at the next regular evaluation.
-                Ok(Ok(())) => self.evaluate_at = self.pause_end(),
-                // The next evaluation tries again.
-                Ok(Err(refused)) => tracing::debug!(%refused, "Cannot save the state of alerts; trying again"),
-                Err(_) => {}
-            },
-            Some(Ok(done)) = remedying.join_next(), if !remedying.is_empty() => {
-                if let Some(leader_tasks) = &mut self.leader_tasks {
-                    leader_tasks.remedied.insert(done, true);
-                }
-            }
-            Some(Ok((due, result))) = self.deliveries.tasks.join_next(),
-                if !self.deliveries.tasks.is_empty() =>
-            {
-                self.handle_send_result(due, result);
-            }
-            () = sleep_until(self.evaluate_at.into()) => {}
-        }
-        true
+    fn term(&self) -> Option<Term> {
+        self.leader_tasks.as_ref().map(|leader| leader.term)
     }
 
     /// Returns the end of the pause that follows the last evaluation and its change of the catalog, if they end now.
-    fn pause_end(&self) -> Instant {
-        let now = sys::now();
+    fn pause_end(&self, now: Instant) -> Instant {
         now + pause_after(now.saturating_duration_since(self.evaluated_at))
     }
 
-    /// Records the changes of alerts in a new catalog as events.
-    fn record_alert_events(&mut self) {
-        let alerts = committed_alerts(&self.applied.borrow_and_update());
-        if alerts != self.committed {
-            for event in events_between(&self.committed, &alerts, &self.arguments.own, sys::wall_now_ms()) {
-                self.arguments.events.push(event);
-            }
-            self.committed = alerts;
-        }
+    /// Sends the notifications that are due, and plans the next evaluation.
+    fn finish_round(&mut self, step: &mut AlertStep) {
+        self.send_due_notifications(step);
+        self.evaluate_at = self.pause_end(step.now).max(self.evaluated_at + self.context.view.load().pass_interval());
     }
 
-    /// Returns the peers that are unreachable and did not shut down cleanly.
-    fn lost_peers(&self) -> BTreeSet<PeerId> {
-        let rows = self.arguments.peers.as_ref().map(|peers| Arc::clone(&peers.borrow())).unwrap_or_default();
-        lost_peers(&rows, self.status.borrow().electors.as_ref(), &self.arguments.own, sys::now())
+    /// Requests the current values of active alerts if another peer leads, because only the leader knows the traffic of
+    /// all peers.
+    fn request_leader_alerts(&mut self, step: &mut AlertStep) {
+        let is_any_active = self.committed.values().any(|alert| alert.cleared_ms.is_none());
+        if let Some(leader) = step.state.leader().filter(|leader| is_any_active && **leader != self.context.own.id)
+            && self.leader_alerts_at.take_if(|at| *at <= step.now).is_some()
+        {
+            let (report, committed) = (self.handle.request_report(leader), self.committed.clone());
+            // A leader of an earlier release reports no alerts, so this peer shows them as they are in the catalog.
+            step.spawn(async { AlertEvent::FromLeader(report.await.unwrap_or_default().alerts, committed) });
+        }
     }
 
     /// Returns whether this peer has to evaluate the conditions now. With many nodes that costs CPU time, so it is done
     /// only as often as needed.
     fn must_evaluate(&mut self, status: &ElectionStatus, now: Instant) -> bool {
-        let own = &self.arguments.own;
+        let own = &self.context.own.id;
         if let Some(leader_tasks) = &self.leader_tasks {
-            return leader_tasks.writing.is_empty();
+            return !leader_tasks.is_writing;
         }
         if status.is_leaderless(own, now) {
             return true;
@@ -250,90 +250,53 @@ impl AlertRunner {
         is_due
     }
 
-    /// Evaluates the conditions, and measures active alerts. A leader commits the resulting changes of alerts.
-    async fn evaluate_alerts(&mut self) {
-        let now = sys::now();
-        let status = Arc::clone(&self.status.borrow());
-        if !self.must_evaluate(&status, now) {
+    /// Begins to evaluate the conditions, and to measure active alerts.
+    fn start_evaluation(&mut self, step: &mut AlertStep) {
+        let (state, now) = (Arc::clone(&step.state), step.now);
+        if !self.must_evaluate(&state.election, now) {
             return;
         }
-        let lost = self.lost_peers();
-        let view = self.arguments.handle.view.load();
+        let (lost, view) = (state.lost_peers(now), self.context.view.load());
         // A peer that is cut off from the others sees the nodes differently, so its timers do not count later.
-        let is_cut_off = status.is_cut_off(&self.arguments.own, |peer| !lost.contains(peer), now);
+        let is_cut_off = state.election.is_cut_off(&self.context.own.id, |peer| !lost.contains(peer), now);
         if is_cut_off {
             self.machine = AlertMachine::default();
         }
-        let applied = Arc::clone(&self.applied.borrow());
-        let CatalogSource::Committed { body, revision, .. } = &applied.source else { return };
-        // A leader whose applied catalog is older than the committed one would raise the same alerts again.
-        let lags = self.status.borrow().committed.is_some_and(|committed| committed > *revision);
+        let CatalogSource::Committed { body, .. } = &state.applied.source else { return };
         // Some nodes can never be checked. After a while, the timers run all the same.
-        let since = self.leader_tasks.as_ref().map_or(self.started_at, |leader_tasks| leader_tasks.since);
-        if lags || !view.is_settled(now.saturating_duration_since(since)) {
+        let since = self.leader_tasks.as_ref().map_or(self.started_at, |leader| leader.since);
+        // A leader that lags would raise the same alerts again.
+        if state.lags() || !view.is_settled(now.saturating_duration_since(since)) {
             return;
         }
-        let cluster_report = self.leader_tasks.as_mut().map(|leader_tasks| leader_tasks.traffic.cluster_report(now));
-        let speed_of = Arc::clone(&self.arguments.speed_of);
-        let (catalog, committed) = (Arc::clone(&applied.catalog), Arc::clone(body));
-        let mut machine = std::mem::take(&mut self.machine);
-        // This runs on a blocking thread: there may be many nodes, and the `cluster` thread keeps time.
-        let evaluation = spawn_blocking(move || {
+        let cluster_report = self.leader_tasks.as_mut().map(|leader| leader.traffic.cluster_report(now));
+        let (mut machine, body, term) = (std::mem::take(&mut self.machine), Arc::clone(body), self.term());
+        self.is_evaluating = true;
+        step.compute(move || {
             let inputs = AlertInputs {
                 view: &view,
-                catalog: &catalog,
-                managed: &committed.managed,
+                catalog: &state.applied.catalog,
+                managed: &body.managed,
                 cluster_report: cluster_report.as_ref(),
-                speed_of: &*speed_of,
+                speed_of: &|node| state.speed_of(node).map(|(_, speed)| speed),
                 lost: &lost,
-                now,
-                now_ms: sys::wall_now_ms(),
+                now: Now { at: now, ms: sys::wall_now_ms() },
             };
-            let evaluation = evaluate(&mut machine, &inputs);
-            (machine, evaluation)
+            let result = evaluate(&mut machine, &inputs);
+            let machine = if is_cut_off { AlertMachine::default() } else { machine };
+            AlertEvent::Evaluated(Box::new(Evaluated { machine, result, body, term }))
         });
-        let Ok((machine, AlertEvaluation { changes, measured })) = evaluation.await else { return };
-        if !is_cut_off {
-            self.machine = machine;
-        }
-        let alerts = &body.managed.alerts;
-        // The other peers get the current values of alerts from the leader.
-        if self.leader_tasks.is_some() || status.is_leaderless(&self.arguments.own, now) {
-            self.arguments.handle.current.set(measured, alerts);
-        }
-        self.commit_changes_and_start_remedies(changes, alerts);
     }
 
-    /// Commits changes of alerts and the notifications that were sent, and starts remedies, if this peer leads.
-    fn commit_changes_and_start_remedies(&mut self, changes: Vec<AlertChange>, alerts: &ManagedAlerts) {
-        let Some(leader_tasks) = &mut self.leader_tasks else { return };
-        // Notifications that were sent come first, because the end of a silenced alert is sent only to receivers that
-        // were notified of its begin.
-        let mut alerting = record_notifications(&self.done, &self.contacted, &changes, alerts);
-        alerting.extend(changes);
-        leader_tasks.remedied.retain(|(name, begun), _| {
-            alerts.get(name).is_some_and(|alert| alert.begun == *begun && alert.remedy.is_some())
-        });
-        let over = leader_tasks.remedied.iter().filter(|(_, is_over)| **is_over);
-        alerting.extend(over.map(|((name, begun), _)| AlertChange::Remedied { name: name.clone(), begun: *begun }));
-        for (name, managed) in alerts {
-            let key = (name.clone(), managed.begun);
-            let Some(remedy) = managed.remedy.filter(|_| !leader_tasks.remedied.contains_key(&key)) else { continue };
-            leader_tasks.remedied.insert(key.clone(), false);
-            let doing = (self.arguments.remedy)(remedy, managed.alert.clone());
-            leader_tasks.remedying.spawn(async move {
-                match doing.await {
-                    Ok(done) => tracing::info!(alert = key.0, done, "Ran the remedy of an alert"),
-                    Err(why) => tracing::warn!(alert = key.0, why, "Cannot run the remedy of an alert"),
-                }
-                key
-            });
+    fn apply_evaluation(&mut self, Evaluated { machine, result, body, term }: Evaluated, step: &mut AlertStep) {
+        (self.machine, self.is_evaluating) = (machine, false);
+        let alerts = &body.managed.alerts;
+        // The other peers get the current values of alerts from the leader.
+        if term.is_some() || step.state.election.is_leaderless(&self.context.own.id, step.now) {
+            self.handle.current.set(result.measured, alerts);
         }
-        if !alerting.is_empty() {
-            let (catalog, term) = (self.arguments.handle.catalog.clone(), leader_tasks.term);
-            leader_tasks
-                .writing
-                .spawn(async move { catalog.write_as_leader(CatalogChange::Alert(alerting), term).await.map(drop) });
+        if term == self.term() {
+            self.commit_changes_and_start_remedies(result.changes, alerts, step);
         }
     }
 }

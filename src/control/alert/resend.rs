@@ -12,22 +12,17 @@ use std::time::{Duration, Instant};
 
 use tokio::time::sleep_until;
 
-use super::handle::{AlertHandle, StatusReportRequest};
+use super::handle::AlertHandle;
 use super::notification::Notice;
 use crate::catalog::{AppliedCatalog, ManagedAlert, ManagedAlerts};
-use crate::link::Link;
-use crate::model::{Alert, AlertCondition, PeerId, ReceiverName};
+use crate::model::{Alert, AlertCondition, Members, ReceiverName};
 use crate::sys;
 
 /// The interval between two messages about an active alert.
 const REPEAT_EVERY: Duration = Duration::from_secs(60);
-/// The time after which the service resolves an alert that is not sent again.
-pub(super) const ENDS_AFTER: Duration = Duration::from_secs(300);
 /// The time for which the end of an alert is repeated. Another peer may have reported the alert as active a moment
 /// later, and the service may have been restarted.
 const RESOLVED_FOR: Duration = Duration::from_secs(300);
-/// The timeout of a request for the alert about a missing leader.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The alerts that one receiver was notified of.
 #[derive(Debug, Default)]
@@ -76,31 +71,27 @@ impl KnownAlerts {
 
 /// Sends alerts again for as long as the peer runs. It continues without a leader: an alert that is wrongly shown as
 /// active does less harm than one that is wrongly shown as resolved.
-pub async fn repeat_alerts(own: PeerId, handle: AlertHandle, link: Option<Arc<dyn Link>>) {
-    let (mut applied, mut of_peer) = (handle.catalog.follow(), handle.own.clone());
-    let status = handle.catalog.watch_election_status();
+pub(super) async fn repeat_alerts(handle: AlertHandle) {
+    let (mut states, mut of_peer) = (handle.context().state.subscribe(), handle.own.subscribe());
+    let own = &handle.context().own.id;
     // The alert about a missing leader that another peer has raised.
     let mut no_leader: Option<ManagedAlert> = None;
     let mut by_receiver: BTreeMap<ReceiverName, KnownAlerts> = BTreeMap::new();
     let mut send_at = sys::now() + REPEAT_EVERY;
     loop {
-        let changed = tokio::select! {
-            changed = applied.changed() => changed,
-            changed = of_peer.changed() => changed,
-            () = sleep_until(send_at.into()) => Ok(()),
-        };
-        if changed.is_err() {
-            // The peer is shutting down.
-            std::future::pending::<()>().await;
+        tokio::select! {
+            _ = states.changed() => {}
+            _ = of_peer.changed() => {}
+            () = sleep_until(send_at.into()) => {}
         }
         let (now, now_ms) = (sys::now(), sys::wall_now_ms());
-        let committed = Arc::clone(&applied.borrow_and_update());
+        let state = Arc::clone(&states.borrow_and_update());
+        let committed = &state.applied;
         let receivers = handle.telling.receivers_that_need_repeats();
-        let is_led = status.borrow().leader(&own).is_some();
-        if is_led || receivers.is_empty() {
+        if state.leader().is_some() || receivers.is_empty() {
             no_leader = None;
         } else if now >= send_at
-            && let Some(alerts) = request_raised_alerts(&own, &handle, link.as_deref()).await
+            && let Some(alerts) = request_raised_alerts(&handle, &state.members).await
         {
             let alert = alerts.into_iter().find(|alert| alert.subject.condition == AlertCondition::NoLeader);
             no_leader = alert.and_then(|alert| {
@@ -113,7 +104,7 @@ pub async fn repeat_alerts(own: PeerId, handle: AlertHandle, link: Option<Arc<dy
         alerts.extend(ManagedAlerts::clone(&of_peer.borrow_and_update()));
         by_receiver.retain(|receiver, _| receivers.contains(receiver));
         for receiver in receivers {
-            let is_notified = |alert: &ManagedAlert| gets_messages(&receiver, alert, &committed, now_ms);
+            let is_notified = |alert: &ManagedAlert| gets_messages(&receiver, alert, committed, now_ms);
             by_receiver.entry(receiver.clone()).or_default().update(&receiver, &alerts, is_notified, now, now_ms);
         }
         if now < send_at {
@@ -123,7 +114,7 @@ pub async fn repeat_alerts(own: PeerId, handle: AlertHandle, link: Option<Arc<dy
         for (receiver, alerts_of_receiver) in &by_receiver {
             let notice = |alert: &ManagedAlert| {
                 let alert = handle.current.with_current_values(alert);
-                Notice::new(&alert.alert, &alert.begun.to_string(), alert.at_ms, alert.cleared_ms, &own)
+                Notice::new(&alert.alert, &alert.begun.to_string(), alert.at_ms, alert.cleared_ms, own)
             };
             let notices: Vec<Notice> = alerts_of_receiver.alerts_to_repeat().map(notice).collect();
             if !notices.is_empty()
@@ -148,11 +139,9 @@ fn gets_messages(receiver: &ReceiverName, alert: &ManagedAlert, applied: &Applie
 
 /// Requests the alerts that another peer has raised itself, because there is no leader. Of the live peers, the one with
 /// the lowest id does so. Returns `None` if that is this peer, or if it does not respond.
-async fn request_raised_alerts(own: &PeerId, handle: &AlertHandle, link: Option<&dyn Link>) -> Option<Vec<Alert>> {
-    let members = Arc::clone(handle.view.load().members());
-    let peer = members.iter().map(|member| &member.id).min().filter(|peer| *peer != own)?;
-    let report = link?.call(peer, &StatusReportRequest, REQUEST_TIMEOUT).await.ok()?;
-    Some(report.alerts)
+async fn request_raised_alerts(handle: &AlertHandle, members: &Members) -> Option<Vec<Alert>> {
+    let peer = members.iter().map(|member| &member.id).min().filter(|peer| **peer != members.own().id)?;
+    Some(handle.request_report(peer).await?.alerts)
 }
 
 /// Returns the alert of another peer as this one repeats it. The other peer notifies the receivers in `notify`, except

@@ -1,17 +1,15 @@
-//! Texts of alerts for people. Each says what happened, to what, and what to do.
+//! Texts of alerts for people. Each says what happened, to what, and what to do. Problems that every peer can find by
+//! itself have their words in [`crate::problems`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use super::address_name::split_address_name;
-use super::conditions::{AlertInputs, counts_all_peers, error_shares, is_enabled};
-use super::notification::format_time;
+use super::conditions::{AlertInputs, counts_all_peers, error_shares};
 use super::traffic::RejectionCauses;
-use crate::model::{AdminState, Alert, AlertCondition, AlertSubject, PeerId, PlanStep, Pool, RegionName, Verdict};
+use crate::model::{Alert, AlertCondition, AlertSubject, PeerId, PlanStep, Pool, RegionName};
+use crate::problems::address_name::format_address_name;
+use crate::problems::{self, Problem, format_time, is_enabled, join_names};
 use crate::report::format_count;
 use crate::view::{NodeView, PoolView};
-
-/// Maximum number of nodes or peers that a summary names. The others are counted.
-const SHOWN_MAX: usize = 3;
 
 /// An affected node or peer with its measured value. The name is empty if the alert is about a pool as a whole.
 pub(super) type Affected = (String, Option<f64>);
@@ -25,9 +23,12 @@ pub(super) fn summarize(subject: &AlertSubject, affected: &[Affected], inputs: &
     let value = affected.first().and_then(|(_, value)| *value);
     let value = value.map(|value| round_value(value, measured_limit(subject, inputs)).to_string()).unwrap_or_default();
     let limit = |limit: Option<f64>| limit.map(|limit| limit.to_string()).unwrap_or_default();
+    let all_names = || affected.iter().map(|(name, _)| name.clone()).collect();
+    let pool = subject.pool.as_ref().and_then(|pool| inputs.view.pool(pool));
+    let of_pool = |describe: &dyn Fn(&PoolView) -> String| pool.map(|pool| describe(pool)).unwrap_or_default();
     match subject.condition {
-        AlertCondition::NodeDown => describe_down_nodes(subject, affected, inputs),
-        AlertCondition::PoolDown => describe_pool_outage(subject, inputs),
+        AlertCondition::NodeDown => of_pool(&|pool| describe_down_nodes(pool, subject.region.as_ref(), affected)),
+        AlertCondition::PoolDown => of_pool(&|pool| problems::pool_outage(inputs.view, pool, inputs.managed).summary()),
         AlertCondition::Errors if reports_rejections(subject, inputs) => format!(
             "{value} % of the requests and connections to {place} are rejected; the limit is {} %. {}",
             limit(limits.errors_percent),
@@ -43,41 +44,39 @@ pub(super) fn summarize(subject: &AlertSubject, affected: &[Affected], inputs: &
                 of its nodes.",
             limit(limits.response_ms)
         ),
-        AlertCondition::RivalPrimaries => format!(
-            "{place} has several PostgreSQL primaries: {names}. It is unknown which one is right, so new write \
-                connections fail. Stop or demote all but one."
-        ),
-        AlertCondition::NoPrimary => {
-            let since = primary_lost_at(subject, inputs).map(|at| format!(" since {at}")).unwrap_or_default();
-            format!(
-                "{place} has no primary{since}, so new write connections fail. Promote a replica, or start or undrain \
-                    the last primary."
-            )
+        AlertCondition::RivalPrimaries => {
+            of_pool(&|pool| problems::rival_primaries(&pool.pool.name, all_names()).summary())
         }
+        AlertCondition::NoPrimary => of_pool(&|pool| problems::no_primary(pool, inputs.now).summary()),
         AlertCondition::PlanAbandoned => describe_abandoned_plan(first, affected.len(), inputs),
         AlertCondition::DuplicateNode => {
             let of_node = |(name, _): &Affected| inputs.managed.containers.get(name.as_str());
             let former = affected.iter().filter_map(of_node).flat_map(|container| container.former.keys());
             let peers: BTreeSet<&str> = former.map(PeerId::as_str).collect();
             format!(
-                "{names} may run on two machines: {} did not respond during a move, and has not stopped the old copy \
-                    since. Stop it there.",
+                "Node {names} may run on two machines: {} did not respond during a move, and has not stopped the old \
+                    copy since. Stop it there.",
                 join_names(peers.iter().copied(), peers.len())
             )
         }
-        AlertCondition::PeerLost if affected.len() == 1 => {
-            format!("peer {names} is unreachable. Check its machine and network, and start it again.")
-        }
-        AlertCondition::PeerLost => {
-            let count = affected.len();
-            format!("{count} peers are unreachable: {names}. Check their machines and network, and start them again.")
-        }
+        AlertCondition::PeerLost => problems::peers_missing(all_names()).summary(),
         AlertCondition::HistoryFailing => {
             let (peers, folders) =
-                if affected.len() == 1 { ("peer", "its data folder") } else { ("peers", "their data folders") };
+                if affected.len() == 1 { ("Peer", "its data folder") } else { ("Peers", "their data folders") };
             format!("{peers} {names} cannot write history to disk. Check the free space and permissions of {folders}.")
         }
         AlertCondition::CertificateExpiring => describe_certificates(affected, inputs),
+        AlertCondition::CertificateLate => {
+            let cause = inputs.cluster_report.and_then(|report| report.late_certificates.get(first));
+            format!(
+                "Orders of certificates fail: {names}. {}",
+                cause.map_or("Run `evenkeel certificates`.", String::as_str)
+            )
+        }
+        AlertCondition::DiscoveryFailing => {
+            let cause = inputs.cluster_report.and_then(|report| report.failing_sources.get(first));
+            format!("Discovery fails at {names}. {}", cause.map_or("Run `evenkeel health` there.", String::as_str))
+        }
         AlertCondition::NoLeader | AlertCondition::Test | AlertCondition::Unknown => {
             subject.condition.name().to_owned()
         }
@@ -85,52 +84,20 @@ pub(super) fn summarize(subject: &AlertSubject, affected: &[Affected], inputs: &
     }
 }
 
-/// Describes a pool without a working node, and how to find the cause.
-fn describe_pool_outage(subject: &AlertSubject, inputs: &AlertInputs<'_>) -> String {
-    let place = describe_place(subject);
-    let pool = subject.pool.as_ref().and_then(|pool| inputs.view.pool(pool));
-    let handling = pool.map(|pool| format!(" {}", inputs.view.outage_handling(pool))).unwrap_or_default();
-    let down: Vec<&str> = enabled_nodes(subject, inputs).map(|node| node.node.id.as_str()).collect();
-    let Some(first) = down.first() else {
-        return format!(
-            "{place} has no working node.{handling} Scaling could not start one. To see why, run `evenkeel events`."
-        );
-    };
-    let names = join_names(down.iter().copied(), down.len());
-    let undrain = pool.and_then(|pool| advise_undrain(pool, inputs)).unwrap_or_default();
-    format!("{place} has no working node.{handling} Down: {names}. {}{undrain}", advise_check(first))
-}
-
 /// Describes nodes that are down, and nodes of which only some addresses are down.
-fn describe_down_nodes(subject: &AlertSubject, affected: &[Affected], inputs: &AlertInputs<'_>) -> String {
-    let (mut nodes, mut addresses): (Vec<&str>, BTreeMap<&str, Vec<&str>>) = (Vec::new(), BTreeMap::new());
-    for (name, _) in affected {
-        match split_address_name(name) {
-            Some((node, address)) => addresses.entry(node).or_default().push(address),
-            None => nodes.push(name),
-        }
-    }
-    let describe = |down: &[&str], all: String, of: String| {
-        let (count, are) = (down.len(), if down.len() == 1 { "is" } else { "are" });
-        format!("{count} of {all} of {of} {are} down: {}.", join_names(down.iter().copied(), count))
+fn describe_down_nodes(pool: &PoolView, region: Option<&RegionName>, affected: &[Affected]) -> String {
+    let names: BTreeSet<&str> = affected.iter().map(|(name, _)| name.as_str()).collect();
+    let nodes: Vec<&NodeView> =
+        pool.nodes.iter().map(|node| &**node).filter(|node| names.contains(node.node.id.as_str())).collect();
+    let is_named = |machine: &&NodeView| {
+        let name = machine.endpoint_address().map(|address| format_address_name(&machine.node.id, address));
+        name.is_some_and(|name| names.contains(name.as_str()))
     };
-    let mut sentences = Vec::new();
-    if !nodes.is_empty() {
-        let all = enabled_nodes(subject, inputs).filter(|node| node.node.region == subject.region).count();
-        sentences.push(describe(&nodes, format_count(all, "node"), describe_place(subject)));
-    }
-    for (node, down) in addresses.iter().take(SHOWN_MAX) {
-        let found = node.parse().ok().and_then(|node| inputs.view.node(&node));
-        let all = found.map_or(0, |(pool, node)| pool.endpoints_of_node(node).count()).max(down.len());
-        sentences.push(describe(down, format!("{all} addresses"), format!("node {node}")));
-    }
-    if addresses.len() > SHOWN_MAX {
-        let more = format_count(addresses.len() - SHOWN_MAX, "more node");
-        sentences.push(format!("Some addresses of {more} are down."));
-    }
-    let first = nodes.first().or_else(|| addresses.keys().next()).copied().unwrap_or_default();
-    sentences.push(advise_check(first));
-    sentences.join(" ")
+    let addresses: Vec<&NodeView> = pool.machines().map(|machine| &**machine).filter(is_named).collect();
+    // The result of a check may quote the node or a command, so it is not sent to receivers or kept in the catalog.
+    let nodes = (!nodes.is_empty()).then(|| problems::nodes_down(pool, region, &nodes, |_| String::new()));
+    let addresses = (!addresses.is_empty()).then(|| problems::addresses_down(pool, region, &addresses));
+    nodes.iter().chain(&addresses).map(Problem::summary).collect::<Vec<_>>().join(" ")
 }
 
 /// Describes nodes by their measured values and the limit.
@@ -219,19 +186,12 @@ pub(super) fn summarize_end(alert: &Alert) -> String {
         AlertCondition::CertificateExpiring => {
             format!("peers {names} no longer have certificates that expire soon")
         }
+        AlertCondition::CertificateLate => format!("the certificates for {names} are issued, or no longer wanted"),
+        AlertCondition::DiscoveryFailing => format!("discovery works again at {names}"),
         AlertCondition::NoLeader => "the cluster has a leader again; failover, scaling and changes work".to_owned(),
         AlertCondition::Test => "this was only a test; no action is needed".to_owned(),
         // The leader, which knows this condition, has described its end.
         AlertCondition::Unknown => alert.summary.clone(),
-    }
-}
-
-/// Joins the first names of `count` nodes or peers with commas, and counts the others.
-pub(super) fn join_names<'a>(names: impl Iterator<Item = &'a str>, count: usize) -> String {
-    let shown = names.take(SHOWN_MAX).collect::<Vec<_>>().join(", ");
-    match count.saturating_sub(SHOWN_MAX) {
-        0 => shown,
-        more => format!("{shown} and {more} more"),
     }
 }
 
@@ -245,7 +205,7 @@ fn describe_place(subject: &AlertSubject) -> String {
 fn describe_nodes(subject: &AlertSubject, affected: &[Affected]) -> String {
     let place = describe_place(subject);
     match affected {
-        [(node, _)] => format!("node {node} of {place}"),
+        [(node, _)] => format!("Node {node} of {place}"),
         nodes => format!("{} nodes of {place}", nodes.len()),
     }
 }
@@ -256,8 +216,8 @@ fn describe_values(affected: &[Affected], format: impl Fn(f64) -> String) -> Str
     if let [(_, of_node)] = affected {
         return value(*of_node);
     }
-    let shown = affected.iter().take(SHOWN_MAX).map(|(node, of_node)| format!("{} ({node})", value(*of_node)));
-    join_names(shown.collect::<Vec<_>>().iter().map(String::as_str), affected.len())
+    let shown = affected.iter().map(|(node, of_node)| format!("{} ({node})", value(*of_node)));
+    join_names(shown, affected.len())
 }
 
 /// Returns the limit with which the measured values of an alert are compared; `None` if there is none, or if the values
@@ -281,22 +241,6 @@ pub(super) fn round_value(value: f64, limit: Option<f64>) -> f64 {
     let rounded = [10.0, 100.0, 1_000.0].map(|factor| (value * factor).round() / factor);
     let is_distinct = |rounded: &f64| limit.is_none_or(|limit| value == limit || *rounded != limit);
     rounded.into_iter().find(is_distinct).unwrap_or(value)
-}
-
-fn advise_check(node: &str) -> String {
-    format!("To see why, run `evenkeel check-node {node}`.")
-}
-
-/// Returns how to use a drained node again, if the pool has one that may work. `undrain` has no effect on nodes that a
-/// plan drains to move or stop them.
-fn advise_undrain(pool: &PoolView, inputs: &AlertInputs<'_>) -> Option<String> {
-    let drained = pool.nodes.iter().find(|node| {
-        matches!(node.state.admin, AdminState::Draining { .. })
-            && node.state.verdict != Verdict::Down
-            && inputs.managed.intents.values().all(|plan| plan.node != node.node.id)
-    });
-    let id = &drained?.node.id;
-    Some(format!(" Node {id} is drained. To use it again, run `evenkeel undrain {id}`."))
 }
 
 /// Returns the nodes of the alert's pool that are supposed to serve traffic, in all regions.
@@ -398,7 +342,7 @@ fn describe_abandoned_plan(node: &str, count: usize, inputs: &AlertInputs<'_>) -
     let id = plan.map_or_else(|| "PLAN".to_owned(), |(id, _)| id.to_string());
     let more = if count > 1 { format!(" ({} more: see `evenkeel failover`)", count - 1) } else { String::new() };
     format!(
-        "a move, start or stop of node {node} is stuck, because {peer} does not respond{more}. Start {peer}, or check \
+        "A move, start or stop of node {node} is stuck, because {peer} does not respond{more}. Start {peer}, or check \
             the node yourself and run `evenkeel failover resolve {id}`."
     )
 }
@@ -412,18 +356,10 @@ fn describe_certificates(affected: &[Affected], inputs: &AlertInputs<'_>) -> Str
             certificates.map(|(purpose, end_ms)| format!("{purpose}, {}", format_time(*end_ms))).collect();
         if ends.is_empty() { format!("peer {peer}") } else { format!("peer {peer} ({})", ends.join("; ")) }
     };
-    let peers: Vec<String> = affected.iter().take(SHOWN_MAX).map(describe_peer).collect();
     format!(
-        "certificates have expired or expire soon: {}. Replace their files; peers load them without a restart.",
-        join_names(peers.iter().map(String::as_str), affected.len())
+        "Certificates have expired or expire soon: {}. Replace their files; peers load them without a restart.",
+        join_names(affected.iter().map(describe_peer), affected.len())
     )
-}
-
-/// Returns the time at which the pool lost its PostgreSQL primary; `None` if it never had one.
-fn primary_lost_at(subject: &AlertSubject, inputs: &AlertInputs<'_>) -> Option<String> {
-    let since = inputs.view.pool(subject.pool.as_ref()?)?.headless_since()?;
-    let passed = inputs.now.saturating_duration_since(since).as_secs();
-    Some(format_time((inputs.now_ms / 1_000).saturating_sub(passed) * 1_000))
 }
 
 #[cfg(test)]

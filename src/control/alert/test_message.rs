@@ -9,7 +9,6 @@ use super::handle::{AlertHandle, NoticeOutcome, NoticeRequest};
 use super::notification::Notice;
 use super::receiver::Notifier;
 use super::reply::ReceiverReply;
-use crate::link::Link;
 use crate::model::{PeerId, ReceiverName};
 use crate::sys;
 
@@ -57,12 +56,9 @@ impl Notifier {
 
 impl AlertHandle {
     /// Sends a test message from this peer, or from another one whose file has the receiver.
-    pub async fn test_receiver(
-        &self,
-        own: &PeerId,
-        link: Option<&dyn Link>,
-        receiver: &ReceiverName,
-    ) -> Result<ReceiverTest, UnknownReceiverError> {
+    pub async fn test_receiver(&self, receiver: &ReceiverName) -> Result<ReceiverTest, UnknownReceiverError> {
+        let context = self.context();
+        let own = &context.own.id;
         let notice = Notice::new_test(own, sys::wall_now_ms(), false);
         if self.telling.has(receiver) {
             return Ok(ReceiverTest {
@@ -72,8 +68,8 @@ impl AlertHandle {
         }
         let unknown = || UnknownReceiverError(receiver.clone());
         let request = NoticeRequest { receiver: receiver.clone(), notice, wants_reply: true };
-        let link = link.ok_or_else(unknown)?;
-        let members = Arc::clone(self.view.load().members());
+        let link = context.link.as_ref().ok_or_else(unknown)?;
+        let members = Arc::clone(&context.state.load().members);
         for peer in members.iter().map(|member| &member.id).filter(|id| *id != own) {
             let reply = match link.call(peer, &request, PEER_TIMEOUT).await {
                 Ok(NoticeOutcome::Answered(reply)) => reply,

@@ -33,6 +33,12 @@ pub struct PeerStatusReport {
     /// since 1970.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub expiring_certificates: BTreeMap<String, u64>,
+    /// Certificates of the catalog that are late, by their first name, each with the description of its problem.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub late_certificates: BTreeMap<String, String>,
+    /// Description of the first source of nodes that fails at the peer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failing_source: Option<String>,
     /// If the peer leads: the active alerts with their current values, for the other peers. Otherwise: the active
     /// alerts that it raised itself, because there is no leader.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -150,6 +156,10 @@ pub(super) struct ClusterReport {
     pub writer_pools: BTreeSet<PoolName>,
     /// Peers with certificates that have expired or expire soon, as each of them reports them.
     pub expiring_certificates: BTreeMap<PeerId, BTreeMap<String, u64>>,
+    /// Certificates of the catalog that are late, each with the description of its problem.
+    pub late_certificates: BTreeMap<String, String>,
+    /// Peers at which a source of nodes fails, each with the description of its problem.
+    pub failing_sources: BTreeMap<PeerId, String>,
 }
 
 /// The recent traffic of all peers.
@@ -193,11 +203,15 @@ impl TrafficWindow {
         let reports = self.reports.iter().map(|(peer, (_, report))| (peer, report));
         let failing = reports.clone().filter(|(_, report)| report.history_failing);
         let writer_pools = reports.clone().flat_map(|(_, report)| &report.writer_pools);
+        let late_certificates = reports.clone().flat_map(|(_, report)| report.late_certificates.clone()).collect();
+        let sources = reports.clone().filter_map(|(peer, of)| Some((peer.clone(), of.failing_source.clone()?)));
         let expiring = reports.map(|(peer, report)| (peer.clone(), report.expiring_certificates.clone()));
         ClusterReport {
             pools,
             is_partial: self.began.is_none_or(|began| now.saturating_duration_since(began) <= WINDOW),
             history_failing: failing.map(|(peer, _)| peer.clone()).collect(),
+            late_certificates,
+            failing_sources: sources.collect(),
             writer_pools: writer_pools.cloned().collect(),
             expiring_certificates: expiring.filter(|(_, certificates)| !certificates.is_empty()).collect(),
         }

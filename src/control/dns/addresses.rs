@@ -1,4 +1,6 @@
 //! The addresses for which a name stands, grouped by region, and the choice among those of one region.
+//!
+//! If no healthy address is left anywhere, answers have an unhealthy one, unless the pool has `panic = "closed"`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -10,6 +10,7 @@
 mod addresses;
 mod counters;
 mod directory;
+mod distance_updates;
 mod handle;
 mod name;
 mod peers;
@@ -28,6 +29,7 @@ mod updater;
 
 pub use counters::{DnsCounters, QueryResult};
 pub use directory::{AddressFamily, Directory};
+pub use distance_updates::region_distances_child;
 pub use handle::{DnsExplanation, DnsHandle};
 pub use name::{DnsName, DnsNameError};
 pub use peers::{DnsCandidate, PeerAvailability};
@@ -36,4 +38,4 @@ pub use region_distances::RegionDistances;
 pub use server::DnsServer;
 pub use settings::{NameSettings, Settings};
 pub use sockets::{DnsBindError, DnsSockets};
-pub use updater::{DnsSources, KnownPeers};
+pub use updater::DnsSources;

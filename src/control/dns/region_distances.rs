@@ -38,8 +38,8 @@ pub(super) mod tests {
     use super::*;
     use crate::model::{SpeedTestSize, SpeedTestSubject};
 
-    /// Returns the distances after these results: the region of the peer that ran the test, that of the tested peer, and
-    /// the round-trip time in milliseconds.
+    /// Returns the distances after these results: the region of the peer that ran the test, that of the tested peer,
+    /// and the round-trip time in milliseconds.
     pub(in super::super) fn distances(results: &[(&str, &str, Option<f64>)]) -> RegionDistances {
         let result = |(from, to, latency_ms): &(&str, &str, Option<f64>)| SpeedTestResult {
             id: "ams-1-7".to_owned(),

@@ -1,9 +1,12 @@
 //! Responds to DNS queries. What costs more than a look at the header comes after the rate limit.
+//!
+//! Queries for types such as `CAA`, `NS` and `TXT` succeed without a record, so certificate authorities check the
+//! parent domain.
 
 use std::hash::RandomState;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 
@@ -12,16 +15,23 @@ use super::directory::{AddressFamily, Directory, FoundName, ListedName};
 use super::query::{DnsQuery, QuerySubnet, RawQuery, write_error_response};
 use super::rate_limit::DnsClientLimits;
 use super::response::{
-    ANY, CLASS_IN, DnsAnswer, DnsTransport, DnsZone, SOA, addresses_max, requested_family, write_response,
+    ANY, CLASS_IN, DnsAnswer, DnsTransport, DnsZone, SOA, TXT, addresses_max, requested_family, write_response,
 };
 use crate::geo::GeoCell;
 use crate::sys::Rng;
+use crate::tls::SharedTls;
+
+/// Time for which resolvers may remember the answer to a challenge, or that there is none.
+const CHALLENGE_TTL: Duration = Duration::from_secs(1);
+/// Maximum number of TXT records of a challenge: for a name and its wildcard, in two orders. They fit into 512 bytes.
+const CHALLENGE_RECORDS_MAX: usize = 4;
 
 /// Responds to DNS queries from the current directory.
 #[derive(Debug)]
 pub(super) struct Responder {
     pub(super) directory: Arc<ArcSwap<Directory>>,
     pub(super) geo: GeoCell,
+    pub(super) tls: SharedTls,
     pub(super) counters: Arc<DnsCounters>,
     pub(super) limits: DnsClientLimits,
 }
@@ -38,11 +48,12 @@ impl Responder {
     pub(super) fn new(
         directory: Arc<ArcSwap<Directory>>,
         geo: GeoCell,
+        tls: SharedTls,
         counters: Arc<DnsCounters>,
         secret: RandomState,
         now: Instant,
     ) -> Self {
-        Self { directory, geo, counters, limits: DnsClientLimits::new(secret, now) }
+        Self { directory, geo, tls, counters, limits: DnsClientLimits::new(secret, now) }
     }
 
     /// Writes the response to a message into `out`. Returns false if there is none.
@@ -64,7 +75,7 @@ impl Responder {
         };
         let answer = self.find_answer(&directory, &query, (from, transport), rng);
         self.counters.count(match &answer {
-            DnsAnswer::Addresses(..) | DnsAnswer::Authority(..) => QueryResult::Answered,
+            DnsAnswer::Addresses(..) | DnsAnswer::Texts(..) | DnsAnswer::Authority(..) => QueryResult::Answered,
             DnsAnswer::NoData(..) => QueryResult::NoData,
             DnsAnswer::UnknownName(..) => QueryResult::UnknownName,
             DnsAnswer::Refused => QueryResult::Refused,
@@ -86,6 +97,9 @@ impl Responder {
         }
         if query.class != CLASS_IN {
             return DnsAnswer::Refused;
+        }
+        if let Some(texts) = self.tls.challenges().for_dns(query.name()) {
+            return challenge_answer(query, texts);
         }
         let zone =
             |name: &ListedName| DnsZone { name_length: name.settings.name.wire_length(), ttl: name.settings.ttl };
@@ -137,10 +151,19 @@ impl Responder {
     }
 }
 
+/// Returns the answer to a query for the name of a DNS challenge, which is a zone of its own.
+fn challenge_answer(query: &DnsQuery<'_>, mut texts: Vec<String>) -> DnsAnswer {
+    let zone = DnsZone { name_length: query.name().len(), ttl: CHALLENGE_TTL };
+    texts.truncate(CHALLENGE_RECORDS_MAX);
+    match query.record_type {
+        TXT if !texts.is_empty() => DnsAnswer::Texts(texts, CHALLENGE_TTL),
+        SOA => DnsAnswer::Authority(zone),
+        _ => DnsAnswer::NoData(zone),
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use hickory_proto::op::{Message, ResponseCode};
     use hickory_proto::rr::rdata::opt::{EdnsCode, EdnsOption};
     use hickory_proto::rr::{Name, RData, RecordType};
@@ -162,7 +185,7 @@ mod tests {
         let now = sys::now();
         let directory = Directory::new(&settings(vec![name]), view(&[], regions(), Vec::new(), |_| ()), peers, now);
         let directory = Arc::new(ArcSwap::from_pointee(directory));
-        Responder::new(directory, GeoCell::default(), Arc::default(), RandomState::new(), now)
+        Responder::new(directory, GeoCell::default(), SharedTls::default(), Arc::default(), RandomState::new(), now)
     }
 
     fn respond_at(responder: &Responder, query: &[u8], from: &str, now: Instant) -> Option<Message> {
@@ -187,6 +210,12 @@ mod tests {
             _ => None,
         };
         message.answers.iter().filter_map(|record| address(&record.data)).collect()
+    }
+
+    /// Returns a responder that knows the region of no client.
+    fn responder_without_regions(directory: Directory, now: Instant) -> Responder {
+        let directory = Arc::new(ArcSwap::from_pointee(directory));
+        Responder::new(directory, GeoCell::default(), SharedTls::default(), Arc::default(), RandomState::new(), now)
     }
 
     #[test]
@@ -241,8 +270,7 @@ mod tests {
         let (peers, now) = (vec![peer("nyc", "us", "2001:db8::2")], sys::now());
         let names = vec![listed("edge.example", None)];
         let directory = Directory::new(&settings(names), view(&[], regions(), Vec::new(), |_| ()), peers, now);
-        let directory = Arc::new(ArcSwap::from_pointee(directory));
-        let responder = Responder::new(directory, GeoCell::default(), Arc::default(), RandomState::new(), now);
+        let responder = responder_without_regions(directory, now);
         let response = respond_at(&responder, &query, US_CLIENT, now).unwrap();
         assert_eq!(addresses(&response), [ip("2001:db8::2")], "there is no IPv4 address");
     }
@@ -278,8 +306,7 @@ mod tests {
         let name = NameSettings { count: 8.try_into().unwrap(), ..listed("edge.example", None) };
         let now = sys::now();
         let directory = Directory::new(&settings(vec![name]), view(&[], regions(), Vec::new(), |_| ()), peers, now);
-        let directory = Arc::new(ArcSwap::from_pointee(directory));
-        let responder = Responder::new(directory, GeoCell::default(), Arc::default(), RandomState::new(), now);
+        let responder = responder_without_regions(directory, now);
         let plain = query_bytes("edge.example", RecordType::AAAA);
         for (query, transport, count) in [
             (plain.clone(), DnsTransport::Udp, 2),

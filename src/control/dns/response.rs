@@ -29,6 +29,7 @@ const REFUSED: u8 = 5;
 const BAD_VERSION_HIGH: u8 = 1;
 /// Record types.
 const A: u16 = 1;
+pub(super) const TXT: u16 = 16;
 const AAAA: u16 = 28;
 pub(super) const ANY: u16 = 255;
 pub(super) const SOA: u16 = 6;
@@ -67,6 +68,8 @@ pub(super) enum DnsAnswer {
     /// The name has these addresses. The answer holds for clients whose addresses begin with this many bits of the
     /// client subnet.
     Addresses(Vec<IpAddr>, Duration, u8),
+    /// The name has TXT records with these texts, each of at most 255 bytes.
+    Texts(Vec<String>, Duration),
     /// The name has this SOA record, which the query asks for.
     Authority(DnsZone),
     /// The name exists, but has no such record. Resolvers may remember this for as long as an address.
@@ -118,6 +121,13 @@ pub(super) fn write_response(query: &DnsQuery<'_>, answer: &DnsAnswer, out: &mut
                 }
             }
             (addresses.len(), 0)
+        }
+        DnsAnswer::Texts(texts, ttl) => {
+            for text in texts {
+                let length = u8::try_from(text.len()).unwrap_or_default();
+                write_record(HEADER_BYTES, TXT, *ttl, &[&[length], text.as_bytes()].concat(), out);
+            }
+            (texts.len(), 0)
         }
         DnsAnswer::Authority(zone) => {
             write_soa_record(query, *zone, out);

@@ -8,13 +8,15 @@ use hickory_proto::rr::{Name, RecordType};
 
 use super::peers::{DnsCandidate, PeerAvailability};
 use super::settings::{NameSettings, Settings};
+use crate::catalog::AppliedCatalog;
+use crate::context::PeerContext;
 use crate::gossip::PeerRow;
 use crate::model::{
     AdminState, Catalog, CatalogParts, Check, Health, Member, Members, Node, NodeKey, Observation, PeerState, Pool,
     Region, RegionName, Shift,
 };
 use crate::sys;
-use crate::view::{Event, View, ViewChanges, first_view};
+use crate::view::{Event, View, ViewCell, ViewChanges, first_view};
 
 /// An EDNS record without options: the sender accepts 1,232 bytes.
 pub(super) const EDNS: &[u8] = &[0, 0, 41, 0x04, 0xd0, 0, 0, 0, 0, 0, 0];
@@ -131,4 +133,11 @@ pub(super) fn view(
 
 pub(super) fn ip(text: &str) -> IpAddr {
     text.parse().unwrap()
+}
+
+/// Returns the context of the peer `own`, which is ready and knows the regions but no nodes.
+pub(super) fn peer_context(region: RegionName) -> PeerContext {
+    let (context, _) = PeerContext::new(Member { id: "own".parse().unwrap(), region }, AppliedCatalog::default());
+    context.readiness.set_ready();
+    PeerContext { view: ViewCell::new(Arc::unwrap_or_clone(view(&[], regions(), Vec::new(), |_| ()))), ..context }
 }

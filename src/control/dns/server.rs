@@ -104,6 +104,7 @@ impl DnsServer {
 
     /// Answers queries on all sockets. Returns the error that ended a part of the server.
     async fn serve(self) -> io::Error {
+        let tls = self.sources.context.tls.clone();
         let mut updater = DirectoryUpdater::new(self.sources, sys::now());
         let mut update = || {
             let before = self.directory.load_full();
@@ -116,6 +117,7 @@ impl DnsServer {
         let responder = Responder::new(
             Arc::clone(&self.directory),
             self.geo.clone(),
+            tls,
             Arc::clone(&self.counters),
             RandomState::new(),
             sys::now(),
@@ -247,11 +249,8 @@ mod tests {
     use hickory_proto::rr::RecordType;
     use tokio::sync::watch;
 
-    use super::super::peers::PeerAvailability;
-    use super::super::samples::{ip, listed, query_bytes, region, regions, settings, view};
+    use super::super::samples::{ip, listed, peer_context, query_bytes, region, settings};
     use super::*;
-    use crate::model::Member;
-    use crate::view::ViewCell;
 
     /// Returns a server on a free port, which names its own address.
     fn server(listen: &str) -> DnsServer {
@@ -259,10 +258,7 @@ mod tests {
         settings.public_addresses = vec![ip("192.0.2.1")];
         let sources = DnsSources {
             settings: watch::channel(Arc::new(settings)).1,
-            view: ViewCell::new(Arc::unwrap_or_clone(view(&[], regions(), Vec::new(), |_| ()))),
-            own: Member { id: "own".parse().unwrap(), region: region("ap") },
-            own_status: Arc::new(|| PeerAvailability::Alive),
-            others: None,
+            context: peer_context(region("ap")),
             distances: watch::channel(Arc::default()).1,
         };
         DnsServer::new(DnsSockets::bind(&[listen.parse().unwrap()]).unwrap(), sources, GeoCell::default())

@@ -62,7 +62,6 @@ impl DnsSockets {
             let only_v6 = address.is_ipv6() && addresses.iter().any(is_other);
             let bound = take_inherited(address, only_v6, inherited)
                 .and_then(|found| found.map_or_else(|| bind_address(address, only_v6), Ok));
-            sys::warn_of_missing_address(address);
             bound.map_err(|error| DnsBindError { address, error })
         });
         bound.collect::<Result<_, _>>().map(Self)

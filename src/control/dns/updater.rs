@@ -1,6 +1,5 @@
 //! Builds the directory of names again when nodes, peers, regions or settings change.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -10,51 +9,28 @@ use super::directory::Directory;
 use super::peers::{DnsCandidate, PeerAvailability, SilenceDetector, collect_dns_candidates};
 use super::region_distances::RegionDistances;
 use super::settings::Settings;
-use crate::gossip::PeerRow;
-use crate::link::Link;
-use crate::model::Member;
-use crate::view::ViewCell;
+use crate::context::PeerContext;
+use crate::readiness::NotReadyError;
 
 /// Maximum age of a directory. The load of regions and the times to other peers change without an event.
 const AGE_MAX: Duration = Duration::from_secs(1);
 
 /// The parts of a peer from which the DNS server learns what to answer.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub struct DnsSources {
     /// Current DNS settings.
     pub settings: watch::Receiver<Arc<Settings>>,
-    /// Current state of nodes and regions.
-    pub view: ViewCell,
-    /// This peer.
-    pub own: Member,
-    /// Returns the current state of this peer.
-    pub own_status: Arc<dyn Fn() -> PeerAvailability + Send + Sync>,
-    /// The other peers; `None`: a cluster of one.
-    pub others: Option<KnownPeers>,
+    /// The state of this peer, the other peers, and the nodes.
+    pub context: PeerContext,
     /// Distances between regions, which are the same at every peer.
     pub distances: watch::Receiver<Arc<RegionDistances>>,
-}
-
-/// The other peers, as the link and gossip know them.
-#[derive(Clone)]
-pub struct KnownPeers {
-    /// Links to the peers.
-    pub link: Arc<dyn Link>,
-    /// Current states of the peers.
-    pub rows: watch::Receiver<Arc<Vec<PeerRow>>>,
-}
-
-impl fmt::Debug for DnsSources {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("DnsSources").field("own", &self.own).finish_non_exhaustive()
-    }
 }
 
 impl DnsSources {
     /// Returns the directory for the current state.
     pub(super) fn build_directory(&self, silence: &mut SilenceDetector, now: Instant) -> Directory {
         let settings = Arc::clone(&self.settings.borrow());
-        Directory::new(&settings, self.view.load(), self.read_dns_candidates(&settings, silence, now), now)
+        Directory::new(&settings, self.context.view.load(), self.read_dns_candidates(&settings, silence, now), now)
             .with_distances(Arc::clone(&self.distances.borrow()))
     }
 
@@ -65,17 +41,20 @@ impl DnsSources {
         now: Instant,
     ) -> Vec<DnsCandidate> {
         let own = DnsCandidate {
-            id: self.own.id.clone(),
-            region: self.own.region.clone(),
+            id: self.context.own.id.clone(),
+            region: self.context.own.region.clone(),
             addresses: settings.public_addresses.clone(),
-            status: (self.own_status)(),
+            status: match self.context.readiness.check() {
+                Ok(()) => PeerAvailability::Alive,
+                Err(NotReadyError::Draining) => PeerAvailability::Leaving,
+                Err(NotReadyError::Starting | NotReadyError::PartGivenUp) => PeerAvailability::Starting,
+            },
             round_trip: Some(Duration::ZERO),
         };
-        let Some(KnownPeers { link, rows }) = &self.others else { return vec![own] };
+        let Some(link) = &self.context.link else { return vec![own] };
         let links = link.known().peers;
         silence.record_received_datagrams(&links, now);
-        let rows = Arc::clone(&rows.borrow());
-        collect_dns_candidates(own, &rows, &links, silence, now)
+        collect_dns_candidates(own, &self.context.state.load().peers, &links, silence, now)
     }
 }
 
@@ -98,7 +77,7 @@ impl DirectoryUpdater {
     pub(super) fn rebuild_if_changed(&mut self, current: &Directory, now: Instant) -> Option<Directory> {
         let settings = Arc::clone(&self.sources.settings.borrow());
         let peers = self.sources.read_dns_candidates(&settings, &mut self.silence, now);
-        let view = self.sources.view.load();
+        let view = self.sources.context.view.load();
         let is_same = Arc::ptr_eq(&settings, &self.settings)
             && Arc::ptr_eq(&view, current.view())
             && peers.iter().map(comparable_fields).eq(current.peers().iter().map(comparable_fields))
@@ -122,9 +101,10 @@ mod tests {
     use bytes::Bytes;
     use tokio::time::sleep;
 
-    use super::super::samples::{listed, region, regions, row, settings, view};
+    use super::super::samples::{listed, peer_context, region, row, settings};
     use super::super::server::UPDATE_INTERVAL;
     use super::*;
+    use crate::link::Link;
     use crate::link::memory::{MemoryLink, NetworkPath, SimulatedNetwork};
     use crate::link::{Channel, Inboxes, LinkEvent, LinkTiming, MessageTarget, PeerIdentity};
     use crate::model::PeerState;
@@ -164,13 +144,11 @@ mod tests {
             while !matches!(events.next().await, LinkEvent::Up { .. }) {}
             let own = Arc::new(own);
             let link: Arc<dyn Link> = Arc::<MemoryLink>::clone(&own);
-            let rows = watch::channel(Arc::new(vec![row("ams", PeerState::Alive, false)])).1;
+            let context = peer_context(region("ap"));
+            context.state.update(|state| state.peers = Arc::new(vec![row("ams", PeerState::Alive, false)]));
             let sources = DnsSources {
                 settings: watch::channel(Arc::new(settings(vec![listed("edge.example", None)]))).1,
-                view: ViewCell::new(Arc::unwrap_or_clone(view(&[], regions(), Vec::new(), |_| ()))),
-                own: Member { id: "own".parse().unwrap(), region: region("ap") },
-                own_status: Arc::new(|| PeerAvailability::Alive),
-                others: Some(KnownPeers { link, rows }),
+                context: PeerContext { link: Some(link), ..context },
                 distances: watch::channel(Arc::default()).1,
             };
             let directory = sources.build_directory(&mut SilenceDetector::default(), sys::now());

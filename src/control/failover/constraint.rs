@@ -1,8 +1,7 @@
 //! Checks plans against constraints. Each constraint is a row of one table.
 
-use super::facts::{ExecutorFacts, Facts};
+use super::facts::{ExecutorFacts, Facts, scaled_regions};
 use super::lost_nodes::LostNodes;
-use super::scale::scaled_regions;
 use super::trigger::{FORCED, REMEDY, VERDICT_DOWN};
 use crate::catalog::{FailedMove, Intent, NodeContainer};
 use crate::model::{

@@ -3,6 +3,9 @@
 //!
 //! Otherwise requests would go to the container that has the old address now, perhaps one in another country. Peers
 //! need the records after a start, and while the driver does not respond.
+//!
+//! An address that a user wrote is replaced only if the driver has found the container there before, or if it is in a
+//! network of the container and belongs neither to the container nor to the gateway.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

@@ -1,8 +1,6 @@
 //! Carries out the outputs of the machine. Each one runs in a task of its own, and ends within a time limit.
 
-use std::future::Future;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,10 +12,7 @@ use super::handle::{FailoverHandle, OrderRequest};
 use super::output::{FailoverWrite, FailoverWriteError, Input, Output, ProbeMethod, ServerProbe};
 use crate::catalog::{CatalogChange, CatalogWriteError, ContainerAddressChange};
 use crate::driver::{Effect, ExecutorRequest, ExecutorResponse};
-use crate::model::{
-    Check, CheckTarget, DrainProgress, DriverName, Host, Node, NodeAddress, NodeId, PeerId, Pool, PoolName, ServerId,
-    Term,
-};
+use crate::model::{Check, CheckTarget, DriverName, Host, Node, NodeAddress, PeerId, Pool, PoolName, ServerId, Term};
 use crate::probe;
 use crate::sys::NameResolver;
 use crate::tls::NodeTlsCell;
@@ -33,24 +28,13 @@ const EFFECT_LIMIT: Duration = Duration::from_secs(15);
 /// Interval of requests to a driver that is still working on such an effect.
 const EFFECT_AGAIN_AFTER: Duration = Duration::from_millis(100);
 
-/// Future with the remaining requests to a draining node by peer, as [`EffectRunner::count_drain`] returns it.
-pub type DrainCountFuture = Pin<Box<dyn Future<Output = Vec<(PeerId, Option<DrainProgress>)>> + Send>>;
-
 /// Carries out the decisions of the leader: writes the catalog, sends orders to drivers, and checks nodes.
 #[derive(Clone)]
-pub struct EffectRunner {
+pub(super) struct EffectRunner {
     /// Handle of this peer's failover.
-    pub handle: FailoverHandle,
+    pub(super) handle: FailoverHandle,
     /// TLS configurations for connections to nodes.
-    pub tls: NodeTlsCell,
-    /// Function that asks every peer for its remaining requests to a draining node.
-    pub count_drain: Arc<dyn Fn(NodeId) -> DrainCountFuture + Send + Sync>,
-}
-
-impl std::fmt::Debug for EffectRunner {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("EffectRunner").field("handle", &self.handle).finish_non_exhaustive()
-    }
+    pub(super) tls: NodeTlsCell,
 }
 
 /// Drops the revision from the result of a write. The machine reads the result from the catalog in any case.
@@ -60,8 +44,8 @@ fn drop_revision(written: Result<u64, FailoverWriteError>) -> Result<(), String>
 
 impl EffectRunner {
     /// Carries out an output of the failover machine as the leader of this term. Returns the input that results. Events
-    /// and responses to operators are handled by the actor instead.
-    pub async fn perform(self, output: Output, term: Term) -> Option<Input> {
+    /// and responses to operators are handled by the part instead.
+    pub(super) async fn perform(self, output: Output, term: Term) -> Option<Input> {
         match output {
             Output::Probe(probe) => {
                 let preparation = probe.preparation;
@@ -126,7 +110,7 @@ impl EffectRunner {
                 Some(Input::Answered { intent, action, answer })
             }
             Output::CountDrain { intent, node } => {
-                Some(Input::Drained { intent, left: (self.count_drain)(node).await })
+                Some(Input::Drained { intent, left: self.handle.context().drain_left(&node).await })
             }
             Output::Verify { intent, pool, address } => {
                 Some(Input::Verified { intent, found: self.check_address(&pool, &address).await })
@@ -165,10 +149,10 @@ impl EffectRunner {
         if !self.handle.catalog.confirm_leadership(term, AUTHORITY_LIMIT).await {
             return None;
         }
-        if *executor == self.handle.own {
+        if *executor == self.handle.context().own.id {
             return Some(self.handle.executor.order(request).await);
         }
-        self.handle.link.as_ref()?.call(executor, &OrderRequest(request), ORDER_LIMIT).await.ok()
+        self.handle.context().call(executor, OrderRequest(request), ORDER_LIMIT).await
     }
 
     /// Probes servers. Returns the results, or the peer that was to probe them and did not respond.
@@ -261,7 +245,7 @@ impl EffectRunner {
     async fn check_address(&self, pool: &PoolName, address: &NodeAddress) -> Result<String, String> {
         /// Maximum number of addresses to check. A further address hardly improves the chance of a response.
         const ADDRESSES_MAX: usize = 2;
-        let pool = self.handle.view.load().pool(pool).map(|pool| Arc::clone(&pool.pool));
+        let pool = self.handle.context().view.load().pool(pool).map(|pool| Arc::clone(&pool.pool));
         let pool = pool.ok_or_else(|| "its pool no longer exists".to_owned())?;
         let ips = match &address.host {
             Host::Ip(ip) => vec![*ip],

@@ -6,7 +6,7 @@ use crate::catalog::ManagedState;
 use crate::driver::ContainerAddresses;
 use crate::model::{
     AdminState, Catalog, DriverName, Node, NodeAddress, NodeId, PeerId, PlanKind, Pool, PoolName, RegionName, RunState,
-    Term, Verdict,
+    Scaling, Term, Verdict,
 };
 use crate::report::Traffic;
 
@@ -163,4 +163,22 @@ impl ExecutorFacts {
     pub(super) fn is_outside(&self, region: &RegionName) -> bool {
         self.region != *region && self.region != RegionName::default()
     }
+}
+
+/// Returns the regions in which a pool is scaled.
+pub(super) fn scaled_regions(pool: &Pool, scaling: &Scaling, facts: &Facts<'_>) -> Vec<RegionName> {
+    if let Some(regions) = &scaling.regions {
+        return regions.clone();
+    }
+    let is_written = |node: &&Node| !facts.managed.started.contains_key(&node.id);
+    let mut regions: Vec<RegionName> =
+        pool.nodes.iter().filter(is_written).map(|node| facts.region_of(node).clone()).collect();
+    regions.sort_unstable();
+    regions.dedup();
+    regions
+}
+
+/// Returns whether a node counts for the scaling of a region.
+pub(super) fn counts_for_scaling(node: &Node, region: &RegionName, facts: &Facts<'_>) -> bool {
+    facts.region_of(node) == region && !node.backup
 }

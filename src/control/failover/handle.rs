@@ -1,23 +1,20 @@
 //! Interface to failover for the rest of the peer. It forwards requests of operators to the leader, and handles
 //! requests of other peers.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-use super::actor::OperationRequest;
 use super::facts::RequestCounts;
 use super::operation::{Operation, OperationError, OperationResponse};
 use super::report::{PeerReport, ReportRequest};
 use crate::catalog::CatalogHandle;
+use crate::context::PeerContext;
 use crate::driver::{DriverList, Executor, ExecutorRequest, ExecutorResponse};
-use crate::link::{CallError, Link, PeerCall};
+use crate::link::{CallError, PeerCall};
 use crate::model::{Event, EventKind, PeerId, PoolName};
 use crate::sys;
-use crate::telemetry::events::EventLog;
-use crate::view::{TrafficCounter, ViewCell};
 use crate::wire::Query;
 
 /// Timeout of an operator's request to the leader, which probes servers first and commits the plan.
@@ -44,41 +41,15 @@ impl PeerCall for OrderRequest {
 /// Handle of a peer's failover: requests operations from the leader, and carries out orders of a leader.
 #[derive(Clone, Debug)]
 pub struct FailoverHandle {
-    pub(super) own: PeerId,
-    pub(super) link: Option<Arc<dyn Link>>,
     pub(super) catalog: CatalogHandle,
     pub(super) executor: Executor,
-    pub(super) view: ViewCell,
-    requests: mpsc::Sender<OperationRequest>,
-    traffic: TrafficCounter,
-    /// Recent events of this peer.
-    pub events: EventLog,
-}
-
-/// Fields of a [`FailoverHandle`].
-#[derive(Clone, Debug)]
-pub struct FailoverHandleParts {
-    /// Id of this peer.
-    pub own: PeerId,
-    /// Link to the other peers; `None` in a cluster of one.
-    pub link: Option<Arc<dyn Link>>,
-    /// Handle of the catalog. It also names the leader.
-    pub catalog: CatalogHandle,
-    /// Runs the drivers of this peer.
-    pub executor: Executor,
-    /// Current state of all nodes, as this peer sees it.
-    pub view: ViewCell,
-    /// Channel to the failover actor of this peer.
-    pub asked: mpsc::Sender<OperationRequest>,
-    /// Event log of this peer.
-    pub events: EventLog,
+    pub(super) requests: mpsc::Sender<(Operation, oneshot::Sender<OperationResponse>)>,
 }
 
 impl FailoverHandle {
-    /// Creates a handle of a peer's failover.
-    pub fn new(parts: FailoverHandleParts) -> Self {
-        let FailoverHandleParts { own, link, catalog, executor, view, asked: requests, events } = parts;
-        Self { own, link, catalog, executor, view, requests, traffic: TrafficCounter::default(), events }
+    /// Returns the handle of the catalog, to which failover writes.
+    pub fn catalog(&self) -> &CatalogHandle {
+        &self.catalog
     }
 
     /// Returns the executor that runs the drivers of this peer.
@@ -86,9 +57,8 @@ impl FailoverHandle {
         &self.executor
     }
 
-    /// Returns the counter of this peer's traffic, which alerts use too.
-    pub fn traffic(&self) -> &TrafficCounter {
-        &self.traffic
+    pub(super) fn context(&self) -> &PeerContext {
+        self.catalog.context()
     }
 
     /// Sends an operator's request to the leader, and returns the response.
@@ -111,7 +81,7 @@ impl FailoverHandle {
     /// Carries out an operator's request, if this peer is the leader.
     pub async fn operate_as_leader(&self, operation: Operation) -> OperationResponse {
         let (reply, answered) = oneshot::channel();
-        if self.requests.send(OperationRequest { operation, reply }).await.is_err() {
+        if self.requests.send((operation, reply)).await.is_err() {
             return OperationResponse::Refused(OperationError::NotLeading);
         }
         match timeout(OPERATE_LIMIT, answered).await {
@@ -126,23 +96,23 @@ impl FailoverHandle {
             ExecutorResponse::Described(described) => described,
             _ => DriverList::default(),
         };
-        let view = self.view.load();
+        let view = self.context().view.load();
         let is_scaled = |pool: &PoolName| view.pool(pool).is_some_and(|pool| pool.pool.scaling.is_some());
         let mut requests = RequestCounts::new();
-        for ((pool, region), traffic) in self.traffic.count(&view) {
+        for ((pool, region), traffic) in self.context().traffic.count(&view) {
             if is_scaled(&pool) {
                 requests.entry(pool).or_default().insert(region, traffic.tries);
             }
         }
-        PeerReport { executor, regions: self.traffic.count_by_region(&view), requests }
+        PeerReport { executor, regions: self.context().traffic.count_by_region(&view), requests }
     }
 
     /// Returns the failover report of a peer, which may be this one; `None`: it does not respond.
     pub(super) async fn request_report(&self, peer: &PeerId) -> Option<PeerReport> {
-        if *peer == self.own {
+        if *peer == self.context().own.id {
             return Some(self.report().await);
         }
-        self.link.as_ref()?.call(peer, &ReportRequest, REPORT_LIMIT).await.ok()
+        self.context().call(peer, ReportRequest, REPORT_LIMIT).await
     }
 
     /// Carries out an order of a leader. If the order has an outdated term, it is rejected and recorded as an event.
@@ -155,8 +125,13 @@ impl FailoverHandle {
         if let (ExecutorResponse::Stale { term: highest, .. }, Some((node, intent, term))) = (&answer, late) {
             let highest = highest.get();
             let happened = EventKind::OrderRefused { node, intent, term, highest };
-            let id = format!("{}-late-{intent}-{term}-{highest}", self.own);
-            self.events.push(Event { id, at_ms: sys::wall_now_ms(), peer: self.own.clone(), happened });
+            let id = format!("{}-late-{intent}-{term}-{highest}", self.context().own.id);
+            self.context().events.push(Event {
+                id,
+                at_ms: sys::wall_now_ms(),
+                peer: self.context().own.id.clone(),
+                happened,
+            });
         }
         answer
     }

@@ -4,9 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use super::facts::Facts;
-use super::replacement::DownNodes;
-use super::scale::counts_for_scaling;
+use super::down_nodes::DownNodes;
+use super::facts::{Facts, counts_for_scaling};
 use super::started_nodes::is_stoppable;
 use crate::catalog::Intent;
 use crate::model::{Node, NodeId, PlanKind, Pool, RegionName};

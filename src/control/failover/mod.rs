@@ -3,21 +3,21 @@
 //! Only the leader decides, with one [`Machine`] that does no IO: it gets facts, the time and results, and returns
 //! [`Output`]s. A plan is committed to the catalog before anything is done for it, and each step is committed before
 //! the next one begins, so that the next leader can continue where the last one stopped. Executors act outside of the
-//! cluster (see [`crate::driver`]). They reject orders of earlier terms, and do nothing twice. The actor runs the
+//! cluster (see [`crate::driver`]). They reject orders of earlier terms, and do nothing twice. `part.rs` runs the
 //! machine and carries out its outputs.
 //!
 //! `trigger.rs` has the reasons to move a node, and `constraint.rs` the constraints for plans, each as a row of a
 //! table. `plan_preparation.rs` checks and writes a plan, `server_ranking.rs` ranks the servers for it, and
 //! `plan_steps.rs` carries it out. `shift.rs` and `drill.rs` are about regions, and `scale.rs` about the number of
-//! nodes. `actor.rs` collects the facts (`facts.rs`), `effect_runner.rs` carries out the outputs, and `handle.rs`
+//! nodes. `part.rs` collects the facts (`facts.rs`), `effect_runner.rs` carries out the outputs, and `handle.rs`
 //! forwards requests of operators to the leader. Everything that outlasts a leader is in the catalog
 //! (`catalog/managed/`). `view/shifts.rs` keeps the traffic away from a shifted region.
 
-mod actor;
 mod condition_timers;
 mod constraint;
 mod container_addresses;
 mod copies;
+mod down_nodes;
 mod drill;
 mod effect_runner;
 mod events;
@@ -30,6 +30,7 @@ mod operation;
 mod operator_requests;
 mod orphans;
 mod output;
+mod part;
 mod pending_plan;
 mod plan_preparation;
 mod plan_results;
@@ -48,14 +49,30 @@ mod surplus;
 #[cfg(test)]
 mod tests;
 mod trigger;
+mod wake;
 
-pub use actor::{Arguments, FailoverActor, FailoverTurn, OperationRequest};
-pub use effect_runner::{DrainCountFuture, EffectRunner};
+use crate::catalog::CatalogHandle;
+use crate::driver::Executor;
+use crate::model::bounds::OPERATIONS_WAITING_MAX;
+use crate::part::Inbox;
+use crate::supervise::ChildSpec;
+use crate::tls::NodeTlsCell;
+
 pub use events::events_between;
 pub use facts::{ExecutorFacts, Facts, NodeFacts, RegionFacts, RequestCounts};
-pub use handle::{FailoverHandle, FailoverHandleParts, OrderRequest};
+pub use handle::{FailoverHandle, OrderRequest};
 pub use machine::Machine;
 pub use operation::{Operation, OperationAction, OperationError, OperationResponse};
 pub use output::{FailoverWrite, FailoverWriteError, Input, Output, ProbeMethod, ProbeResults, ServerProbe};
-pub use report::{PeerReport, ReachabilityLookup, ReportRequest};
+pub use part::wake_child;
+pub use report::{PeerReport, ReportRequest};
 pub use shift::can_shift;
+
+/// Creates the failover of a peer: its handle, and the child that runs it.
+pub fn failover_child(catalog: &CatalogHandle, executor: Executor, tls: NodeTlsCell) -> (FailoverHandle, ChildSpec) {
+    let inbox = Inbox::default();
+    let requests = inbox.add_queue(OPERATIONS_WAITING_MAX, part::FailoverEvent::Operate);
+    let handle = FailoverHandle { catalog: catalog.clone(), executor, requests };
+    let runner = effect_runner::EffectRunner { handle: handle.clone(), tls };
+    (handle, ChildSpec::part::<part::Failover>(catalog.context(), runner, inbox))
+}

@@ -55,6 +55,14 @@ pub enum OperationAction {
         /// True to start a node, false to stop one.
         up: bool,
     },
+    /// Starts the first node of a pool, unless it has one or one is starting. Leaders of the first releases cannot read
+    /// this.
+    Wake {
+        /// Name of the pool that is asleep.
+        pool: PoolName,
+        /// The preferred region of the node.
+        region: RegionName,
+    },
     /// Removes a node that scaling started, without a command to its driver: its machine is gone for good, together
     /// with the peer that could stop it.
     Forget {

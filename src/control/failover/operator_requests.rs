@@ -3,12 +3,12 @@
 use std::time::Instant;
 
 use super::constraint::{HOUR_MS, ONE_PLAN_IN_A_REGION, is_only_usable_node};
-use super::facts::Facts;
+use super::facts::{Facts, scaled_regions};
 use super::machine::Machine;
 use super::operation::{Operation, OperationAction, OperationError, OperationResponse};
 use super::output::{FailoverWrite, Output};
 use super::pending_plan::{PlanRequest, sanitize_text};
-use super::scale::{scaled_regions, scaling_request};
+use super::scale::scaling_request;
 use super::trigger::{FORCED, PlanReason, REMEDY};
 use crate::catalog::{PlanAttempt, PlanChange};
 use crate::model::{FailoverMode, PlanKind, PlanOutcome, PlanStep};
@@ -61,6 +61,12 @@ impl Machine {
                     return not_found(format!("there is no pool \"{pool}\""));
                 };
                 self.scale_manually((pool, &region), up, (ticket, by, reason), facts, now, out);
+            }
+            OperationAction::Wake { pool, region } => {
+                let Some(pool) = facts.catalog.pool(&pool) else {
+                    return not_found(format!("there is no pool \"{pool}\""));
+                };
+                self.wake_pool((pool, &region), ticket, facts, now, out);
             }
             OperationAction::Forget { node } => self.forget_node(&node, ticket, by, facts, now, out),
             OperationAction::Resolve { intent: id } => {

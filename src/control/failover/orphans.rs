@@ -5,13 +5,12 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use super::constraint::{ONE_PLAN_IN_A_REGION, find_owner, find_unavailable_owner};
-use super::facts::{ExecutorFacts, Facts};
+use super::down_nodes::has_failed_to_stop;
+use super::facts::{ExecutorFacts, Facts, scaled_regions};
 use super::machine::Machine;
 use super::operation::{OperationError, OperationResponse};
 use super::output::{FailoverWrite, Output};
 use super::pending_plan::PendingPlan;
-use super::replacement::has_failed_to_stop;
-use super::scale::scaled_regions;
 use super::server_ranking::ServerRanking;
 use super::trigger::{FORGOTTEN, PlanReason};
 use crate::catalog::{PlanChange, StartedNode};

@@ -12,8 +12,8 @@ use crate::catalog::{Intent, JsonObject, ServerSnapshot};
 use crate::driver::DriverAction;
 use crate::model::bounds::REASON_BYTES_MAX;
 use crate::model::{
-    DriverName, FailoverDriver, FailoverMode, Node, NodeId, PeerId, PlanId, PlanKind, PlanStep, Pool, PoolName,
-    RegionName, ServerCandidate, ServerId,
+    DriverName, FailoverMode, Node, NodeId, PeerId, PlanId, PlanKind, PlanStep, Pool, PoolName, RegionName,
+    ServerCandidate, ServerId,
 };
 
 /// A plan that is being prepared: its servers are probed, or it is being written.
@@ -137,29 +137,6 @@ pub(super) fn plan_key(plan: PlanKind, node: Option<&NodeId>, pool: &PoolName, r
         Some(node) => format!("{} {node}", plan.name()),
         None => format!("{} {pool} {region}", plan.name()),
     }
-}
-
-/// Returns the driver that carries out a requested plan; [`FailoverDriver::Static`] if the plan only changes the
-/// catalog.
-pub(super) fn select_driver(request: &PlanRequest<'_>, facts: &Facts<'_>) -> FailoverDriver {
-    let driver = match (request.plan, request.node) {
-        (PlanKind::Stop, Some(node)) => find_stop_driver(&node.id, request.pool, facts),
-        (PlanKind::Start | PlanKind::Stop, _) => request.pool.scaling.as_ref().map(|scaling| &scaling.driver),
-        (PlanKind::Move | PlanKind::Unknown, _) => return request.pool.failover.clone().unwrap_or_default().by,
-    };
-    driver.cloned().map_or(FailoverDriver::Static, FailoverDriver::Driver)
-}
-
-/// Returns the driver that can stop a started node: the one that started it. If the peer that runs the node does not
-/// have this driver any more, it was renamed, and the pool's current one is used.
-pub(super) fn find_stop_driver<'a>(id: &NodeId, pool: &'a Pool, facts: &Facts<'a>) -> Option<&'a DriverName> {
-    let may_exist = |driver: &DriverName| {
-        let owner = find_owner(id, driver, facts).and_then(|owner| facts.executors.get(&owner));
-        owner.is_none_or(|owner| owner.drivers.contains_key(driver) || owner.failing.contains_key(driver))
-    };
-    let started_by = facts.managed.started.get(id).and_then(|started| started.driver.as_ref());
-    let current = pool.scaling.as_ref().map(|scaling| &scaling.driver);
-    started_by.filter(|driver| may_exist(driver)).or(current)
 }
 
 /// Selects the peer whose driver carries out a requested plan: the one that runs the node, else one in the region, else

@@ -8,10 +8,9 @@ use super::constraint::{
 use super::facts::Facts;
 use super::machine::Machine;
 use super::output::{FailoverWrite, Output, ProbeResults};
-use super::pending_plan::{
-    PendingPlan, PlanRequest, make_probe, plan_key, sanitize_text, select_driver, select_executor,
-};
+use super::pending_plan::{PendingPlan, PlanRequest, make_probe, plan_key, sanitize_text, select_executor};
 use super::server_ranking::{PlacementRequest, ServerRanking, exclusion_reason, rank_servers};
+use super::started_nodes::find_stop_driver;
 use crate::catalog::PlanChange;
 use crate::model::bounds::CANDIDATES_TOLD_MAX;
 use crate::model::{FailoverDriver, FailoverPolicy, Node, PlanKind, Pool, ServerCandidate};
@@ -230,4 +229,15 @@ impl Machine {
         let progress = PlanChange::Plan { intent, term: facts.term.get() };
         out.push(Output::Write(FailoverWrite::Plan { preparation: number, progress }));
     }
+}
+
+/// Returns the driver that carries out a requested plan; [`FailoverDriver::Static`] if the plan only changes the
+/// catalog.
+fn select_driver(request: &PlanRequest<'_>, facts: &Facts<'_>) -> FailoverDriver {
+    let driver = match (request.plan, request.node) {
+        (PlanKind::Stop, Some(node)) => find_stop_driver(&node.id, request.pool, facts),
+        (PlanKind::Start | PlanKind::Stop, _) => request.pool.scaling.as_ref().map(|scaling| &scaling.driver),
+        (PlanKind::Move | PlanKind::Unknown, _) => return request.pool.failover.clone().unwrap_or_default().by,
+    };
+    driver.cloned().map_or(FailoverDriver::Static, FailoverDriver::Driver)
 }

@@ -6,10 +6,11 @@ use super::constraint::ONE_PLAN_IN_A_REGION;
 use super::facts::Facts;
 use super::machine::Machine;
 use super::operation::{OperationError, OperationResponse};
-use super::output::{FailoverWriteError, Output};
+use super::output::{FailoverWrite, FailoverWriteError, Output};
 use super::pending_plan::{PendingPlan, PlanRequest, plan_key};
-use super::trigger::REMEDY;
-use crate::model::{EventKind, PlanId, ServerCandidate};
+use super::trigger::{LOAD_HIGH, REMEDY};
+use crate::catalog::{Intent, PlanChange};
+use crate::model::{EventKind, PlanId, PlanKind, PlanOutcome, ServerCandidate};
 
 impl Machine {
     /// Handles the result of writing a new plan to the catalog.
@@ -137,6 +138,22 @@ impl Machine {
             out.extend((!is_repeated).then_some(Output::Tell(refused)));
         } else if self.recorded_violations.entry(key).or_default().insert(constraint.clone(), now).is_none() {
             out.push(Output::Tell(refused));
+        }
+    }
+}
+
+impl Machine {
+    /// Adds the load of the other nodes to the end of a plan that has started a node because of the load.
+    pub(super) fn add_load_to_plan_end(&self, intent: &Intent, output: &mut Output, facts: &Facts<'_>, now: Instant) {
+        let Output::Write(FailoverWrite::Progress { progress, .. }) = output else { return };
+        let PlanChange::End { outcome: PlanOutcome::Done, load, .. } = progress else { return };
+        let Some(pool) = facts.catalog.pool(&intent.pool).filter(|_| intent.plan == PlanKind::Start) else { return };
+        // The others may have no load at all if the node was started only to have enough of them.
+        let ended = self.scaling.down.count_ended_nodes(pool, &intent.region, &self.lost, facts, now);
+        let others = self.lost.count_remaining(pool, &intent.region, facts).saturating_sub(ended + 1);
+        let has_enough = pool.scaling.as_ref().is_some_and(|scaling| others >= scaling.min_nodes);
+        if has_enough && [LOAD_HIGH, REMEDY].contains(&intent.trigger.as_str()) {
+            *load = self.scaling.loads.load_per_node_without(&intent.node, pool, &intent.region, facts);
         }
     }
 }

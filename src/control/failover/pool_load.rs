@@ -5,13 +5,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use super::facts::Facts;
-use super::machine::Machine;
-use super::output::{FailoverWrite, Output};
-use super::scale::counts_for_scaling;
-use super::trigger::{LOAD_HIGH, REMEDY};
-use crate::catalog::{Intent, NodeLoad, PlanChange};
-use crate::model::{NodeId, PlanKind, PlanOutcome, Pool, PoolName, RegionName};
+use super::facts::{Facts, counts_for_scaling};
+use crate::catalog::NodeLoad;
+use crate::model::{NodeId, Pool, PoolName, RegionName};
 
 /// Shortest and longest period over which the load is averaged. Peers report their requests every few seconds.
 const PERIOD: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
@@ -31,6 +27,8 @@ pub(super) struct PoolLoads(BTreeMap<(PoolName, RegionName), LoadHistory>);
 struct LoadHistory {
     /// Counters at earlier times, the oldest first, and the latest one.
     counters: VecDeque<LoadCounters>,
+    /// True if no connection is active, and no request has arrived since the counters before the latest.
+    is_unused: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -51,6 +49,11 @@ impl PoolLoads {
         let period = pool.scaling.as_ref().map_or(PERIOD.1, |scaling| scaling.down_for).clamp(PERIOD.0, PERIOD.1);
         let history = self.0.entry((pool.name.clone(), region.clone())).or_default();
         history.add(connections.sum(), requests, period, now);
+    }
+
+    /// Returns true if a pool has had no traffic in a region since its load was recorded before.
+    pub(super) fn is_unused(&self, pool: &Pool, region: &RegionName) -> bool {
+        self.0.get(&(pool.name.clone(), region.clone())).is_some_and(|history| history.is_unused)
     }
 
     /// Keeps only the loads of these pools and regions.
@@ -90,27 +93,12 @@ impl PoolLoads {
     }
 }
 
-impl Machine {
-    /// Adds the load of the other nodes to the end of a plan that has started a node because of the load.
-    pub(super) fn add_load_to_plan_end(&self, intent: &Intent, output: &mut Output, facts: &Facts<'_>, now: Instant) {
-        let Output::Write(FailoverWrite::Progress { progress, .. }) = output else { return };
-        let PlanChange::End { outcome: PlanOutcome::Done, load, .. } = progress else { return };
-        let Some(pool) = facts.catalog.pool(&intent.pool).filter(|_| intent.plan == PlanKind::Start) else { return };
-        // The others may have no load at all if the node was started only to have enough of them.
-        let ended = self.scaling.down.count_ended_nodes(pool, &intent.region, &self.lost, facts, now);
-        let others = self.lost.count_remaining(pool, &intent.region, facts).saturating_sub(ended + 1);
-        let has_enough = pool.scaling.as_ref().is_some_and(|scaling| others >= scaling.min_nodes);
-        if has_enough && [LOAD_HIGH, REMEDY].contains(&intent.trigger.as_str()) {
-            *load = self.scaling.loads.load_per_node_without(&intent.node, pool, &intent.region, facts);
-        }
-    }
-}
-
 impl LoadHistory {
     fn add(&mut self, connections: f64, requests: Option<u64>, period: Duration, now: Instant) {
         let last = self.counters.back().copied();
         let passed = last.map_or(Duration::ZERO, |last| now.saturating_duration_since(last.at));
         let before = last.map_or(0.0, |last| last.connection_seconds);
+        self.is_unused = connections == 0.0 && requests.is_some() && last.is_some_and(|last| last.requests == requests);
         let latest =
             LoadCounters { at: now, requests, connection_seconds: before + connections * passed.as_secs_f64() };
         if requests.is_some() && last.is_some_and(|last| last.requests.is_none()) {

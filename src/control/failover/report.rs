@@ -58,16 +58,13 @@ pub(super) fn region_facts(
     regions
 }
 
-/// Function that returns whether a test endpoint is reachable through a node, according to its latest speed test;
-/// `None`: not tested, or unknown.
-pub type ReachabilityLookup = dyn Fn(&Node) -> Option<bool> + Send + Sync;
-
-/// Returns the facts about the nodes of pools that have failover, scaling, or a plan in progress.
+/// Returns the facts about the nodes of pools that have failover, scaling, or a plan in progress. The function
+/// `reaches` returns whether a test endpoint is reachable through a node, if a speed test has found that out.
 pub(super) fn node_facts(
     view: &View,
     managed: &ManagedState,
     reports: &BTreeMap<PeerId, (Instant, PeerReport)>,
-    reaches: &ReachabilityLookup,
+    reaches: &dyn Fn(&Node) -> Option<bool>,
 ) -> BTreeMap<NodeId, NodeFacts> {
     let drivers = reports.values().flat_map(|(_, report)| &report.executor.drivers);
     let usage: BTreeMap<&NodeId, &NodeUsage> =

@@ -4,14 +4,15 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use super::facts::Facts;
+use super::down_nodes::DownNodes;
+use super::facts::{Facts, scaled_regions};
 use super::lost_nodes::LostNodes;
 use super::machine::Machine;
 use super::operation::{OperationError, OperationResponse};
 use super::output::Output;
 use super::pending_plan::PlanRequest;
 use super::pool_load::PoolLoads;
-use super::replacement::DownNodes;
+use super::server_ranking::DAY_MS;
 use super::started_nodes::select_node_to_stop;
 use super::stop_forecast::{StopForecast, has_scaling_alert};
 use super::trigger::{MISSING_MAX, PlanReason, VERDICT_DOWN};
@@ -25,7 +26,6 @@ const TOLERANCE: f64 = 0.1;
 const COOLDOWN_MIN: Duration = Duration::from_secs(5);
 /// Maximum number of times that the cooldown doubles after failed starts.
 const FAILURES_COUNTED_MAX: u32 = 5;
-pub(super) const DAY_MS: u64 = 24 * 3_600_000;
 
 /// Loads of scaled pools, and timers of those with a low load.
 #[derive(Debug, Default)]
@@ -126,7 +126,11 @@ impl ScalingTimers {
                 || forecast.would_raise_alert(pool, facts)
                 || stopped.is_some_and(|stopped| self.loads.is_node_needed(stopped, pool, region, facts))
         };
+        let is_last = scaled.scaling.sleeps() && scaled.count == 1;
         match demand_by_load(&forecast, scaled) {
+            // A low load is not enough for the last node, because the next request would wait for another one.
+            _ if is_last && self.loads.is_unused(pool, region) => ScalingDemand::Less("no requests".to_owned()),
+            ScalingDemand::Less(_) if is_last => ScalingDemand::Nothing,
             ScalingDemand::Less(_) if is_needed() => ScalingDemand::Nothing,
             demand => demand,
         }
@@ -267,24 +271,6 @@ fn scaled_pools<'a>(facts: &Facts<'a>) -> Vec<(&'a Pool, RegionName, &'a Scaling
         scaled_regions(pool, scaling, facts).into_iter().map(move |region| (pool, region, scaling))
     });
     regions.collect()
-}
-
-/// Returns the regions in which a pool is scaled.
-pub(super) fn scaled_regions(pool: &Pool, scaling: &Scaling, facts: &Facts<'_>) -> Vec<RegionName> {
-    if let Some(regions) = &scaling.regions {
-        return regions.clone();
-    }
-    let is_written = |node: &&Node| !facts.managed.started.contains_key(&node.id);
-    let mut regions: Vec<RegionName> =
-        pool.nodes.iter().filter(is_written).map(|node| facts.region_of(node).clone()).collect();
-    regions.sort_unstable();
-    regions.dedup();
-    regions
-}
-
-/// Returns whether a node counts for the scaling of a region.
-pub(super) fn counts_for_scaling(node: &Node, region: &RegionName, facts: &Facts<'_>) -> bool {
-    facts.region_of(node) == region && !node.backup
 }
 
 /// Returns the scaling that the load of a pool's usable nodes in a region suggests.

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use super::facts::Facts;
 use super::failed_probes::FailedProbes;
-use super::scale::DAY_MS;
 use super::trigger::{PlanReason, may_follow_node};
 use crate::catalog::{PlanAttempt, ServerFailures};
 use crate::model::bounds::CANDIDATES_TOLD_MAX;
@@ -13,6 +12,8 @@ use crate::model::{
     FailoverDriver, Node, NodeAddress, PlanKind, PlanOutcome, Pool, RegionName, Server, ServerAddress, ServerCandidate,
     ServerId,
 };
+
+pub(super) const DAY_MS: u64 = 24 * 3_600_000;
 
 /// Time after a failure for which a server is the last choice, in milliseconds.
 const FAILED_LATELY_MS: u64 = 3_600_000;

@@ -1,10 +1,9 @@
 //! The nodes that scaling started: which one has to stop first, and whether it can be stopped now.
 
-use super::constraint::find_unavailable_owner;
+use super::constraint::{find_owner, find_unavailable_owner};
+use super::down_nodes::has_failed_to_stop;
 use super::facts::Facts;
-use super::pending_plan::find_stop_driver;
-use super::replacement::has_failed_to_stop;
-use crate::model::{AdminState, Node, PlanId, Pool, RegionName};
+use crate::model::{AdminState, DriverName, Node, NodeId, PlanId, Pool, RegionName};
 
 /// Returns the node to stop when a pool needs fewer: the one that scaling started last, without those that an operator
 /// has taken out. Nodes whose peer responds come first, because no other peer can stop them, and then unusable ones.
@@ -37,4 +36,16 @@ pub(super) fn is_stoppable(node: &Node, pool: &Pool, facts: &Facts<'_>) -> bool 
 
 pub(super) fn is_usable(node: &Node, facts: &Facts<'_>) -> bool {
     facts.nodes.get(&node.id).is_some_and(|facts| facts.is_usable)
+}
+
+/// Returns the driver that can stop a started node: the one that started it. If the peer that runs the node does not
+/// have this driver any more, it was renamed, and the pool's current one is used.
+pub(super) fn find_stop_driver<'a>(id: &NodeId, pool: &'a Pool, facts: &Facts<'a>) -> Option<&'a DriverName> {
+    let may_exist = |driver: &DriverName| {
+        let owner = find_owner(id, driver, facts).and_then(|owner| facts.executors.get(&owner));
+        owner.is_none_or(|owner| owner.drivers.contains_key(driver) || owner.failing.contains_key(driver))
+    };
+    let started_by = facts.managed.started.get(id).and_then(|started| started.driver.as_ref());
+    let current = pool.scaling.as_ref().map(|scaling| &scaling.driver);
+    started_by.filter(|driver| may_exist(driver)).or(current)
 }

@@ -6,9 +6,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::machine::{CheckFailure, Finding, HealthGrade};
+use super::machine::{CheckFailure, Finding};
 use super::node_checker::NodeChecker;
-use crate::model::{Check, CheckTarget};
+use crate::model::{Check, CheckTarget, Health};
 use crate::probe::{ProbeError, ProbeReport, ProbeSuccess};
 use crate::sys;
 
@@ -87,9 +87,9 @@ pub(super) async fn try_addresses_in_order(request: CheckRequest, backend: Check
 }
 
 /// Grades the report of a single check, without earlier results.
-pub(super) fn grade_report(report: &ProbeReport) -> Result<HealthGrade, CheckFailure> {
+pub(super) fn grade_report(report: &ProbeReport) -> Result<Health, CheckFailure> {
     match &report.outcome {
-        Ok(ProbeSuccess::Degraded(_) | ProbeSuccess::Ending { .. }) => Ok(HealthGrade::Degraded),
+        Ok(ProbeSuccess::Degraded(_) | ProbeSuccess::Ending { .. }) => Ok(Health::Degraded),
         Ok(
             ProbeSuccess::Connected
             | ProbeSuccess::Certified { .. }
@@ -98,7 +98,7 @@ pub(super) fn grade_report(report: &ProbeReport) -> Result<HealthGrade, CheckFai
             | ProbeSuccess::Expected
             | ProbeSuccess::Status(_)
             | ProbeSuccess::Well(_),
-        ) => Ok(HealthGrade::Well),
+        ) => Ok(Health::Up),
         Err(error) if error.is_own() => Err(CheckFailure::Ours),
         Err(error) if error.is_hard() => Err(CheckFailure::Hard),
         Err(error) if error.is_other_server() => Err(CheckFailure::OtherServer),
@@ -176,7 +176,7 @@ mod tests {
             CheckKind::Tcp(TcpCheck::default()),
         )
         .await;
-        assert_eq!((result.finding.result, result.responding), (Ok(HealthGrade::Well), Some(1)));
+        assert_eq!((result.finding.result, result.responding), (Ok(Health::Up), Some(1)));
         assert!(result.finding.text.starts_with("ok connected in "), "{}", result.finding.text);
     }
 

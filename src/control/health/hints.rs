@@ -19,22 +19,13 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// A hint to one peer about nodes that have just failed.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Hint {
+pub(super) struct Hint {
     /// Peer that gets the hint.
     pub to: PeerId,
     /// Nodes that this peer saw fail: 1 to [`HINT_NODES_MAX`].
     pub nodes: Vec<NodeId>,
     /// The subset of `nodes` that accept requests and respond to none of them.
     pub silent: Vec<NodeId>,
-}
-
-/// A node that another peer saw fail.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct HintedNode {
-    /// Id of the node that the other peer saw fail.
-    pub node: NodeId,
-    /// True if the node accepted requests of the other peer, but responded to none.
-    pub is_silent: bool,
 }
 
 /// Hints that have not been sent yet.

@@ -37,8 +37,8 @@ const AVERAGE_SHARE: u32 = 8;
 /// Result of one health check of a node.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Finding {
-    /// Condition of the node, or the reason why the check failed.
-    pub(super) result: Result<HealthGrade, CheckFailure>,
+    /// Condition of a node that passed the check, which is never down, or the reason why the check failed.
+    pub(super) result: Result<Health, CheckFailure>,
     /// Duration of connecting over TCP, if that succeeded.
     pub(super) connect: Option<Duration>,
     /// Resource usage that the node reports.
@@ -53,18 +53,9 @@ pub(super) struct Finding {
 
 impl Finding {
     /// Creates a finding that has only a result and its text.
-    pub(super) fn new(result: Result<HealthGrade, CheckFailure>, text: String) -> Self {
+    pub(super) fn new(result: Result<Health, CheckFailure>, text: String) -> Self {
         Self { result, connect: None, usage: ResourceUsage::default(), replication: None, log_position: None, text }
     }
-}
-
-/// Condition of a node that passed a check.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum HealthGrade {
-    /// The node responds as expected.
-    Well,
-    /// The node responds, and reports a problem.
-    Degraded,
 }
 
 /// Reason why a check failed.
@@ -79,15 +70,6 @@ pub(super) enum CheckFailure {
     OtherServer,
     /// The check did not run, or its result is not reliable. It says nothing about the node.
     Ours,
-}
-
-impl From<HealthGrade> for Health {
-    fn from(grade: HealthGrade) -> Self {
-        match grade {
-            HealthGrade::Well => Self::Up,
-            HealthGrade::Degraded => Self::Degraded,
-        }
-    }
 }
 
 /// Change of a suspicion by the result of a check.
@@ -146,7 +128,7 @@ pub(super) struct CheckState {
     checks_total: u64,
     streak: i32,
     /// Condition according to the last good result. `alike` counts the good results in a row with this condition.
-    condition: Option<HealthGrade>,
+    condition: Option<Health>,
     alike: u32,
     down_since: Option<Instant>,
     /// Place among the checks that fail now.
@@ -420,14 +402,14 @@ impl CheckState {
     }
 
     /// Stores the replication state of a PostgreSQL server. Returns `Degraded` if the server is too far behind.
-    fn update_replication(&mut self, reported: Option<ReplicationState>, now: Instant) -> Option<HealthGrade> {
+    fn update_replication(&mut self, reported: Option<ReplicationState>, now: Instant) -> Option<Health> {
         // A server without free connections does not report its state, and keeps the last one.
         let replication = self.lag.lower_reported_lag(reported?, now);
         self.replication = Some(replication);
-        self.lag_max.filter(|most| replication_lag::exceeds_lag(replication, *most)).map(|_| HealthGrade::Degraded)
+        self.lag_max.filter(|most| replication_lag::exceeds_lag(replication, *most)).map(|_| Health::Degraded)
     }
 
-    fn apply_success(&mut self, grade: HealthGrade, connect: Option<Duration>) {
+    fn apply_success(&mut self, grade: Health, connect: Option<Duration>) {
         self.extend_streak(1);
         self.extend_grade_streak(grade);
         self.reached_before = true;
@@ -442,23 +424,23 @@ impl CheckState {
         // The first good result brings a node up at once: there is no evidence against it yet.
         let enough = self.vote.is_none() || self.streak >= i32::from(self.rise.get());
         if enough && !matches!(self.vote, Some(Health::Up | Health::Degraded)) {
-            self.vote = Some(grade.into());
+            self.vote = Some(grade);
             self.down_since = None;
         }
         // Changes between up and degraded follow the same rule as those between up and down: `fall` equal results in
         // a row make the state worse, `rise` make it better.
         match (self.vote, grade) {
-            (Some(Health::Up), HealthGrade::Degraded) if self.alike >= u32::from(self.fall.get()) => {
+            (Some(Health::Up), Health::Degraded) if self.alike >= u32::from(self.fall.get()) => {
                 self.vote = Some(Health::Degraded);
             }
-            (Some(Health::Degraded), HealthGrade::Well) if self.alike >= u32::from(self.rise.get()) => {
+            (Some(Health::Degraded), Health::Up) if self.alike >= u32::from(self.rise.get()) => {
                 self.vote = Some(Health::Up);
             }
             _ => {}
         }
     }
 
-    fn extend_grade_streak(&mut self, grade: HealthGrade) {
+    fn extend_grade_streak(&mut self, grade: Health) {
         self.alike = if self.condition == Some(grade) { self.alike.saturating_add(1) } else { 1 };
         self.condition = Some(grade);
     }
@@ -508,8 +490,8 @@ impl CheckState {
     /// Returns whether the latest good results contradict the vote.
     fn contradicts_vote(&self) -> bool {
         match self.vote {
-            Some(Health::Up) => self.condition == Some(HealthGrade::Degraded),
-            Some(Health::Degraded) => self.condition == Some(HealthGrade::Well),
+            Some(Health::Up) => self.condition == Some(Health::Degraded),
+            Some(Health::Degraded) => self.condition == Some(Health::Up),
             Some(Health::Down) | None => false,
         }
     }

@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout_at;
 
 use super::check_addresses::{CheckBackend, grade_report};
-use super::machine::{CheckFailure, HealthGrade};
+use super::machine::CheckFailure;
 use super::replication_lag;
 use crate::link::PeerCall;
 use crate::model::{
@@ -247,8 +247,8 @@ impl ManualCheck {
         let is_behind =
             |most| report.replication.is_some_and(|replication| replication_lag::exceeds_lag(replication, most));
         match grade_report(report) {
-            Ok(HealthGrade::Well) if self.check.lag_max().is_some_and(is_behind) => Some(Health::Degraded),
-            Ok(condition) => Some(condition.into()),
+            Ok(Health::Up) if self.check.lag_max().is_some_and(is_behind) => Some(Health::Degraded),
+            Ok(condition) => Some(condition),
             Err(CheckFailure::Ours) => None,
             Err(CheckFailure::Hard | CheckFailure::Soft | CheckFailure::OtherServer) => Some(Health::Down),
         }

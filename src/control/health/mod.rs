@@ -6,14 +6,18 @@
 //! addresses that a peer keeps for its next start. `replication_lag.rs` estimates how far a replica is behind, and
 //! `outage.rs` limits the checks of nodes that are down. None of them waits for anything.
 //!
-//! `actor.rs` carries out the decisions of the monitor. `check_addresses.rs` runs one check at the addresses of a node,
+//! `part.rs` carries out the decisions of the monitor. `check_addresses.rs` runs one check at the addresses of a node,
 //! with the resources in `node_checker.rs`. `manual.rs` runs the checks that operators request, independently of all
 //! that.
+//!
+//! Three children watch the view: `outliers.rs` for nodes that fail requests, `dead_nodes.rs` for machines that are
+//! gone, and `role_changes.rs` for new PostgreSQL primaries.
 
-mod actor;
 mod aggregate;
 mod check_addresses;
+mod dead_nodes;
 mod dns;
+mod hint_messages;
 mod hints;
 mod machine;
 mod machines;
@@ -21,16 +25,22 @@ mod manual;
 mod monitor;
 mod node_checker;
 mod outage;
+mod outliers;
+mod part;
 #[cfg(test)]
 mod released;
 mod replication_lag;
+mod role_changes;
 mod saved_names;
 mod schedule;
+mod setup;
 
-pub use actor::{Arguments, HealthActor, HealthTurn};
 pub use check_addresses::{CheckBackend, CheckFuture, SimulatedNodes};
-pub use hints::{Hint, HintedNode};
+pub use dead_nodes::dead_nodes_child;
 pub use manual::{ManualCheckReport, ManualCheckResult, ManualChecker, NodeFilter, RoleReport};
-pub use monitor::Output;
 pub use node_checker::{ContainerMonitor, ContainerUsageResult, NodeChecker};
-pub use saved_names::SavedHostAddresses;
+pub use outliers::outliers_child;
+pub use part::health_child;
+pub use role_changes::role_changes_child;
+pub use saved_names::{HOST_ADDRESSES, SavedHostAddresses};
+pub use setup::HealthSetup;

@@ -14,7 +14,7 @@ mod node_check;
 mod output;
 mod roles;
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -33,14 +33,8 @@ use crate::sys::Rng;
 use crate::view::observers::ObservedNode;
 use claims::AddressClaim;
 use endpoints::Expansion;
-use moves::FormerAddresses;
-use node_check::{FirstRoundStatus, NodeCheck};
-use roles::DatabaseStatus;
+use node_check::{DatabaseStatus, FirstRoundStatus, NodeCheck, PAUSE_MIN};
 
-pub use output::Output;
-
-/// Minimum time from the end of a check to the start of the next one, regardless of suspicions and hints.
-const PAUSE_MIN: Duration = Duration::from_millis(100);
 /// Checks with an interval of at least [`BATCHED_FROM`] begin only at multiples of this time. With thousands of nodes,
 /// a check needs a third less CPU time if it runs right after others.
 const BATCH_STEP: Duration = Duration::from_millis(40);
@@ -99,7 +93,7 @@ pub(super) struct HealthMonitor {
     /// Nodes with changes that have not been sent, each once.
     unsent: VecDeque<usize>,
     /// Disabled nodes whose state has not been sent yet.
-    unsent_disabled: BTreeMap<NodeKey, NodeId>,
+    unsent_disabled: BTreeSet<NodeKey>,
     /// Time of a sweep that has not been sent yet.
     swept: Option<Instant>,
     /// Number of checks in the first round without a result that was sent.
@@ -139,6 +133,13 @@ struct MonitoredNode {
     observation_changed: bool,
 }
 
+/// Addresses to which the host name of a node no longer leads, and which the node still uses.
+#[derive(Clone, Debug)]
+struct FormerAddresses {
+    addresses: Vec<SocketAddr>,
+    since: Instant,
+}
+
 impl HealthMonitor {
     /// Creates a watch for every node that is not disabled. All nodes that this peer observes are due at once. If no
     /// other peer is alive, they are due at `start_by` at the latest, so that a peer that will share the nodes with
@@ -174,7 +175,7 @@ impl HealthMonitor {
             members,
             hints: HintQueue::default(),
             unsent: VecDeque::new(),
-            unsent_disabled: BTreeMap::new(),
+            unsent_disabled: BTreeSet::new(),
             swept: None,
             round_left: 0,
         };

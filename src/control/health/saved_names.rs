@@ -5,10 +5,12 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::dns::NameQuery;
+use crate::saved::SavedFile;
 use crate::sys::ServiceInstance;
 
 /// The last addresses of all host names.
@@ -36,5 +38,29 @@ impl SavedHostAddresses {
         let hosts = self.hosts.get(&query.name).filter(|_| !query.is_service);
         let services = self.services.get(&query.name).filter(|_| query.is_service);
         (hosts.map_or(&[], Vec::as_slice), services.map_or(&[], Vec::as_slice))
+    }
+}
+
+/// The file with the last addresses of host names, with which a peer can start while no name server responds.
+pub const HOST_ADDRESSES: SavedFile = SavedFile {
+    name: "names.json",
+    bytes_max: 16 * 1024 * 1024,
+    // Some names have other addresses every second.
+    pause: Duration::from_secs(10),
+    if_lost: "At its start, this peer needs a name server to find the addresses of nodes.",
+};
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_file_keeps_its_format() {
+        let text = concat!(
+            r#"{"hosts":{"web.test":["10.0.0.1","fd00::1"]},"services":{"_http._tcp.web.test":["#,
+            r#"{"priority":1,"host":"a.test.","port":80,"weight":5,"addresses":["10.0.0.2"]}]}}"#,
+        );
+        let names: SavedHostAddresses = serde_json::from_str(text).unwrap();
+        assert_eq!(serde_json::to_string(&names).unwrap(), text);
     }
 }

@@ -17,7 +17,7 @@ const CLOCKS_DIFFER_MS: u64 = 24 * 3_600_000;
 
 /// The state at the last comparison.
 #[derive(Debug)]
-pub struct ClusterEventDetector {
+pub(super) struct ClusterEventDetector {
     own: Member,
     incarnation: u64,
     leader: Option<PeerId>,
@@ -38,24 +38,24 @@ struct ObservedPeer {
 
 impl ClusterEventDetector {
     /// Creates the detector when a peer starts. `revision` is the one with which it starts.
-    pub fn new(own: Member, incarnation: u64, revision: u64) -> Self {
+    pub(super) fn new(own: Member, incarnation: u64, revision: u64) -> Self {
         Self { own, incarnation, leader: None, first_term: None, peers: BTreeMap::new(), revision, event_count: 0 }
     }
 
     /// Returns the event for the start of this peer.
-    pub fn own_start_event(&self, now_ms: u64) -> Event {
+    pub(super) fn own_start_event(&self, now_ms: u64) -> Event {
         let Member { id, region } = &self.own;
         self.start_event(id, Some(region), self.incarnation, now_ms)
     }
 
     /// Returns the event for the shutdown of this peer.
-    pub fn own_stop_event(&self, now_ms: u64) -> Event {
+    pub(super) fn own_stop_event(&self, now_ms: u64) -> Event {
         let Member { id, region } = &self.own;
         self.stop_event(id, Some(region), self.incarnation, now_ms)
     }
 
     /// Compares the state of the election, and returns an event if the leader changed.
-    pub fn on_election_status(&mut self, status: &ElectionStatus, now: Instant, now_ms: u64) -> Option<Event> {
+    pub(super) fn on_election_status(&mut self, status: &ElectionStatus, now: Instant, now_ms: u64) -> Option<Event> {
         let term = status.term.get();
         // Before the elector has read its disk, it has neither electors nor a term.
         if status.electors.is_some() {
@@ -85,7 +85,7 @@ impl ClusterEventDetector {
     }
 
     /// Compares the list of peers, and returns an event for each change.
-    pub fn on_peer_list(&mut self, rows: &[PeerRow], now_ms: u64) -> Vec<Event> {
+    pub(super) fn on_peer_list(&mut self, rows: &[PeerRow], now_ms: u64) -> Vec<Event> {
         let mut events = Vec::new();
         for row in rows.iter().filter(|row| row.state != PeerState::Refused) {
             let (id, region, incarnation) = (&row.id, row.region.as_ref(), row.incarnation);
@@ -116,7 +116,7 @@ impl ClusterEventDetector {
     }
 
     /// Returns an event for each new revision of the applied catalog.
-    pub fn on_catalog(&mut self, applied: &AppliedCatalog) -> Vec<Event> {
+    pub(super) fn on_catalog(&mut self, applied: &AppliedCatalog) -> Vec<Event> {
         let CatalogSource::Committed { body, .. } = &applied.source else { return Vec::new() };
         let new = body.history.iter().filter(|record| record.revision > self.revision);
         let events = new.map(|record| {
@@ -159,11 +159,9 @@ impl ClusterEventDetector {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
 
     use super::*;
     use crate::model::{Electors, RegionName, Term};
-    use crate::wire::BallotMemory;
 
     fn row(id: &str, incarnation: u64, state: PeerState, leaving: bool) -> PeerRow {
         let row = PeerRow::new(id.parse().unwrap(), "192.0.2.1:7940".parse().unwrap(), crate::sys::now());
@@ -181,18 +179,9 @@ mod tests {
                 leader: "fra".parse().unwrap(),
                 term: Term::new(term).unwrap(),
             }),
-            since: crate::sys::now(),
             term: Term::new(own).unwrap_or(Term::ZERO),
-            memory: BallotMemory::Lost,
             electors: (own > 0).then(|| Electors::alone("fra".parse().unwrap())),
-            cluster: None,
-            committed: None,
-            announced: None,
-            needs_all_electors: true,
-            takes_changes: false,
-            disk_failing: None,
-            damage: Arc::default(),
-            strangers: Arc::default(),
+            ..ElectionStatus::new(crate::sys::now())
         };
         let reports_leader = |statuses: &[(u64, Option<u64>)]| -> Vec<bool> {
             let mut cluster_events = cluster_events("ams");

@@ -14,8 +14,8 @@
 //! | plans, shifts and drills | `failover/events.rs` |
 //! | rejected plans and orders | `failover/machine.rs`, `failover/handle.rs` |
 //! | alerts | `alert/events.rs` |
-//! | verdicts about nodes | `view/actor.rs` |
-//! | roles of PostgreSQL servers | `peer/roles.rs` |
+//! | verdicts about nodes | `view/change_log.rs` |
+//! | roles of PostgreSQL servers | `health/role_changes.rs` |
 //! | the leader, peers and the catalog | `cluster_events.rs` |
 //! | errors of the history itself | `writer.rs` |
 //!
@@ -31,6 +31,7 @@ mod merge_samples;
 mod metrics;
 mod query;
 mod reader;
+mod recorder;
 #[cfg(test)]
 mod released;
 mod sampler;
@@ -40,7 +41,6 @@ mod store;
 mod timeline;
 mod writer;
 
-pub use cluster_events::ClusterEventDetector;
 pub use db::allocate_database_statics;
 pub use encoding::RecordError;
 pub use handle::History;
@@ -49,6 +49,7 @@ pub use query::{
     HistoryFilter, HistoryKind, HistoryPage, HistoryQuery, HistoryResponse, RegionSample, Resolution, TimelineItem,
     TimelinePosition, TimelinePositionError,
 };
+pub use recorder::ClusterEventRecorder;
 pub use series::{Retention, SampleInterval};
 pub use settings::Settings;
 pub use timeline::{

@@ -81,12 +81,6 @@ impl Resolution {
         }
     }
 
-    /// Earlier name of [`Self::from_range`], for programs that embed a peer.
-    #[doc(hidden)]
-    pub fn of_range(range_ms: u64) -> Self {
-        Self::from_range(range_ms)
-    }
-
     /// Returns the stored samples from which this resolution is read.
     pub(super) fn sample_interval(self, range_ms: u64) -> SampleInterval {
         match self {

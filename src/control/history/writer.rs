@@ -1,5 +1,8 @@
 //! Writes the history to disk. Producers of records never wait: records that cannot be written stay in memory up to a
 //! limit, and writing is retried with growing pauses.
+//!
+//! A killed process loses at most the events of its last two seconds, and a power failure those since the last sync.
+//! The measurements of an interval that has not ended are lost at every stop.
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;

@@ -2,6 +2,9 @@
 //!
 //! No crate has the results that these tests need: `tokio-socks` logs in and connects in one step, so that the time to
 //! connect is unknown, and `hyper-util` hides the status and the headers with which an HTTP proxy refuses a tunnel.
+//!
+//! Some HTTP proxies allow CONNECT only to port 443. For an `http://` URL, such a proxy gets a request without CONNECT,
+//! with the IP address of the target also in `Host`. The measured latency is then about twice as high.
 
 use std::fmt;
 use std::io;

@@ -147,7 +147,7 @@ impl SpeedHandle {
         events: &mpsc::Sender<SpeedTestEvent>,
     ) -> Result<Box<SpeedTestResult>, String> {
         let silent = || format!("peer {peer} does not respond");
-        let id = format!("{}-{}-{:08x}", self.0.own, sys::wall_now_ms(), Rng::new().bits() >> 32);
+        let id = format!("{}-{}-{:08x}", self.own(), sys::wall_now_ms(), Rng::new().bits() >> 32);
         let mut attempts = 0;
         loop {
             let run = SpeedTestRequest::Run { id: id.clone(), subject: subject.clone(), size };

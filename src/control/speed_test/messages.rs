@@ -88,3 +88,11 @@ pub(super) enum SpeedTestResponse {
     /// Response to [`SpeedTestRequest::Results`].
     Results(Vec<SpeedTestResult>),
 }
+
+impl SpeedTestResponse {
+    /// Returns the results in the response to [`SpeedTestRequest::Results`], cut to their limits.
+    pub(super) fn into_results(self) -> Option<Vec<SpeedTestResult>> {
+        let Self::Results(results) = self else { return None };
+        Some(results.into_iter().map(SpeedTestResult::truncated).collect())
+    }
+}

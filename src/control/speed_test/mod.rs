@@ -12,7 +12,6 @@
 //! operator requests. `messages.rs` has the messages between peers. Each peer publishes the latest results of its nodes
 //! by gossip.
 
-mod actor;
 mod address;
 mod assignment;
 mod congestion;
@@ -22,6 +21,7 @@ mod job;
 mod matrix;
 mod messages;
 mod node_test;
+mod part;
 mod peer_link;
 mod progress;
 mod queue;
@@ -30,20 +30,39 @@ mod released;
 mod results;
 mod schedule;
 mod settings;
+mod setup;
 mod slots;
 mod statistics;
 mod thread;
 mod transfer;
 
-pub use actor::arguments::Arguments;
-pub use actor::{SpeedActor, SpeedTestTurn};
+use tokio::sync::mpsc;
+
+use crate::catalog::CatalogHandle;
+use crate::link::ReceivedMessage;
+use crate::model::bounds::OPERATIONS_WAITING_MAX;
+use crate::part::Inbox;
+use crate::supervise::ChildSpec;
+
 pub use address::AllowedTargets;
-pub use handle::{NewestSpeeds, SpeedActorRequest, SpeedHandle, SpeedHandleParts};
+pub use handle::SpeedHandle;
 pub use job::{PeerSelection, SpeedTestEvent, SpeedTestJob};
 pub use matrix::{RegionLink, compute_region_links};
 pub use node_test::{ContainerMeasurer, MeasurementFuture};
-pub use peer_link::PartReceipt;
 pub use progress::{SpeedTestProgress, SpeedTestStage};
-pub use results::{Results, select_latest_results};
+pub use results::select_latest_results;
 pub use settings::Settings;
+pub use setup::SpeedSetup;
 pub use slots::TestTarget;
+
+/// Creates the speed tests of a peer: their handle, and the child that runs them. `messages` are those of other peers.
+pub fn speed_test_child(
+    catalog: &CatalogHandle,
+    setup: SpeedSetup,
+    messages: mpsc::Receiver<ReceivedMessage>,
+) -> (SpeedHandle, ChildSpec) {
+    setup.guard_measurements();
+    let inbox = Inbox::default().with(messages, part::SpeedEvent::Message);
+    let handle = SpeedHandle::new(catalog.clone(), inbox.add_queue(OPERATIONS_WAITING_MAX, part::SpeedEvent::Request));
+    (handle.clone(), ChildSpec::part::<part::SpeedTests>(catalog.context(), (handle, setup), inbox))
+}

@@ -24,7 +24,7 @@ use context::NodeTestContext;
 use redirects::run_transfer;
 use targets::ResolvedTargets;
 
-pub use container::{ContainerMeasurer, MeasurementFuture};
+pub use context::{ContainerMeasurer, MeasurementFuture};
 
 /// The plan for a speed test of a node.
 #[derive(Clone, Debug)]

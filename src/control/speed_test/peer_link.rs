@@ -28,7 +28,7 @@ const LIMIT: Duration = Duration::from_secs(15);
 
 /// The receipt of another peer for a part of a speed test.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct PartReceipt {
+pub(super) struct PartReceipt {
     /// The peer that received the part.
     pub from: PeerId,
     /// Id of the speed test that the part belongs to.

@@ -30,7 +30,7 @@ pub(super) struct TestRequest {
     pub size: Option<SpeedTestSize>,
 }
 
-/// The next action of the actor for speed tests, as its queue determines it.
+/// The next action of the part for speed tests, as its queue determines it.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum QueueAction {
     /// Request a slot from the leader for a test of this target.

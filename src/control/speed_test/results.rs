@@ -2,15 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use super::slots::TestTarget;
-use crate::model::bounds::{QUERY_LIST_BYTES_MAX, SPEED_TESTS_KEPT_MAX};
-use crate::model::{EndpointResult, LatencyResult, NodeId, SpeedTestResult, SpeedTestSubject};
-use crate::view::View;
+use crate::context::PeerContext;
+use crate::history::{History, HistoryFilter, HistoryKind, HistoryQuery, HistoryResponse};
+use crate::model::bounds::{HISTORY_ITEMS_MAX, QUERY_LIST_BYTES_MAX, SPEED_TESTS_KEPT_MAX};
+use crate::model::{EndpointResult, LatencyResult, NodeId, PeerId, SpeedTestPath, SpeedTestResult, SpeedTestSubject};
+use crate::state::State;
+use crate::sys;
+use crate::view::{Event, View};
 
 /// The last speed test results of a peer. Cheap to clone; all clones share the same results.
 #[derive(Clone, Debug, Default)]
-pub struct Results(Arc<Mutex<VecDeque<SpeedTestResult>>>);
+pub(super) struct Results(Arc<Mutex<VecDeque<SpeedTestResult>>>);
 
 impl Results {
     fn lock(&self) -> MutexGuard<'_, VecDeque<SpeedTestResult>> {
@@ -26,9 +31,29 @@ impl Results {
         results.push_back(result);
     }
 
+    /// Adds the results that this peer has stored in its history.
+    pub(super) async fn restore_from(self, history: History, own: PeerId) {
+        let mut query = HistoryQuery {
+            what: HistoryKind::SpeedTests,
+            from_ms: 0,
+            until_ms: sys::wall_now_ms(),
+            after: None,
+            limit: HISTORY_ITEMS_MAX,
+            only: HistoryFilter::default(),
+        };
+        let mut before = Vec::new();
+        while let Some(HistoryResponse::SpeedTests(page)) = history.answer(query.clone()).await {
+            before.extend(page.items.into_iter().filter(|test| test.peer == own));
+            before.drain(..before.len().saturating_sub(SPEED_TESTS_KEPT_MAX));
+            let Some(next) = page.next else { break };
+            query.after = Some(next);
+        }
+        self.restore(before);
+    }
+
     /// Adds speed test results from before this start of the peer, sorted from oldest to newest. They go before all
     /// others.
-    pub fn restore(&self, earlier: Vec<SpeedTestResult>) {
+    fn restore(&self, earlier: Vec<SpeedTestResult>) {
         let mut results = self.lock();
         let room = SPEED_TESTS_KEPT_MAX.saturating_sub(results.len());
         let existing: BTreeSet<String> = results.iter().map(|result| result.id.clone()).collect();
@@ -73,6 +98,25 @@ pub fn select_latest_results(results: Vec<SpeedTestResult>, view: &View) -> Vec<
     let latest: BTreeMap<_, SpeedTestResult> =
         results.into_iter().filter(is_current).map(|result| (key(&result), result)).collect();
     latest.into_values().collect()
+}
+
+/// Tells the view the latency through nodes, as far as speed tests measure it.
+pub(super) fn report_latencies_through(context: &PeerContext, state: &State) {
+    for pool in context.view.load().pools() {
+        let is_through = pool.pool.speed_test.as_ref().is_some_and(|test| test.way != SpeedTestPath::Direct);
+        for node in pool.nodes.iter().filter(|node| is_through || node.latency_through.is_some()) {
+            let speed = state.speed_of(&node.node).filter(|_| is_through);
+            // A test that failed says nothing new about the latency.
+            let latency = speed.and_then(|(_, speed)| match speed.latency_ms {
+                Some(ms) => Duration::try_from_secs_f64(ms / 1e3).ok(),
+                None => node.latency_through,
+            });
+            if latency != node.latency_through {
+                // If the queue is full, the next call sends it.
+                let _ = context.view_events.try_send(Event::LatencyThrough { node: node.key, latency });
+            }
+        }
+    }
 }
 
 /// Returns an upper estimate of the encoded size of a speed test result in bytes.

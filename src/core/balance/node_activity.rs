@@ -105,7 +105,7 @@ impl NodeActivity {
         self.slots_in_use().saturating_add(self.in_flight_elsewhere())
     }
 
-    /// Sets the number in flight from other peers. Only the actor of the view calls it.
+    /// Sets the number in flight from other peers. Only the writer of the view calls it.
     pub fn set_in_flight_at_other_peers(&self, count: u32) {
         if self.in_flight_elsewhere() != count {
             self.picking.elsewhere.store(count, Relaxed);

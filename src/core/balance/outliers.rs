@@ -4,6 +4,13 @@
 //! pool, so that no node is excluded if all of them fail alike. A node that fails nearly every request is excluded for
 //! a while. A node that fails more than the others, or is far slower, gets fewer requests. The weight of earlier
 //! responses halves every [`HALF_LIFE`], as long as enough of them remain ([`RESPONSES_KEPT`]).
+//!
+//! A request has failed if it gets a 5xx status except 501, times out, or loses its connection, unless the node may
+//! only have closed an idle connection. It has also failed if its client gives up after the node was silent for long
+//! enough to be suspected. An excluded node keeps its sessions, and gets the requests that no other node can take.
+//!
+//! If all other nodes are idle backup nodes, there are no responses to compare with, so it takes 27 consecutive
+//! failures to exclude a node.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::{Duration, Instant};

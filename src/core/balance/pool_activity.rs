@@ -24,6 +24,10 @@ pub struct PoolActivity {
     pub queue: RequestQueue,
     /// Connections that wait for a node that accepts writes.
     pub writers: RequestQueue,
+    /// Requests that wait for the first node of a pool that is asleep.
+    pub waking: RequestQueue,
+    /// True if a request has found the pool asleep since the control plane has reset this.
+    pub is_wanted: AtomicBool,
     /// Requests that were sent again, in total.
     pub retries: AtomicU64,
     /// Retries that the retry budget rejected, in total.
@@ -77,7 +81,7 @@ impl PoolActivity {
         self.in_flight().saturating_add(self.in_flight.elsewhere.load(Relaxed))
     }
 
-    /// Sets the number in flight from other peers. Only the actor of the view calls it.
+    /// Sets the number in flight from other peers. Only the writer of the view calls it.
     pub fn set_in_flight_at_other_peers(&self, count: u32) {
         if self.in_flight.elsewhere.load(Relaxed) != count {
             self.in_flight.elsewhere.store(count, Relaxed);

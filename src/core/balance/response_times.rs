@@ -4,10 +4,6 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-/// Earlier name, for programs that embed a peer.
-#[doc(hidden)]
-pub use self::ResponseTimeHistogram as Times;
-
 /// Upper bounds of the buckets in milliseconds. Longer times have a bucket of their own.
 pub const BOUNDS_MS: [u32; 17] = [1, 2, 5, 10, 25, 50, 75, 100, 150, 250, 350, 500, 750, 1_000, 2_500, 5_000, 10_000];
 

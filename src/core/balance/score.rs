@@ -1,15 +1,14 @@
 //! The health score of a node, 50 to 100, computed from its measurements. Factors without a measurement are left out
 //! and the weights of the others are scaled up to 1, so that missing data does not lower the score.
+//!
+//! The usage of a container counts only if its pool has a `docker` check. Without one, the usage that a Docker driver
+//! reports serves only failover and scaling.
 
 use std::time::Duration;
 
 use serde::Serialize;
 
 use crate::model::ResourceUsage;
-
-/// Earlier name, for programs that embed a peer.
-#[doc(hidden)]
-pub use self::HealthRating as Band;
 
 /// Weight of the latency in the score.
 const LATENCY_SHARE: f32 = 0.40;

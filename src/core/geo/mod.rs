@@ -10,10 +10,6 @@ use maxminddb::{PathElement, Reader};
 
 use crate::model::GeoLocation;
 
-/// Earlier name, for programs that embed a peer.
-#[doc(hidden)]
-pub use self::GeoDatabase as Geo;
-
 /// Reason why a file cannot be used to locate addresses.
 #[derive(Debug, thiserror::Error)]
 pub enum GeoError {
@@ -64,12 +60,6 @@ impl GeoDatabase {
     pub fn type_and_build_time(&self) -> (&str, u64) {
         let metadata = self.reader.metadata();
         (&metadata.database_type, metadata.build_epoch)
-    }
-
-    /// Earlier name of [`Self::type_and_build_time`], for programs that embed a peer.
-    #[doc(hidden)]
-    pub fn about(&self) -> (&str, u64) {
-        self.type_and_build_time()
     }
 }
 

@@ -44,6 +44,10 @@ pub enum AlertCondition {
     HistoryFailing,
     /// Certificates of peers have expired, or expire soon.
     CertificateExpiring,
+    /// Certificates of the catalog cannot be ordered or renewed.
+    CertificateLate,
+    /// Sources of nodes or servers fail, so that their last lists stay.
+    DiscoveryFailing,
     /// The cluster has no leader, so no node is moved or scaled, and the catalog cannot be changed.
     NoLeader,
     /// No problem: a user sends a test notification.
@@ -55,7 +59,7 @@ pub enum AlertCondition {
 
 impl AlertCondition {
     /// All conditions for alerts that the cluster monitors.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 20] = [
         Self::NodeDown,
         Self::PoolDown,
         Self::Errors,
@@ -73,6 +77,8 @@ impl AlertCondition {
         Self::PeerLost,
         Self::HistoryFailing,
         Self::CertificateExpiring,
+        Self::CertificateLate,
+        Self::DiscoveryFailing,
         Self::NoLeader,
     ];
 
@@ -96,6 +102,8 @@ impl AlertCondition {
             Self::PeerLost => "peer_lost",
             Self::HistoryFailing => "history_failing",
             Self::CertificateExpiring => "certificate_expiring",
+            Self::CertificateLate => "certificate_late",
+            Self::DiscoveryFailing => "discovery_failing",
             Self::NoLeader => "no_leader",
             Self::Test => "test",
             Self::Unknown => "unknown",

@@ -64,6 +64,12 @@ pub const HISTORY_ITEMS_MAX: usize = 4_096;
 pub const HISTORY_QUESTIONS_MAX: usize = 8;
 /// Maximum number of operator requests that wait in the queue of failover, and of speed tests.
 pub const OPERATIONS_WAITING_MAX: usize = 64;
+/// Maximum number of floating addresses of a peer.
+pub const FLOATING_ADDRESSES_MAX: usize = 32;
+/// Maximum number of `[[discover]]` sections of a peer.
+pub const SOURCES_MAX: usize = 16;
+/// Maximum number of instances and servers from the sources of one peer, and of its registrations for one pool.
+pub const DISCOVERED_MAX: usize = 2_000;
 /// Maximum number of drivers of a peer.
 pub const DRIVERS_MAX: usize = 64;
 /// Maximum number of arguments in a driver's command, and of variables in its environment.
@@ -257,8 +263,6 @@ pub const GOSSIP_UNPACKED_BYTES_MAX: usize = 1024 * 1024;
 pub const GOSSIP_HELD_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Maximum bandwidth of the gossip rounds that a peer starts and of its responses, in bytes per second.
 pub const GOSSIP_BYTES_PER_SECOND_MAX: u32 = 512 * 1024;
-/// Maximum number of updates from the peer itself that wait in the queue of gossip.
-pub const GOSSIP_INPUTS_MAX: usize = 4_096;
 /// Maximum number of nodes for which a peer gossips its active requests. The busiest ones are selected.
 pub const LOADS_PER_PEER_MAX: usize = 48;
 /// Maximum number of regions for which a peer reports its request rate. The busiest ones are selected.
@@ -269,6 +273,10 @@ pub const CERTIFICATE_FILE_BYTES_MAX: usize = 1024 * 1024;
 pub const TLS_PROFILES_MAX: usize = 256;
 /// Maximum number of certificates of a listener.
 pub const CERTIFICATES_PER_LISTENER_MAX: usize = 1_024;
+/// Maximum number of certificates that a cluster orders.
+pub const ORDERED_CERTIFICATES_MAX: usize = 1_000;
+/// Maximum number of names in an ordered certificate, as with Let's Encrypt.
+pub const NAMES_PER_CERTIFICATE_MAX: usize = 100;
 /// Maximum number of addresses that a peer dials or will dial.
 pub const DIAL_ADDRESSES_MAX: usize = 512;
 /// Maximum number of cluster keys in a key file: the one that issues, and those that are being added or removed.

@@ -1,10 +1,12 @@
 //! The catalog: the cluster's desired state, complete and consistent.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
+use std::hash::Hash;
 use std::sync::Arc;
 
+use super::acme::{AcmeAuthority, WantedCertificate};
 use super::alert_policy::AlertPolicy;
-use super::bounds::{NODES_MAX, POOLS_MAX, REGIONS_MAX, ROUTES_MAX, SERVERS_MAX};
+use super::bounds::{NODES_MAX, ORDERED_CERTIFICATES_MAX, POOLS_MAX, REGIONS_MAX, ROUTES_MAX, SERVERS_MAX};
 use super::node::Node;
 use super::pool::Pool;
 use super::region::Region;
@@ -12,7 +14,7 @@ use super::server::Server;
 use super::shift::{RegionFailoverPolicy, Shift};
 use super::strategy::Strategy;
 use crate::model::{NodeId, PoolName, RegionName, Route, RouteName, ServerId};
-use crate::settings::{Field, list, long_list, section, table};
+use crate::settings::{Field, SectionReader, list, long_list, optional_table, section, table};
 
 /// The reason why pools, regions, servers and routes do not form a valid catalog.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
@@ -79,8 +81,29 @@ section! {
         /// add their other settings, such as headers and limits. Requests for which no route decides go to the pool of
         /// their listener.
         routes: Vec<Route> = long_list(Route::read).named("route"),
+        /// The authority from which the cluster orders its certificates. By writing this section, you accept the terms
+        /// of service of the authority. Without it, no authority is contacted.
+        acme: Option<AcmeAuthority> = optional_table(AcmeAuthority::read),
+        /// A certificate that the cluster orders and renews. TLS listeners without certificates of their own use it,
+        /// and so do those that have a file for one of its names.
+        certificates: Vec<WantedCertificate> =
+            list(WantedCertificate::read).at_most(ORDERED_CERTIFICATES_MAX).named("certificate"),
         /// The regions from which traffic is kept away now.
         shifts: Vec<Shift> = Field::fixed(Vec::new()),
+    }
+    check: Self::check
+}
+
+impl CatalogParts {
+    fn check(&self, s: &mut SectionReader<'_>) {
+        if self.acme.is_none() && !self.certificates.is_empty() {
+            let hint = "add [acme] with your email address; this accepts the terms of service of Let's Encrypt";
+            s.error("certificate", "there is no authority from which to order it", hint);
+        }
+        let mut seen = HashSet::new();
+        for name in self.certificates.iter().flat_map(|of| &of.names).filter(|name| !seen.insert(*name)) {
+            s.error("certificate", format!("the name {name} is listed twice"), "remove one of them");
+        }
     }
 }
 
@@ -172,6 +195,16 @@ impl Catalog {
         &self.0.routes
     }
 
+    /// Returns the authority from which certificates are ordered.
+    pub fn acme(&self) -> Option<&AcmeAuthority> {
+        self.0.acme.as_ref()
+    }
+
+    /// Returns the certificates that the cluster orders.
+    pub fn certificates(&self) -> &[WantedCertificate] {
+        &self.0.certificates
+    }
+
     /// Returns the policy for keeping traffic away from failed regions.
     pub fn region_failover_policy(&self) -> &RegionFailoverPolicy {
         &self.0.shift_policy
@@ -216,6 +249,29 @@ impl Catalog {
         let Some(pool) = self.0.pools.iter_mut().find(|entry| entry.name == *pool) else { return false };
         pool.nodes.push(node);
         true
+    }
+
+    /// Returns the catalog with more parts. `nodes` are added to their pools. Parts whose name or id exists already are
+    /// left out, and so are those that exceed a limit or lack their pool.
+    pub fn with_parts(&self, pools: &[Pool], nodes: &[(PoolName, Node)], routes: &[Route], servers: &[Server]) -> Self {
+        fn append<T: Clone, K: Eq + Hash>(list: &mut Vec<T>, more: Vec<&T>, max: usize, key: impl Fn(&T) -> K) {
+            let mut keys: HashSet<K> = list.iter().map(&key).collect();
+            let room = max.saturating_sub(list.len());
+            list.extend(more.into_iter().filter(|part| keys.insert(key(part))).take(room).cloned());
+        }
+        let mut parts = self.0.clone();
+        append(&mut parts.pools, pools.iter().collect(), POOLS_MAX, |pool| pool.name.clone());
+        append(&mut parts.servers, servers.iter().collect(), SERVERS_MAX, |server| server.id.clone());
+        let places: HashMap<PoolName, usize> = parts.pools.iter().map(|pool| pool.name.clone()).zip(0..).collect();
+        let complete = routes.iter().filter(|route| route.then.pools().all(|pool| places.contains_key(pool)));
+        append(&mut parts.routes, complete.collect(), ROUTES_MAX, |route| route.name.clone());
+        let mut ids: HashSet<&NodeId> = self.nodes().map(|(_, node)| &node.id).collect();
+        for (pool, node) in nodes {
+            if let Some(&at) = places.get(pool).filter(|_| ids.len() < NODES_MAX && ids.insert(&node.id)) {
+                parts.pools[at].nodes.push(node.clone());
+            }
+        }
+        Self(parts)
     }
 
     /// Returns the pool with this name.

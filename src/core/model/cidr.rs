@@ -56,6 +56,11 @@ impl Cidr {
         bits_and_width(ip).0 & mask == bits_and_width(self.network).0 & mask
     }
 
+    /// Returns the address as it was written, before the prefix length.
+    pub fn address(&self) -> IpAddr {
+        self.network
+    }
+
     /// Returns whether this is an IPv6 range.
     pub fn is_v6(&self) -> bool {
         self.network.is_ipv6()

@@ -93,10 +93,10 @@ section! {
         /// Time for which a node must be down before it is moved.
         down_for: Duration = duration("0s", "24h").default("0s"),
         /// A node that uses more than this percentage of the CPU available to it for `hot_for` is moved. See
-        /// docs/operating/score.md for the nodes whose usage is known.
+        /// docs/manual/nodes.md for the nodes whose usage is known.
         cpu_percent: Option<f64> = Never(Positive(100.0)).default(90),
         /// A node that uses more than this much memory for `hot_for` is moved, in MB (1,000,000 bytes). See
-        /// docs/operating/score.md for the nodes whose usage is known.
+        /// docs/manual/nodes.md for the nodes whose usage is known.
         memory_mb: Option<f64> = Never(Positive(1e8)).default(1_000),
         /// Time for which CPU or memory usage must be above its limit, or the health score critical, before a node is
         /// moved.

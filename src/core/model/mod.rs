@@ -1,6 +1,7 @@
 //! The data types of the load balancer, such as pools, nodes and routes: plain values, validated when they are parsed.
 //! This module uses no IO, no clock and no random numbers.
 
+mod acme;
 mod address;
 mod alert;
 mod alert_policy;
@@ -36,7 +37,8 @@ mod replication;
 mod route;
 mod sample;
 mod scaling;
-pub(crate) mod schema;
+#[doc(hidden)]
+pub mod schema;
 mod security_headers;
 mod server;
 mod shift;
@@ -51,6 +53,7 @@ mod transport;
 mod usage;
 mod verdict_change;
 
+pub use acme::{AcmeAuthority, ChallengeKind, SiteName, SiteNameError, WantedCertificate};
 pub use address::{AddressError, Host, LISTEN_ADDRESS, NodeAddress, port_for_hint};
 pub use alert::{Alert, AlertCondition, AlertLevel, AlertSubject, Remedy};
 pub use alert_policy::{AlertLimits, AlertPolicy};
@@ -76,7 +79,7 @@ pub use intent::{PlanId, PlanIdError};
 pub use listener_role::ListenerRole;
 pub use member::{Member, Members};
 pub use min_timeout::MinElectionTimeout;
-pub use node::{AdminState, DrainProgress, DrainStatus, Node, RunState, Weight};
+pub use node::{AdminState, DrainProgress, DrainStatus, Node, NodeOrigin, RunState, Weight};
 pub use node_key::NodeKey;
 pub use observation::{Health, NodeHealthReport, Observation, Verdict};
 pub use peer_state::PeerState;

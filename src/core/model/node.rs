@@ -94,6 +94,18 @@ impl RunState {
     }
 }
 
+/// The way in which a node has come into the catalog.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub enum NodeOrigin {
+    /// A user has written the node, or scaling has started it.
+    #[default]
+    Catalog,
+    /// A source has found the node, or it has registered itself.
+    Discovered,
+    /// Like [`Self::Discovered`], and only this peer can reach the node.
+    DiscoveredLocally,
+}
+
 /// Requests and connections that one peer still has at a draining node.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct DrainProgress {
@@ -152,6 +164,8 @@ section! {
         run: RunState = Field::fixed(RunState::default()),
         /// Administrative state, set by an operator.
         admin: AdminState = Field::fixed(AdminState::Enabled),
+        /// Origin of the node: the catalog or discovery.
+        origin: NodeOrigin = Field::fixed(NodeOrigin::Catalog),
     }
     check: Self::check
 }
@@ -167,6 +181,11 @@ impl Node {
             let why = "a Unix socket or a service with SRV records has no server of its own";
             s.error("server", why, "remove \"server\", or write the address of a single machine");
         }
+    }
+
+    /// Returns true if other peers cannot reach this node. Behind a Unix socket, each has a program of its own.
+    pub fn is_local(&self) -> bool {
+        self.origin == NodeOrigin::DiscoveredLocally || self.address.host.socket_path().is_some()
     }
 
     /// Returns the region in which the node has to run; `None`: that of each peer.

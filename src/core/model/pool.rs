@@ -8,7 +8,7 @@ use super::alert_policy::AlertPolicy;
 use super::check::{Check, Checks};
 use super::check_kind::CheckKind;
 use super::failover::FailoverPolicy;
-use super::node::Node;
+use super::node::{Node, RunState};
 use super::region::RegionStrategy;
 use super::scaling::Scaling;
 use super::speed_testing::SpeedTestSettings;
@@ -120,7 +120,7 @@ section! {
         avoid_silent_nodes: bool = Bool.default(true),
         /// Sends fewer requests to a node that fails more of them than the other nodes of its pool (5xx except 501,
         /// timeouts, broken connections) or is far slower, and none for 30 s or longer to a node that fails most of
-        /// them. See docs/operating/errors.md.
+        /// them. See docs/manual/nodes.md.
         avoid_failing_nodes: bool = Bool.default(true),
         /// Sends requests and HTTP checks to the nodes over HTTP/2, as gRPC servers need it: negotiated by ALPN over
         /// TLS, otherwise in clear text. Requests share connections. WebSockets always use HTTP/1.1.
@@ -197,6 +197,11 @@ impl Pool {
                 refuse all clients of this peer; add health = { type = \"mysql\" } to the pool";
             warn(node, "address", message.to_owned());
         }
+    }
+
+    /// Returns true if the pool has no running node, and a request starts one.
+    pub fn is_asleep(&self) -> bool {
+        self.scaling.as_ref().is_some_and(Scaling::sleeps) && self.nodes.iter().all(|of| of.run != RunState::Running)
     }
 
     /// Returns what identifies a session, if the pool keeps sessions on their nodes.

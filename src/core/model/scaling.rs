@@ -98,11 +98,11 @@ section! {
         connections: Option<LoadThresholds> =
             table(|s| LoadThresholds::read(s, 50, 10)).map(|load| Some(load).filter(|_| target == Some(None))),
         /// Scales by the CPU usage of a node, in percent of the CPU available to it. The average counts, as for
-        /// `connections`. Without this section, CPU usage is ignored. See docs/operating/score.md for the nodes whose
+        /// `connections`. Without this section, CPU usage is ignored. See docs/manual/nodes.md for the nodes whose
         /// usage is known.
         cpu: Option<LoadThresholds> = optional_table(read_cpu).map(|load| load.filter(|_| target == Some(None))),
         /// Scales by the memory usage of a node, in MB (1,000,000 bytes). The average counts, as for `connections`.
-        /// Without this section, memory usage is ignored. See docs/operating/score.md for the nodes whose usage is
+        /// Without this section, memory usage is ignored. See docs/manual/nodes.md for the nodes whose usage is
         /// known.
         memory: Option<LoadThresholds> =
             optional_table(|s| LoadThresholds::read(s, 500, 300)).map(|load| load.filter(|_| target == Some(None))),
@@ -116,6 +116,11 @@ section! {
         drain_timeout: Duration = duration("0s", "24h").default("5m"),
         /// Time that a new node may take to be up. If it takes longer, it is stopped again.
         verify_timeout: Duration = duration("1s", "1h").default("2m"),
+        /// With `min_nodes = 0` and `regions`, the last node stops after `down_for` without requests, and the next
+        /// request starts one. This is the time for which clients wait for it; then they get 503.
+        wake_timeout: Duration = duration("0s", "1h").default("1m"),
+        /// Browsers do not wait for the first node, but get a page that reloads itself.
+        wake_page: bool = Bool.default(false),
     }
     check: Self::check
 }
@@ -133,7 +138,15 @@ impl Scaling {
         Self { driver, ..defaults(Self::read) }
     }
 
+    /// Returns true if the pool has no node while it gets no requests.
+    pub fn sleeps(&self) -> bool {
+        self.enabled && self.min_nodes == 0 && self.regions.is_some()
+    }
+
     fn check(&self, s: &mut SectionReader<'_>) {
+        for key in ["wake_timeout", "wake_page"] {
+            s.warn_if_unused(key, !self.sleeps(), "only a pool with min_nodes = 0 and `regions` sleeps");
+        }
         if self.driver.as_str() == FailoverDriver::STATIC {
             s.error("driver", "\"static\" cannot start nodes", "write the name of a [[driver]]");
         }

@@ -12,6 +12,8 @@ use super::{
 };
 
 /// Implements `JsonSchema` for types: `Type: "name in the document" = schema;`.
+#[doc(hidden)]
+#[macro_export]
 macro_rules! schemas {
     ($($type:ty: $name:literal = $form:expr;)*) => {
         $(impl JsonSchema for $type {
@@ -25,19 +27,20 @@ macro_rules! schemas {
         })*
     };
 }
-pub(crate) use schemas;
+pub use schemas;
 
 /// Returns the schema of a name that users choose.
 fn name_schema() -> Schema {
     json_schema!({ "type": "string", "pattern": "^[a-z0-9][a-z0-9._-]*$", "minLength": 1, "maxLength": ID_BYTES_MAX })
 }
 
-pub(crate) fn enum_schema(words: &[&str]) -> Schema {
+/// Returns the schema of a text that is one of these words.
+pub fn enum_schema(words: &[&str]) -> Schema {
     json_schema!({ "type": "string", "enum": words })
 }
 
 /// Returns the schema of a struct from another module, without its fields.
-pub(crate) fn object_schema(description: &str) -> Schema {
+pub fn object_schema(description: &str) -> Schema {
     json_schema!({ "type": "object", "description": description })
 }
 

@@ -15,8 +15,8 @@ use tokio::time::timeout_at;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::ProbeMeasurements;
 use super::error::{ProbeError, ProbePhase, sanitize_message};
+use super::report::ProbeMeasurements;
 use crate::model::CheckTarget;
 use crate::model::bounds::CHECK_ANSWER_BYTES_MAX;
 use crate::sys;

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use super::connect::{open, with_deadline};
 use super::error::{ProbeError, ProbePhase, sanitize_message};
-use super::{ProbeMeasurements, ProbeSuccess};
+use super::report::{ProbeMeasurements, ProbeSuccess};
 use crate::http_client;
 use crate::model::bounds::HEAD_BYTES_MAX;
 use crate::model::{CheckTarget, GrpcCheck, GrpcStatus, Transport};

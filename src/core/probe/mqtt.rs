@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use super::connect::{ProbeConnection, open, with_deadline};
 use super::error::{ProbeError, ProbePhase};
-use super::{ProbeMeasurements, ProbeSuccess};
+use super::report::{ProbeMeasurements, ProbeSuccess};
 use crate::model::{CheckTarget, MqttCheck};
 use crate::sys::{self, Rng};
 use crate::tls::{InnerProtocol, NodeTls};

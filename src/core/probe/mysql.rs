@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use super::connect::{open, with_deadline};
 use super::error::{ProbeError, ProbePhase, sanitize_message};
-use super::{ProbeMeasurements, ProbeSuccess};
+use super::report::{ProbeMeasurements, ProbeSuccess};
 use crate::model::CheckTarget;
 use crate::sys;
 use crate::tls::{InnerProtocol, NodeTls};

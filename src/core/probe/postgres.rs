@@ -20,7 +20,7 @@ use tokio_postgres::{Config, NoTls, SimpleQueryMessage, SimpleQueryRow};
 
 use super::connect::{ProbeConnection, open, with_deadline};
 use super::error::{ProbeError, ProbePhase, sanitize_message};
-use super::{ProbeMeasurements, ProbeSuccess};
+use super::report::{ProbeMeasurements, ProbeSuccess};
 use crate::model::{CheckTarget, PostgresCheck, PostgresRole, ReplicationState};
 use crate::sys;
 use crate::tls::{InnerProtocol, NodeTls};

@@ -11,6 +11,11 @@ const CPU_PERCENT_MAX: f64 = 100_000.0;
 /// Maximum memory usage that a node can report, in MB: a thousand terabytes.
 const MEMORY_MB_MAX: f64 = 1e9;
 
+/// Words with which a node reports that it is healthy, from draft-inadarei-api-health-check (`pass`), Spring Boot
+/// (`UP`) and other common formats.
+const WELL: [&str; 8] = ["healthy", "ok", "up", "pass", "passing", "alive", "green", "true"];
+const DEGRADED: [&str; 5] = ["degraded", "warn", "warning", "impaired", "yellow"];
+
 /// Returns the health of a node that the word in this field of its JSON stands for.
 pub(super) fn read_health(json: &Value, field: &JsonField) -> Result<ProbeSuccess, ProbeError> {
     let value = field.of(json).ok_or_else(|| ProbeError::Silent(format!("its JSON has no field {field}")))?;
@@ -19,10 +24,13 @@ pub(super) fn read_health(json: &Value, field: &JsonField) -> Result<ProbeSucces
         Value::Bool(is_well) => is_well.to_string(),
         other => return Err(ProbeError::Silent(format!("field {field} is {}, not a word", sanitize_message(other)))),
     };
-    match ReportedHealth::from_word(&word) {
-        Some(ReportedHealth::Well) => Ok(ProbeSuccess::Well(word)),
-        Some(ReportedHealth::Degraded) => Ok(ProbeSuccess::Degraded(word)),
-        None => Err(ProbeError::Unwell(word)),
+    let is = |synonym: &&str| word.eq_ignore_ascii_case(synonym);
+    if WELL.iter().any(is) {
+        Ok(ProbeSuccess::Well(word))
+    } else if DEGRADED.iter().any(is) {
+        Ok(ProbeSuccess::Degraded(word))
+    } else {
+        Err(ProbeError::Unwell(word))
     }
 }
 
@@ -41,29 +49,4 @@ pub(super) fn read_usage(json: &Value, fields: &UsageFields) -> (ResourceUsage, 
     let cpu_percent = figure(&fields.cpu_percent, CPU_PERCENT_MAX).map(|percent| percent.min(100.0));
     let memory_mb = figure(&fields.memory_mb, MEMORY_MB_MAX);
     (ResourceUsage { cpu_percent, memory_mb }, refused)
-}
-
-/// Health that a node reports in the JSON of a response.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum ReportedHealth {
-    Well,
-    Degraded,
-}
-
-impl ReportedHealth {
-    /// Words with which a node reports that it is healthy, from draft-inadarei-api-health-check (`pass`), Spring Boot
-    /// (`UP`) and other common formats.
-    const WELL: [&str; 8] = ["healthy", "ok", "up", "pass", "passing", "alive", "green", "true"];
-    const DEGRADED: [&str; 5] = ["degraded", "warn", "warning", "impaired", "yellow"];
-
-    fn from_word(word: &str) -> Option<Self> {
-        let is = |synonym: &&str| word.eq_ignore_ascii_case(synonym);
-        if Self::WELL.iter().any(is) {
-            Some(Self::Well)
-        } else if Self::DEGRADED.iter().any(is) {
-            Some(Self::Degraded)
-        } else {
-            None
-        }
-    }
 }

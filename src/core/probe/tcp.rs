@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use super::connect::{ProbeConnection, open, with_deadline};
 use super::error::{ProbeError, ProbePhase};
 use super::identity::ExpectedText;
-use super::{ProbeMeasurements, ProbeSuccess};
+use super::report::{ProbeMeasurements, ProbeSuccess};
 use crate::model::bounds::CHECK_ANSWER_BYTES_MAX;
 use crate::model::{CheckTarget, TcpCheck};
 use crate::sys;

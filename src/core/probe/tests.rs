@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -13,7 +14,8 @@ use tokio::net::{TcpListener, TcpStream};
 use super::*;
 use crate::model::bounds::CHECK_ANSWER_BYTES_MAX;
 use crate::model::{
-    BodyCheck, ExpectedField, GrpcCheck, Host, HttpCheck, PostgresCheck, StatusRange, TlsCheck, Transport,
+    BodyCheck, ExpectedField, GrpcCheck, Host, HttpCheck, PostgresCheck, ResourceUsage, StatusRange, TlsCheck,
+    Transport,
 };
 use crate::tls::{ClientConfigs, NodeTls};
 

@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use super::connect::open;
 use super::error::ProbeError;
-use super::{ProbeMeasurements, ProbeSuccess};
+use super::report::{ProbeMeasurements, ProbeSuccess};
 use crate::model::{CheckTarget, TlsCheck, Transport};
 use crate::sys;
 use crate::tls::{InnerProtocol, NodeTls, expires_at_ms};

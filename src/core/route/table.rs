@@ -249,13 +249,6 @@ impl Table {
         }
     }
 
-    /// Earlier name of [`Self::with_routes`], for programs that embed a peer.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn after(&self, routes: &[Route]) -> Self {
-        self.with_routes(routes)
-    }
-
     /// Returns whether there are no routes, so that no request has to be checked.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()

@@ -124,9 +124,14 @@ impl<'f, T: 'f> Field<'f, T> {
     where
         T: ToString,
     {
-        Self::new(|s, key| {
+        self.unique_by(T::to_string)
+    }
+
+    /// Marks the key like [`Field::unique`], if only a part of its value is the name.
+    pub fn unique_by<N: ToString + 'f>(self, name_of: fn(&T) -> N) -> Self {
+        Self::new(move |s, key| {
             let name = self.read(s, key);
-            s.define_name(key.name, name.as_ref().map(T::to_string));
+            s.define_name(key.name, name.as_ref().map(|value| name_of(value).to_string()));
             name
         })
     }

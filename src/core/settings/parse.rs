@@ -28,7 +28,7 @@ pub fn parse_toml(path: &Arc<str>, text: &str) -> Result<DocumentTable, Document
     let fault = match (error, error.map_or_else(|| detect_traefik(&root), |_| detect_format(text))) {
         (_, Some(format)) => {
             let why = format!("the file is {format}, but Evenkeel needs its own settings, in TOML");
-            let hint = "see docs/recipes/README.md for the equivalent settings; the Debian package installs it in \
+            let hint = "see docs/manual/README.md for the equivalent settings; the Debian package installs it in \
                 /usr/share/doc/evenkeel";
             DocumentFault::new(file.origin(0), "", why).with_hint(hint)
         }

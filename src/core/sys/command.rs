@@ -29,10 +29,6 @@ use crate::settings::{
 };
 use crate::sys;
 
-/// Earlier names, for programs that embed a peer.
-#[doc(hidden)]
-pub use self::{CommandError as Unended, CommandResult as Ended};
-
 /// Maximum bytes that a command may print, for standard output and standard error each.
 const OUTPUT_BYTES_MAX: usize = 64 * 1024;
 /// Interval between checks whether a terminated process group is gone.

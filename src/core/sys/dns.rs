@@ -4,6 +4,7 @@
 //! The hosts file and `resolv.conf` are read again when they change, so that a peer needs no restart.
 
 mod name_servers;
+mod records;
 mod service;
 
 use std::collections::BTreeSet;

@@ -1,7 +1,7 @@
 //! Sockets at which this process receives connections or datagrams.
 
 use std::io;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 
 use socket2::{Domain, Socket, Type};
 
@@ -30,16 +30,16 @@ pub fn bind_socket(
     Ok(socket)
 }
 
-/// Logs a warning if no interface of this machine has the address of a listening socket.
-pub fn warn_of_missing_address(mut address: SocketAddr) {
-    let shown = address;
-    address.set_port(0);
-    if UdpSocket::bind(address).is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable) {
-        tracing::warn!(
-            address = %shown,
-            "No interface of this machine has this address. Clients can connect as soon as one has it."
-        );
-    }
+/// Returns true if a socket that is bound to `bound` receives connections to `address`: 0.0.0.0 includes all IPv4
+/// addresses of the machine, and `[::]` all IPv4 and IPv6 addresses.
+pub fn receives_at(bound: IpAddr, address: IpAddr) -> bool {
+    let (bound, address) = (bound.to_canonical(), address.to_canonical());
+    bound == address || bound.is_unspecified() && (bound.is_ipv6() || address.is_ipv4())
+}
+
+/// Returns true if no interface of this machine has an address.
+pub fn is_missing_address(address: IpAddr) -> bool {
+    UdpSocket::bind((address, 0)).is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
 }
 
 #[cfg(test)]

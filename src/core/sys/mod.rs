@@ -19,6 +19,7 @@ mod node_connection;
 mod node_processes;
 mod obstacle;
 mod own_process;
+mod packet_filter;
 mod process_messages;
 mod rng;
 mod service_manager;
@@ -35,7 +36,7 @@ pub use descriptors::raise_descriptor_limit;
 pub use dns::{NameError, NameResolver, ResolvedName, ServiceInstance};
 pub use durable_file::{DurableError, DurableFile};
 pub use incarnation::Incarnations;
-pub use listening_socket::{bind_socket, warn_of_missing_address};
+pub use listening_socket::{bind_socket, is_missing_address, receives_at};
 pub use named_file::{NamedFile, read_bounded};
 pub use node_connection::{
     NodeSocketRules, connect_and_close, connect_to_node, exclude_api_socket, set_node_socket_rules,
@@ -43,6 +44,7 @@ pub use node_connection::{
 pub use node_processes::{ProcessMonitor, is_local_address};
 pub use obstacle::Obstacle;
 pub use own_process::ProcessUsage;
+pub use packet_filter::{PacketWord, keep_packets, pause_connections};
 pub use process_messages::{
     FILES_PER_MESSAGE_MAX, ProcessMessage, create_message_channel, is_message_channel, receive_message, send_message,
 };

@@ -9,10 +9,6 @@ use tokio::sync::watch;
 use crate::model::Event;
 use crate::model::bounds::{EVENTS_KEPT_MAX, EVENTS_UNWRITTEN_MAX};
 
-/// Earlier name of [`EventLog`], for programs that embed a peer.
-#[doc(hidden)]
-pub use self::EventLog as Events;
-
 /// The latest events of a peer. All clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct EventLog {
@@ -92,12 +88,6 @@ impl EventLog {
         if state.unwritten.is_none() {
             state.unwritten = Some(state.last.clone());
         }
-    }
-
-    /// Earlier name of [`Self::start_history_queue`], for programs that embed a peer.
-    #[doc(hidden)]
-    pub fn begin_writing(&self) {
-        self.start_history_queue();
     }
 
     /// Returns the events that are not yet written to the history, and the number of events that were dropped since the

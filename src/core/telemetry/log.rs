@@ -14,10 +14,6 @@ use tracing_subscriber::layer::SubscriberExt;
 use crate::model::bounds::LOG_BYTES_WAITING_MAX;
 use crate::settings::{Choice, SettingType, section};
 
-/// Earlier names of types for the log, for programs that embed a peer.
-#[doc(hidden)]
-pub use self::{LogFormat as Format, LogLevel as Level};
-
 /// Maximum time that the end of the process waits until standard error has all lines.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 

@@ -89,8 +89,21 @@ metrics! {
         "Restarts of a component of the peer after a failure.";
     CHILD_GIVEN_UP = Gauge "evenkeel_child_given_up" ["child"]
         "1 if a component of the peer failed too often and is not restarted anymore. Restart the peer.";
+    CHILD_EVENTS = Counter "evenkeel_child_events_total" ["child"]
+        "Events that a part of the control plane has handled.";
+    CHILD_QUEUE = Gauge "evenkeel_child_queued_events" ["child"]
+        "Events that wait for a part of the control plane.";
+    CHILD_LONGEST_STEP = Gauge "evenkeel_child_longest_step_seconds" ["child"]
+        "Longest time for which a component has occupied the thread of the control plane at once, since the start.";
     CERTIFICATE_EXPIRY = Gauge "evenkeel_certificate_expiry_time_seconds" ["certificate"]
         "Time at which a certificate that the peer uses expires, in seconds since 1970.";
+    CERTIFICATE_NEXT_ORDER = Gauge "evenkeel_certificate_next_order_time_seconds" ["certificate"]
+        "Time at which a certificate of the catalog is ordered or renewed, in seconds since 1970; 0 before its first \
+        order.";
+    CERTIFICATE_FAILURES = Gauge "evenkeel_certificate_order_failures" ["certificate"]
+        "Orders of a certificate of the catalog that have failed in a row.";
+    ADDRESS_HELD = Gauge "evenkeel_address_held" ["address"]
+        "1 if this peer holds a floating address of its settings, otherwise 0. The sum over all peers should be 1.";
 
     ALERTS = Gauge "evenkeel_alerts" ["condition", "level", "pool", "region"]
         "1 for each active alert.";

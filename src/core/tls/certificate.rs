@@ -11,6 +11,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::ParsedCertificate;
 use rustls::sign::{CertifiedKey, SigningKey};
 use rustls::{Error, InconsistentKeys};
+use zeroize::Zeroizing;
 
 use super::missing_name::X509VersionError;
 use super::pem::{PemContents, PemError};
@@ -26,6 +27,8 @@ pub struct Certificate {
     not_before: SystemTime,
     not_after: SystemTime,
     identity: [u8; 32],
+    /// The text from which it was read, with the key; `None` if that text has other certificates with keys too.
+    pem: Option<Arc<Zeroizing<String>>>,
 }
 
 /// The reason why a certificate cannot be loaded. [`Self::is_of_key`] tells which of the two files is affected.
@@ -85,6 +88,7 @@ impl Certificate {
         let all = read_certificates(chain)?;
         let first = x509::parse_certificate(&all[0])
             .ok_or_else(|| CertificateError::Unreadable("it is not an X.509 certificate".to_owned()))?;
+        let pem = Zeroizing::new([chain, keys].map(String::from_utf8_lossy).join("\n"));
         let keys: Vec<_> = read_private_keys(keys)?.into_iter().map(CertificateKey::load).collect();
         // The file may also contain an authority whose key is in the key file. It has no names, and stays in the chain.
         let key_of = |(index, certificate): (usize, &CertificateDer<'static>)| {
@@ -113,6 +117,9 @@ impl Certificate {
             let chain = std::iter::once(index).chain(intermediates).map(|place| all[place].clone()).collect();
             certificates.extend(Self::new(chain, key));
         }
+        if let [only] = &mut certificates[..] {
+            only.pem = Some(Arc::new(pem));
+        }
         Ok(certificates)
     }
 
@@ -121,7 +128,7 @@ impl Certificate {
         let CertificateFields { names, not_before, not_after, .. } = x509::parse_certificate(chain.first()?)?;
         let identity = digest_parts(chain.iter().map(AsRef::as_ref).chain([&key.identity[..]]));
         let certified = Arc::new(CertifiedKey::new(chain, Arc::clone(&key.signing)));
-        Some(Self { certified, names, not_before, not_after, identity })
+        Some(Self { certified, names, not_before, not_after, identity, pem: None })
     }
 
     /// Returns the names for which the certificate is valid.
@@ -163,6 +170,23 @@ impl Certificate {
         };
         let unused = chain.iter().skip(1).filter(|fields| !(fields.is_authority && has_issued(fields)));
         unused.flat_map(|fields| fields.names.clone()).collect()
+    }
+
+    /// Returns the chain and the private key in PEM, unless their files have further certificates with keys.
+    pub fn to_secret_pem(&self) -> Option<&str> {
+        self.pem.as_ref().map(|pem| pem.as_str())
+    }
+
+    /// Returns the identifier of the issuer's key and the serial number, by which an authority knows the certificate
+    /// (RFC 9773 section 4.1); `None` if it is self-signed or has no such identifier.
+    pub fn issuer_key_and_serial(&self) -> Option<[Box<[u8]>; 2]> {
+        let fields = x509::parse_certificate(self.certified.cert.first()?)?;
+        Some([fields.issuer_key_id.filter(|_| fields.issuer != fields.subject)?, fields.serial])
+    }
+
+    /// Returns the common name of the authority that has issued the certificate.
+    pub fn issuer_name(&self) -> Option<String> {
+        x509::common_name_text(&x509::parse_certificate(self.certified.cert.first()?)?.issuer)
     }
 
     /// Returns the chain and the key, for TLS configurations.

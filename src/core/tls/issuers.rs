@@ -3,6 +3,8 @@
 //! webpki verifies the validity period of every certificate in a chain, except that of the trusted authority at its
 //! end. OpenSSL, and so nginx, verifies that one too. Therefore an authority is only used during its own validity
 //! period.
+//!
+//! Connections between peers still accept an expired authority, so that its expiry does not split the cluster.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -5,9 +5,11 @@
 //! selects one by the name that a client requests, and by the keys that the client supports (`offer.rs`). `nodes.rs`
 //! has the configurations for nodes. `verify.rs` verifies the certificates of nodes and clients with the trusted
 //! authorities (`issuers.rs`). `missing_name.rs` has the errors about certificates without the requested name, and
-//! `validity.rs` decides when to warn that a certificate expires.
+//! `validity.rs` decides when to warn that a certificate expires. `shared.rs` has what all peers share: ordered
+//! certificates, answers to challenges (`challenge.rs`) and keys for session tickets (`tickets.rs`).
 
 mod certificate;
+mod challenge;
 mod client;
 mod issuers;
 mod missing_name;
@@ -15,19 +17,24 @@ mod nodes;
 mod offer;
 mod pem;
 mod server;
+mod shared;
 #[cfg(test)]
 mod tests;
+mod tickets;
 mod validity;
 mod verify;
 mod x509;
 
 pub use certificate::{Authorities, Certificate, CertificateError};
 pub use certificate::{read_certificates, read_private_keys};
+pub use challenge::{CHALLENGE_PATH, CHALLENGE_PROTOCOL, Challenge, ChallengeAnswers};
 pub use client::{ClientConfigs, RootSource, RootSummary, TlsError, client_configs_with_system_roots, server_name};
 pub use missing_name::{ClientHandshakeError, UnrecognizedNameError, X509VersionError, missing_name_advice};
 pub use nodes::{InnerProtocol, NodeTls, NodeTlsCell, NodeTlsError, TlsProfile};
 pub use pem::PemError;
 pub use server::{ClientCertificates, MinTlsVersion, TlsServer, TlsServerSettings};
-pub use validity::{CertificateList, ValidityPeriod};
+pub use shared::SharedTls;
+pub use tickets::{TICKET_KEY_LIFETIME, TicketKey};
+pub use validity::{CertificateList, CertificateUse, ValidityPeriod};
 pub use x509::CertificateName;
 pub use x509::expires_at_ms;

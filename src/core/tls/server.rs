@@ -10,6 +10,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use arc_swap::ArcSwapOption;
 use rustls::crypto::aws_lc_rs as provider;
 use rustls::server::{ClientHello, NoServerSessionStorage, ServerSessionMemoryCache, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -20,7 +21,9 @@ use super::certificate::{Authorities, Certificate, digest_parts};
 use super::client::TlsError;
 use super::missing_name::UnrecognizedNameError;
 use super::offer;
-use super::validity::ValidityPeriod;
+use super::shared::SharedTls;
+use super::tickets::{SharedTicketer, TicketKeys};
+use super::validity::{CertificateUse, ValidityPeriod};
 use super::x509::CertificateName;
 
 /// Maximum number of TLS 1.2 sessions that a listener stores for clients without support for tickets.
@@ -58,11 +61,10 @@ pub struct ClientCertificates {
 /// The TLS settings of a listener.
 #[derive(Clone, Debug)]
 pub struct TlsServerSettings {
-    /// The certificates of the listener, at least one.
+    /// The certificates of the listener's files. Without any, it uses all that the cluster has ordered.
     pub certificates: Vec<Certificate>,
-    /// The default certificates, as positions in `certificates`. They are for clients that request no name, or one that
-    /// no certificate has.
-    pub default: Vec<usize>,
+    /// A name of the default certificates. They are for clients that request no name, or one that no certificate has.
+    pub default: Option<String>,
     /// The minimum TLS version.
     pub min_version: MinTlsVersion,
     /// Settings for client certificates; `None`: clients are not asked for one.
@@ -72,8 +74,10 @@ pub struct TlsServerSettings {
 }
 
 /// The TLS configurations of a listener. Two of them are equal if they have the same settings.
-#[derive(Clone)]
 pub struct TlsServer {
+    settings: TlsServerSettings,
+    /// The result of the last [`TlsServer::with_shared`].
+    extended: ArcSwapOption<ExtendedServer>,
     certificates: Vec<(Certificate, Arc<ServerConfig>)>,
     hosts: HashMap<Box<str>, Vec<usize>>,
     /// Certificates with wildcards, by the name after `*.`.
@@ -88,14 +92,47 @@ pub struct TlsServer {
     identity: [u8; 32],
 }
 
+/// A server with the ordered certificates from which it was made.
+struct ExtendedServer {
+    ordered: Arc<Vec<Certificate>>,
+    server: Arc<TlsServer>,
+}
+
 impl TlsServer {
     /// Creates the configurations. Session tickets are encrypted with keys that only this server has, and which change
-    /// every six hours. So sessions of another listener, of another certificate or of earlier settings cannot be
-    /// resumed here. With client certificates, no sessions are resumed.
+    /// every six hours. Sessions of another certificate or of other settings cannot be resumed. With client
+    /// certificates, no sessions are resumed.
     pub fn new(settings: TlsServerSettings) -> Result<Self, TlsError> {
-        let TlsServerSettings { certificates, default, min_version, clients, protocols } = settings;
+        Self::build(settings, None)
+    }
+
+    /// Returns this server with the ticket keys of the cluster, and with the ordered certificates that it uses: all if
+    /// it has none of its own, and otherwise those that replace its own.
+    pub fn with_shared(self: &Arc<Self>, shared: &SharedTls) -> Arc<Self> {
+        let ordered = shared.certificates.load();
+        if let Some(extended) = self.extended.load().as_ref().filter(|of| Arc::ptr_eq(&of.ordered, &ordered)) {
+            return Arc::clone(&extended.server);
+        }
+        let own = &self.settings.certificates;
+        let is_used = |of: &&Certificate| {
+            own.is_empty() || own.iter().flat_map(Certificate::names).any(|name| of.names().contains(name))
+        };
+        let certificates = ordered.iter().filter(is_used).chain(own).cloned().collect();
+        let built = Self::build(TlsServerSettings { certificates, ..self.settings.clone() }, Some(&shared.tickets));
+        // Certificates cannot make it fail: this server was built from the same settings.
+        let Ok(server) = built.map(Arc::new) else { return Arc::clone(self) };
+        self.extended
+            .store(Some(Arc::new(ExtendedServer { ordered: Arc::clone(&ordered), server: Arc::clone(&server) })));
+        server
+    }
+
+    fn build(settings: TlsServerSettings, tickets: Option<&TicketKeys>) -> Result<Self, TlsError> {
+        let TlsServerSettings { certificates, default, min_version, clients, protocols } = settings.clone();
         let setup = |error: &dyn fmt::Display| TlsError::Setup(error.to_string());
-        let identity = settings_digest(&certificates, &default, min_version, clients.as_ref(), &protocols);
+        let is_default = |at: &usize| default.as_ref().is_some_and(|name| certificates[*at].lists_name(name));
+        let default: Vec<usize> = (0..certificates.len()).filter(is_default).collect();
+        let identity =
+            settings_digest(&certificates, settings.default.as_deref(), min_version, clients.as_ref(), &protocols);
         let client_authorities = clients.as_ref().and_then(|clients| clients.authorities.validity());
         let client_rules = clients.as_ref().map(|clients| (clients.authorities.identity, clients.required));
         let mut provider = provider::default_provider();
@@ -123,7 +160,11 @@ impl TlsServer {
                 .with_client_cert_verifier(Arc::clone(&verifier))
                 .with_cert_resolver(Arc::new(resolver));
             if can_resume {
-                config.ticketer = provider::Ticketer::new().map_err(|error| setup(&error))?;
+                let scope = settings_digest(std::slice::from_ref(&certificate), None, min_version, None, &protocols);
+                config.ticketer = match tickets {
+                    Some(keys) => Arc::new(SharedTicketer { keys: keys.clone(), scope }),
+                    None => provider::Ticketer::new().map_err(|error| setup(&error))?,
+                };
             }
             config.session_storage = match min_version {
                 MinTlsVersion::Tls12 if can_resume => Arc::<ServerSessionMemoryCache>::clone(&sessions),
@@ -133,6 +174,8 @@ impl TlsServer {
             configured.push((certificate, Arc::new(config)));
         }
         let mut server = Self {
+            settings,
+            extended: ArcSwapOption::empty(),
             certificates: configured,
             hosts: HashMap::new(),
             wildcards: HashMap::new(),
@@ -215,10 +258,15 @@ impl TlsServer {
         self.certificates.iter().map(|(certificate, _)| certificate)
     }
 
-    /// Returns the validity of what expires first: a certificate, or the authorities for client certificates.
-    pub fn validity(&self) -> Option<ValidityPeriod> {
-        let certificates = self.certificates().map(Certificate::validity);
-        certificates.chain(self.client_authorities).min_by_key(ValidityPeriod::end_ms)
+    /// Lists the certificates of the server, and the CA of its clients, for a server with this purpose.
+    pub fn uses(&self, purpose: &str) -> Vec<CertificateUse> {
+        let own = self.certificates().map(|certificate| CertificateUse {
+            purpose: purpose.to_owned(),
+            names: certificate.names().iter().map(ToString::to_string).collect(),
+            issuer: certificate.issuer_name(),
+            period: certificate.validity(),
+        });
+        own.chain(self.client_authorities.map(|period| CertificateUse::without_names(purpose, period))).collect()
     }
 }
 
@@ -236,7 +284,7 @@ impl fmt::Debug for TlsServer {
 
 fn settings_digest(
     certificates: &[Certificate],
-    default: &[usize],
+    default: Option<&str>,
     min_version: MinTlsVersion,
     clients: Option<&ClientCertificates>,
     protocols: &[Vec<u8>],

@@ -27,7 +27,7 @@ fn certificate(names: &[&str]) -> Certificate {
 fn settings(certificates: Vec<Certificate>) -> TlsServerSettings {
     TlsServerSettings {
         certificates,
-        default: Vec::new(),
+        default: None,
         min_version: MinTlsVersion::Tls12,
         clients: None,
         protocols: Vec::new(),
@@ -87,7 +87,10 @@ fn servers_with_the_same_settings_are_equal() {
     assert_eq!(first, new_server(settings(vec![a.clone()])));
     assert_ne!(first, new_server(settings(vec![b.clone()])));
     assert_ne!(first, new_server(settings(vec![a.clone(), b])));
-    assert_ne!(first, new_server(TlsServerSettings { default: vec![0], ..settings(vec![a.clone()]) }));
+    assert_ne!(
+        first,
+        new_server(TlsServerSettings { default: Some("a.example".to_owned()), ..settings(vec![a.clone()]) })
+    );
     assert_ne!(first, new_server(TlsServerSettings { min_version: MinTlsVersion::Tls13, ..settings(vec![a.clone()]) }));
     let (authority, _) = generate(&["ca.example"]);
     let authorities = Authorities::from_pem(authority.as_bytes()).unwrap();
@@ -151,7 +154,8 @@ fn a_client_gets_the_certificate_of_the_requested_name() {
         "the requested name has priority over the address"
     );
 
-    let with_default = TlsServer::new(TlsServerSettings { default: vec![2], ..settings(certificates) }).unwrap();
+    let default = Some(certificates[2].names()[0].to_string());
+    let with_default = TlsServer::new(TlsServerSettings { default, ..settings(certificates) }).unwrap();
     assert_eq!(choose_certificate(&with_default, Some("c.example"), nowhere), Some(2));
     assert_eq!(choose_certificate(&with_default, None, nowhere), Some(2));
     assert_eq!(choose_certificate(&with_default, None, "192.0.2.7"), Some(0));
@@ -302,10 +306,14 @@ fn clients_get_a_certificate_type_that_they_support() {
         (vec![ecdsa, rsa_of_all], ["ecdsa", "rsa"]),
     ];
     for (certificates, kinds) in orders {
-        let server = TlsServer::new(TlsServerSettings { default: vec![0, 1], ..settings(certificates) }).unwrap();
+        let default = Some(certificates[0].names()[0].to_string());
+        let server = TlsServer::new(TlsServerSettings { default, ..settings(certificates) }).unwrap();
         for (offer, client, expected) in &clients {
             let expected = kinds.iter().position(|kind| kind == expected).unwrap_or(0);
-            for name in [Some("a.example"), Some("other.test"), None] {
+            // A wildcard is no default certificate for another name.
+            let are_default = server.certificates().all(|certificate| certificate.lists_name("a.example"));
+            for name in [Some("a.example"), Some("other.test"), None].into_iter().take(if are_default { 3 } else { 1 })
+            {
                 let chosen = choose_certificate_for(client.clone(), &server, name, "198.51.100.1");
                 assert_eq!(chosen, Some(expected), "{offer}, {name:?}, {kinds:?}");
             }

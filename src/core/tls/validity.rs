@@ -1,5 +1,6 @@
 //! The time until which certificates are valid, and when users are warned that it ends.
 
+use std::cmp::min_by_key;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -45,6 +46,11 @@ impl ValidityPeriod {
         u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX)
     }
 
+    /// Returns the beginning of the period, in milliseconds since 1970.
+    pub fn begin_ms(&self) -> u64 {
+        Self::new(self.begin, self.begin).end_ms()
+    }
+
     /// Describes the end of the period if users should know of it: `expires in 12 days`, `has expired`.
     pub fn warning(&self, now: SystemTime) -> Option<String> {
         let Ok(left) = self.end.duration_since(now) else { return Some("has expired".to_owned()) };
@@ -60,26 +66,56 @@ impl ValidityPeriod {
     }
 }
 
-/// The certificates that a running peer uses, by their purpose for people: `cluster certificate`, `listener web`.
+/// A certificate that a peer uses.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct CertificateUse {
+    /// Purpose of the certificate, for people: `cluster certificate`, `listener web`.
+    pub purpose: String,
+    /// Names for which clients get the certificate. Empty if it is not that of a server, but of a CA or of the peer.
+    pub names: Vec<String>,
+    /// Name of the authority that has issued the certificate of a server.
+    pub issuer: Option<String>,
+    /// The period in which the certificate is valid.
+    pub period: ValidityPeriod,
+}
+
+impl CertificateUse {
+    /// Describes a certificate that is not that of a server.
+    pub fn without_names(purpose: impl Into<String>, period: ValidityPeriod) -> Self {
+        Self { purpose: purpose.into(), names: Vec::new(), issuer: None, period }
+    }
+}
+
+/// The certificates that a running peer uses.
 #[derive(Clone, Debug, Default)]
-pub struct CertificateList(Arc<ArcSwap<BTreeMap<String, ValidityPeriod>>>);
+pub struct CertificateList(Arc<ArcSwap<Vec<CertificateUse>>>);
 
 impl CertificateList {
     /// Replaces the list, because the peer uses other certificates now.
-    pub fn set(&self, certificates: BTreeMap<String, ValidityPeriod>) {
+    pub fn set(&self, certificates: Vec<CertificateUse>) {
         self.0.store(Arc::new(certificates));
     }
 
     /// Returns the certificates that the peer uses now.
-    pub fn now(&self) -> Arc<BTreeMap<String, ValidityPeriod>> {
+    pub fn now(&self) -> Arc<Vec<CertificateUse>> {
         self.0.load_full()
     }
 
-    /// Returns the certificates that have expired or expire soon, each with its end in milliseconds since 1970.
+    /// Returns the period that ends first for each purpose.
+    pub fn first_to_end(&self) -> BTreeMap<String, ValidityPeriod> {
+        let mut periods = BTreeMap::new();
+        for CertificateUse { purpose, period, .. } in self.now().iter() {
+            let first = periods.entry(purpose.clone()).or_insert(*period);
+            *first = min_by_key(*first, *period, ValidityPeriod::end_ms);
+        }
+        periods
+    }
+
+    /// Returns the purposes whose certificate has expired or expires soon, each with its end in milliseconds since
+    /// 1970.
     pub fn expiring(&self, now: SystemTime) -> BTreeMap<String, u64> {
-        let all = self.now();
-        let expiring = all.iter().filter(|(_, period)| period.warning(now).is_some());
-        expiring.map(|(purpose, period)| (purpose.clone(), period.end_ms())).collect()
+        let expiring = self.first_to_end().into_iter().filter(|(_, period)| period.warning(now).is_some());
+        expiring.map(|(purpose, period)| (purpose, period.end_ms())).collect()
     }
 }
 
@@ -112,8 +148,9 @@ mod tests {
     fn the_list_names_only_expiring_certificates() {
         let list = CertificateList::default();
         let until = |day: u32| ValidityPeriod::new(SystemTime::UNIX_EPOCH, SystemTime::UNIX_EPOCH + day * DAY);
-        list.set([("API".to_owned(), until(400)), ("cluster certificate".to_owned(), until(110))].into());
+        let certificates = [("API", 400), ("listener web", 500), ("listener web", 110), ("listener web", 120)];
+        list.set(certificates.map(|(purpose, day)| CertificateUse::without_names(purpose, until(day))).into());
         let expiring = list.expiring(SystemTime::UNIX_EPOCH + 100 * DAY);
-        assert_eq!(expiring, [("cluster certificate".to_owned(), 110 * DAY_S * 1_000)].into());
+        assert_eq!(expiring, [("listener web".to_owned(), 110 * DAY_S * 1_000)].into());
     }
 }

@@ -22,6 +22,7 @@ mod tag {
     pub(super) const SEQUENCE: u8 = 0x30;
     pub(super) const VERSION: u8 = 0xa0;
     pub(super) const EXTENSIONS: u8 = 0xa3;
+    pub(super) const KEY_ID: u8 = 0x80;
     pub(super) const DNS_NAME: u8 = 0x82;
     pub(super) const IP_ADDRESS: u8 = 0x87;
 }
@@ -32,6 +33,8 @@ const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
 const SUBJECT_ALT_NAME: &[u8] = &[0x55, 0x1d, 0x11];
 /// The object identifier 2.5.29.19, which marks authorities.
 const BASIC_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 0x13];
+/// The object identifier 2.5.29.35: the key of the issuer.
+const AUTHORITY_KEY_ID: &[u8] = &[0x55, 0x1d, 0x23];
 /// The object identifier 2.5.29.37: the purposes of the key.
 const EXTENDED_KEY_USAGE: &[u8] = &[0x55, 0x1d, 0x25];
 /// The object identifier 1.3.6.1.5.5.7.3.1: TLS servers.
@@ -82,6 +85,10 @@ pub(crate) struct CertificateFields {
     /// The version of X.509, usually 3. Only that version has names and purposes.
     pub version: u8,
     pub names: Vec<CertificateName>,
+    /// The serial number, as the content of a DER integer.
+    pub serial: Box<[u8]>,
+    /// The identifier of the issuer's key.
+    pub issuer_key_id: Option<Box<[u8]>>,
     /// The host name or address in the common name. Clients ignore it (RFC 9525 section 2).
     pub common_name: Option<CertificateName>,
     /// The distinguished name of the issuer, in DER.
@@ -110,14 +117,14 @@ pub(crate) fn parse_certificate(certificate: &[u8]) -> Option<CertificateFields>
     let mut certificate = DerReader(DerReader(certificate).next_of_type(tag::SEQUENCE)?);
     let mut body = DerReader(certificate.next_of_type(tag::SEQUENCE)?);
     let version = body.read_version()?;
-    body.next_of_type(tag::INTEGER)?;
+    let serial = body.next_of_type(tag::INTEGER)?.into();
     body.next_of_type(tag::SEQUENCE)?;
     let issuer = body.next_of_type(tag::SEQUENCE)?;
     let mut validity = DerReader(body.next_of_type(tag::SEQUENCE)?);
     let (not_before, not_after) = (validity.read_time()?, validity.read_time()?);
     let subject = body.next_of_type(tag::SEQUENCE)?;
-    let common_name = parse_common_name(subject);
-    let (mut names, mut authority) = (Vec::new(), None);
+    let common_name = common_name_text(subject).and_then(|name| CertificateName::parse(&name));
+    let (mut names, mut authority, mut issuer_key_id) = (Vec::new(), None, None);
     let mut purposes = vec![CertificatePurpose::ServerAuth, CertificatePurpose::ClientAuth];
     while let Some((kind, content)) = body.next()? {
         if kind == tag::EXTENSIONS {
@@ -132,6 +139,7 @@ pub(crate) fn parse_certificate(certificate: &[u8]) -> Option<CertificateFields>
                 };
                 match id {
                     SUBJECT_ALT_NAME => names = parse_names(value)?,
+                    AUTHORITY_KEY_ID => issuer_key_id = parse_key_id(value),
                     BASIC_CONSTRAINTS => authority = Some(parse_basic_constraints(value)?),
                     EXTENDED_KEY_USAGE => purposes = parse_purposes(value)?,
                     _ => {}
@@ -144,6 +152,8 @@ pub(crate) fn parse_certificate(certificate: &[u8]) -> Option<CertificateFields>
     Some(CertificateFields {
         version,
         names,
+        serial,
+        issuer_key_id,
         common_name,
         issuer,
         subject,
@@ -155,13 +165,18 @@ pub(crate) fn parse_certificate(certificate: &[u8]) -> Option<CertificateFields>
     })
 }
 
-fn parse_common_name(subject: &[u8]) -> Option<CertificateName> {
+fn parse_key_id(value: &[u8]) -> Option<Box<[u8]>> {
+    DerReader(DerReader(value).next_of_type(tag::SEQUENCE)?).next_of_type(tag::KEY_ID).map(Box::from)
+}
+
+/// Returns the common name in a distinguished name.
+pub(super) fn common_name_text(subject: &[u8]) -> Option<String> {
     let mut attributes = DerReader(subject);
     while let Some((_, attribute)) = attributes.next()? {
         let mut attribute = DerReader(DerReader(attribute).next_of_type(tag::SEQUENCE)?);
         if attribute.next_of_type(tag::OBJECT)? == COMMON_NAME {
             let (_, text) = attribute.next()??;
-            return CertificateName::parse(std::str::from_utf8(text).ok()?);
+            return Some(std::str::from_utf8(text).ok()?.to_owned());
         }
     }
     None

@@ -10,8 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use super::builder::{PoolDraft, ViewDraft};
-use super::endpoints::Expansion;
-use super::node_view::{DrainStart, NodeState, NodeView};
+use super::node_view::{DrainStart, Expansion, NodeState, NodeView};
 use super::peer_reports::{ObserverSet, Observers};
 use super::regions::Regions;
 use super::snapshot::{RouteSet, View};

@@ -94,9 +94,8 @@ impl<'p> NodeAssessor<'p> {
 
     fn assess_node(&mut self, node: &NodeView, now: Instant) -> NodeAssessment {
         let near = self.near.observers_of(&node.node, self.pool.observe);
-        // Only this peer can check its own Unix socket, so its vote always counts.
-        let is_socket = node.node.address.host.socket_path().is_some();
-        let near = if is_socket { near } else { self.counting.intersection(near) };
+        // Only this peer can check a local node, so its vote always counts.
+        let near = if node.node.is_local() { near } else { self.counting.intersection(near) };
         // In the region of the node, its host name may lead to other machines. Then those who know this one vote on it.
         let is_known_near = !node.is_endpoint() || node.reports_from(near).any(|(_, report)| report.vote.is_some());
         let counting = if is_known_near { near } else { self.counting };

@@ -11,17 +11,15 @@ use std::time::{Duration, Instant};
 
 use super::assessment::NodeAssessor;
 use super::endpoints::{LEAVING_STEP, update_endpoints_from_nodes, update_nodes_from_endpoints};
-use super::explain::NodeRank;
 use super::node_view::NodeView;
 use super::peer_reports::{NearbyObservers, NodePosition, ObserverSet, Observers, PositionMap};
 use super::pending_changes::ViewChanges;
 use super::regions::Regions;
-use super::roles::ReplicationRoles;
+use super::replication_roles::ReplicationRoles;
 use super::snapshot::{PoolObservers, PoolView, View, ViewIndex};
-use super::tiers::{TierRules, Tiers, node_rank};
+use super::tiers::{NodeRank, TierRules, Tiers, node_rank};
 use super::verdict::VoteTally;
-use crate::balance::PoolActivity;
-use crate::balance::weight;
+use crate::balance::{PoolActivity, weight};
 use crate::model::{Catalog, Members, Pool, Verdict};
 
 /// Interval at which a node in slow start gets a new weight.

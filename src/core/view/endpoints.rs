@@ -29,12 +29,12 @@ use std::time::{Duration, Instant};
 use super::apply_catalog::new_node;
 use super::builder::ViewDraft;
 use super::endpoint_counts::CollectedCounts;
-use super::node_view::NodeView;
+use super::node_view::{EndpointState, Expansion, NodeView};
 use super::peer_reports::{NodePosition, StoredReport};
 use super::pick::{PickedNode, UnavailableError};
 use super::snapshot::{PoolView, View};
 use crate::balance::NodeActivity;
-use crate::model::{AdminState, Endpoint, Health, Node, NodeId, Pool, ServiceRank, Verdict};
+use crate::model::{AdminState, Endpoint, Health, Node, NodeId, Pool, Verdict};
 use crate::sys::Rng;
 
 /// Minimum time for which a machine that its name no longer leads to stays in the view: a worker may just be sending a
@@ -42,33 +42,6 @@ use crate::sys::Rng;
 const LEAVING_MIN: Duration = Duration::from_secs(5);
 /// Interval at which such a machine is checked for remaining requests.
 pub(super) const LEAVING_STEP: Duration = Duration::from_secs(1);
-
-/// Relation of a node in the view to the machines behind a host name.
-#[derive(Clone, Debug, Default)]
-pub(super) enum Expansion {
-    /// The node is a single machine.
-    #[default]
-    Single,
-    /// The host name of the node stands for several machines, which get its requests.
-    Group,
-    /// The node is one of these machines.
-    Endpoint(EndpointState),
-}
-
-/// State of a machine behind the host name of a node.
-#[derive(Clone, Debug)]
-pub(super) struct EndpointState {
-    /// Position of the node in the pool.
-    pub(super) of: usize,
-    rank: Option<ServiceRank>,
-    pub(super) collected: Arc<CollectedCounts>,
-    /// Time at which the host name stopped leading to the machine; `None`: it still does.
-    left_at: Option<Instant>,
-    /// True if the node was this machine alone before, so that its sessions belong here.
-    has_earlier_sessions: bool,
-    /// True if the node is this machine alone now and has its counters.
-    is_merged: bool,
-}
 
 impl NodeView {
     /// Returns whether the host name of the node stands for several machines, which get its requests.

@@ -50,9 +50,9 @@ pub enum Event {
         /// The latency; `None` if there is no result for the node on its current server.
         latency: Option<Duration>,
     },
-    /// This peer's own health actor runs on schedule.
+    /// This peer's own health part runs on schedule.
     OwnSwept {
-        /// Time of the health actor's report.
+        /// Time of the health part's report.
         at: Instant,
     },
     /// The set of live members changed. From this moment on, reports of peers that are not in it do not count.

@@ -5,27 +5,12 @@ use std::sync::Arc;
 use super::node_view::NodeView;
 use super::pick::{AttemptedNodes, PickRequest, UnavailableError};
 use super::snapshot::{PeerObservation, PoolView, View};
+use super::tiers::NodeRank;
 use crate::model::{AdminState, Health, ListenerRole, NodeId, PeerId, RegionName, Verdict};
 use crate::sys::Rng;
 
 /// Maximum number of peers that the reason for a verdict names.
 const PEERS_NAMED_MAX: usize = 5;
-
-/// Priority of a node in a pick.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, serde::Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum NodeRank {
-    /// Picked first.
-    Usable,
-    /// Picked if no node of the first rank is usable.
-    Backup,
-    /// Picked if none of these is left: this peer's own checks do not reach the node.
-    OutOfReach,
-    /// Picked if nothing else is left.
-    LastResort,
-    /// Never picked.
-    Excluded,
-}
 
 /// Reason why a node is not among those that are picked first.
 #[derive(Clone, Debug, Eq, PartialEq)]

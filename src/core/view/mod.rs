@@ -1,5 +1,5 @@
 //! The routing state of a peer: health verdicts, node states, weights, and the choice of a node for each request. All
-//! of it is pure, except for one actor, the only writer of the [`View`].
+//! of it is pure, except for `writer.rs`, which publishes each [`View`] in the [`ViewCell`].
 //!
 //! `builder.rs` builds each view from the previous one and the events since then (`pending_changes.rs`), which
 //! `apply_observations.rs` and `apply_catalog.rs` apply first, and `assessment.rs` judges its nodes. `pick.rs` picks a
@@ -10,14 +10,15 @@
 //!
 //! Reports about nodes that a view does not have are dropped, so nothing is stored about unknown nodes. Once a view has
 //! a new catalog, the health checks repeat every result that differs from it, and gossip reads the reports of other
-//! peers again (`gossip::Input::RepeatEvents`). Reports identify a node by its key, which is made of its id and its
+//! peers again. Reports identify a node by its key, which is made of its id and its
 //! address. So a late report about an earlier address has no effect.
 
-mod actor;
 mod apply_catalog;
 mod apply_observations;
 mod assessment;
 mod builder;
+mod cell;
+mod change_log;
 mod endpoint_counts;
 mod endpoints;
 mod event;
@@ -35,6 +36,7 @@ mod region_strategy;
 mod regions;
 #[cfg(test)]
 mod released;
+mod replication_roles;
 mod roles;
 mod session_hash;
 mod sessions;
@@ -44,11 +46,13 @@ mod tiers;
 mod traffic;
 pub mod verdict;
 mod within_capacity;
+mod writer;
 
-pub use actor::{Arguments, ViewActor, ViewCache, ViewCell, ViewInbox, ViewTurn, channel};
+pub use cell::{ViewCache, ViewCell};
+
 pub use builder::first_view;
 pub use event::Event;
-pub use explain::{NodeRank, RankReason, RankedNode};
+pub use explain::{RankReason, RankedNode};
 pub use node_view::{LocalStatus, NodeState, NodeView};
 pub use outage::OutageHandling;
 pub use overflow::RegionLoad;
@@ -58,7 +62,10 @@ pub use rebalance::{RebalanceRun, RebalanceScope};
 pub use regions::Regions;
 pub use roles::ConnectionClosure;
 pub use snapshot::{PeerObservation, PoolView, View};
+pub use tiers::NodeRank;
 pub use traffic::{TrafficCounter, TrafficSums};
+#[doc(hidden)]
+pub use writer::ViewWriter;
 
 #[cfg(test)]
 mod tests;

@@ -8,15 +8,14 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
-use super::endpoints::Expansion;
-use super::explain::NodeRank;
+use super::endpoint_counts::CollectedCounts;
 use super::peer_reports::{OWN, ObserverSet, StoredReport};
-use super::tiers::node_rank;
+use super::tiers::{NodeRank, node_rank};
 use crate::balance::NodeActivity;
 use crate::balance::score::{HealthRating, HealthScore, SCORE_MIN};
 use crate::model::{
     AdminState, DrainProgress, DrainStatus, Health, Node, NodeHealthReport, NodeKey, Observation, ReplicationState,
-    ResourceUsage, Revision, RunState, Verdict,
+    ResourceUsage, Revision, RunState, ServiceRank, Verdict,
 };
 use crate::report::round_hundredths;
 
@@ -156,6 +155,11 @@ impl NodeView {
         self.share
     }
 
+    /// Returns false if the node is down by this peer's own checks, or by the verdict if this peer does not check it.
+    pub fn may_work(&self) -> bool {
+        self.observation.vote.map_or(self.state.verdict != Verdict::Down, |vote| vote != Health::Down)
+    }
+
     /// Returns whether this peer's own checks fail, whatever the cluster's verdict is: the cause may be the network
     /// path from here. Such a node is used only when no other is left.
     pub fn is_out_of_reach(&self) -> bool {
@@ -172,7 +176,7 @@ impl NodeView {
     /// Unix socket are about a different program at each peer, so they contradict nobody.
     pub(super) fn collect_votes(&self, fresh: ObserverSet, votes: &mut Vec<(usize, Health)>) {
         votes.clear();
-        if self.node.address.host.socket_path().is_some() {
+        if self.node.is_local() {
             return;
         }
         let can_contradict = |report: &NodeHealthReport| report.vote != Some(Health::Down) || report.reached_before;
@@ -319,4 +323,31 @@ pub enum LocalStatus {
     /// A connection was refused or reset, this peer's checks fail, the node fails far more requests than the others, or
     /// it responds to none.
     Ejected,
+}
+
+/// Relation of a node in the view to the machines behind a host name.
+#[derive(Clone, Debug, Default)]
+pub(super) enum Expansion {
+    /// The node is a single machine.
+    #[default]
+    Single,
+    /// The host name of the node stands for several machines, which get its requests.
+    Group,
+    /// The node is one of these machines.
+    Endpoint(EndpointState),
+}
+
+/// State of a machine behind the host name of a node.
+#[derive(Clone, Debug)]
+pub(super) struct EndpointState {
+    /// Position of the node in the pool.
+    pub(super) of: usize,
+    pub(super) rank: Option<ServiceRank>,
+    pub(super) collected: Arc<CollectedCounts>,
+    /// Time at which the host name stopped leading to the machine; `None`: it still does.
+    pub(super) left_at: Option<Instant>,
+    /// True if the node was this machine alone before, so that its sessions belong here.
+    pub(super) has_earlier_sessions: bool,
+    /// True if the node is this machine alone now and has its counters.
+    pub(super) is_merged: bool,
 }

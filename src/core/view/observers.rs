@@ -24,15 +24,19 @@ pub struct ObservedNode {
     pub region: Option<RegionName>,
     /// Setting of the pool: whether a few peers or all peers observe the node.
     pub observe: ObserverPolicy,
-    /// True if the node has a Unix socket, behind which each peer has a program of its own.
-    pub is_socket: bool,
+    /// True if other peers cannot reach the node, as with a Unix socket.
+    pub is_local: bool,
 }
 
 impl ObservedNode {
     /// Creates the value for a node of a pool with the setting `observe`.
     pub fn new(node: &Node, observe: ObserverPolicy) -> Self {
-        let is_socket = node.address.host.socket_path().is_some();
-        Self { key: NodeKey::of(&node.id, &node.address), region: node.region.clone(), observe, is_socket }
+        Self {
+            key: NodeKey::of(&node.id, &node.address),
+            region: node.region.clone(),
+            observe,
+            is_local: node.is_local(),
+        }
     }
 
     /// Returns the observers of the node. Candidates are the peers in its region, or all peers if none is alive there.
@@ -40,7 +44,7 @@ impl ObservedNode {
     /// Ravishankar 1998): when one dies, one other replaces it, and the observers of all other nodes stay the same.
     /// Every peer observes its own Unix socket.
     pub fn observers<'m>(&self, members: &'m Members) -> Vec<&'m Member> {
-        if self.is_socket || self.observe == ObserverPolicy::Everywhere {
+        if self.is_local || self.observe == ObserverPolicy::Everywhere {
             return members.iter().collect();
         }
         let region = self.region.as_ref().unwrap_or(&members.own().region);

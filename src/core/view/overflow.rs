@@ -5,7 +5,7 @@
 //! nodes. It accepts guests only until it is nine tenths full. Each peer measures the demand for each region and
 //! reports it to the others; each then gets its share of every region's capacity. Pure.
 //!
-//! `within_capacity.rs` leads a request through the regions by these limits. The actor of the view measures the demand
+//! `within_capacity.rs` leads a request through the regions by these limits. The writer of the view measures the demand
 //! and updates the shares (`peer_load.rs`). The demand of the other peers arrives by gossip, as `Event::Demand`. If no
 //! region has a configured capacity, none of this runs.
 
@@ -111,7 +111,7 @@ pub(super) fn region_quotas(regions: &[RegionDemand], guest_rates: &[f64], peer_
     regions.iter().map(share).collect()
 }
 
-/// Counts requests and measures their rate. Workers count, and the view's actor measures.
+/// Counts requests and measures their rate. Workers count, and the view's writer measures.
 #[derive(Debug, Default)]
 pub(super) struct RateMeter {
     count: AtomicU64,
@@ -146,7 +146,7 @@ impl RateMeter {
     }
 }
 
-/// Counters and limits of one region at this peer. Workers count requests and check the limits; the view's actor
+/// Counters and limits of one region at this peer. Workers count requests and check the limits; the view's writer
 /// measures demand and sets the limits.
 #[derive(Debug)]
 pub(super) struct RegionCounters {

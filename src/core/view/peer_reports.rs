@@ -116,7 +116,7 @@ impl NearbyObservers {
     }
 
     pub(super) fn observers_of(&self, node: &Node, observe: ObserverPolicy) -> ObserverSet {
-        if node.address.host.socket_path().is_some() {
+        if node.is_local() {
             return ObserverSet::default().with(OWN);
         }
         if self.by_region.is_empty() || observe == ObserverPolicy::Everywhere {

@@ -7,12 +7,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::actor::{RelayCheckGuard, ViewCell};
+use super::cell::{RelayCheckGuard, ViewCell};
 use super::node_view::NodeView;
 use crate::balance::{NodeActivity, excess_connections, own_share_of_excess};
-use crate::link::PeerCall;
 use crate::model::{Pool, PoolName, RegionName};
-use crate::wire::Query;
 
 /// Pool and region whose long-lived connections are rebalanced.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
@@ -21,15 +19,6 @@ pub struct RebalanceScope {
     pub region: RegionName,
     /// Pool of the nodes; `None` stands for all pools, each rebalanced separately.
     pub pool: Option<PoolName>,
-}
-
-impl PeerCall for RebalanceScope {
-    /// Number of connections that closed in the rebalance.
-    type Response = u32;
-
-    fn query(&self) -> serde_json::Result<Query> {
-        serde_json::to_vec(self).map(Query::Rebalance)
-    }
 }
 
 /// A running rebalance: nodes with the number of connections that they have to close. Dropping it ends the rebalance.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use super::node_view::NodeView;
 use super::peer_reports::{NearbyObservers, NodePosition, OWN, ObserverSet, Observers};
 use super::regions::Regions;
-use super::roles::ReplicationRoles;
+use super::replication_roles::ReplicationRoles;
 use super::tiers::Tiers;
 use super::verdict::VoteTally;
 use crate::balance::PoolActivity;
@@ -110,7 +110,7 @@ impl View {
         observers.map(|observer| observer.id.clone()).collect()
     }
 
-    /// Returns the last time at which this peer's health actor reported that it runs on schedule. While that time
+    /// Returns the last time at which this peer's health part reported that it runs on schedule. While that time
     /// advances, its observations are worth sending to other peers.
     pub fn own_checks_ran_at(&self) -> Option<Instant> {
         self.observers.get(OWN)?.swept

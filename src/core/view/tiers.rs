@@ -4,14 +4,13 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
-use super::explain::NodeRank;
 use super::node_view::NodeView;
 use super::peer_reports::NearbyObservers;
 use super::region_strategy::{RegionChooser, RegionStats, median};
 use super::regions::Regions;
 use super::session_hash::{HashCandidate, SessionTables};
 use crate::balance::{CachePadded, PickCandidate, Picker, hash};
-use crate::model::{AdminState, NodeId, Pool, RegionName, RegionStrategy, Sticky, Strategy};
+use crate::model::{AdminState, NodeId, NodeOrigin, Pool, RegionName, RegionStrategy, RunState, Sticky, Strategy};
 use crate::sys::Rng;
 
 /// Nodes of a pool by priority. Nodes that are draining, disabled or without an address are in no tier.
@@ -267,11 +266,17 @@ impl TierBuilder<'_> {
 pub(super) fn node_rank(node: &NodeView) -> NodeRank {
     match (node.is_enabled_with_address(), node.is_usable(), node.is_out_of_reach(), node.node.backup) {
         (false, ..) => NodeRank::Excluded,
+        (true, false, ..) if is_new(node) => NodeRank::Excluded,
         (true, false, ..) => NodeRank::LastResort,
         (true, true, true, _) => NodeRank::OutOfReach,
         (true, true, false, true) => NodeRank::Backup,
         (true, true, false, false) => NodeRank::Usable,
     }
+}
+
+/// Returns true if a node was started or discovered, and has not worked yet.
+fn is_new(node: &NodeView) -> bool {
+    node.node.run == RunState::Starting || node.node.origin != NodeOrigin::Catalog && !node.observation.reached_before
 }
 
 fn new_candidate(node: &NodeView) -> PickCandidate {
@@ -295,4 +300,20 @@ pub(super) fn node_hash(node: &NodeView) -> u64 {
 /// Returns the [`node_hash`] of the node with this id.
 pub(super) fn id_hash(node: &NodeId) -> u64 {
     hash::hash_bytes(node.as_str().as_bytes())
+}
+
+/// Priority of a node in a pick.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, serde::Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum NodeRank {
+    /// Picked first.
+    Usable,
+    /// Picked if no node of the first rank is usable.
+    Backup,
+    /// Picked if none of these is left: this peer's own checks do not reach the node.
+    OutOfReach,
+    /// Picked if nothing else is left.
+    LastResort,
+    /// Never picked.
+    Excluded,
 }

@@ -1,15 +1,18 @@
 //! Picks a node when regions have a configured capacity: in the request's own region while that has capacity left, else
 //! in the next region that accepts guests, else nowhere.
+//!
+//! Sticky sessions, and requests that a route sends to one node, stay in a full region and use up its capacity. A
+//! session that a hash places is a guest elsewhere if the region of its client has no usable node. Capacities do not
+//! apply to pools with `region_strategy = "any"`.
 
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::explain::NodeRank;
 use super::node_view::NodeView;
 use super::pick::{AttemptedNodes, PickContext, PickRequest, PickedNode, UnavailableError};
 use super::regions::Regions;
 use super::snapshot::{PoolView, View};
-use super::tiers::{RegionTiers, node_rank};
+use super::tiers::{NodeRank, RegionTiers, node_rank};
 use crate::balance::NodeActivity;
 use crate::model::{RegionName, RegionStrategy};
 use crate::sys::Rng;

@@ -7,8 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::super::consensus::ConsensusHandles;
-use super::super::failover::{container_owner, create_drivers};
+use super::super::drivers::create_drivers;
 use super::super::session_cookie_keys::cookie_keys_after_reload;
 use super::super::settings::ClusterSettings;
 use super::Peer;
@@ -21,16 +20,16 @@ use crate::link::TrustError;
 use crate::model::{Catalog, DriverName};
 use crate::proxy::{self, CookieKeys, ListenerSettings, Listeners, ListenersError};
 use crate::speed_test;
-use crate::tls::{TlsError, TlsProfile, ValidityPeriod};
+use crate::tls::{CertificateUse, TlsError, TlsProfile};
 
 impl Peer {
     /// Uses new cluster keys or certificates for new links, and new keys for session cookies. Existing links are not
     /// affected. In a peer without a cluster, only the cookie keys change. If the peers share no cookie keys any more,
     /// this peer uses its own key, which it reads from the data folder.
     pub fn rekey(&self, settings: &ClusterSettings) -> Result<(), TrustError> {
-        self.control.link.as_ref().map_or(Ok(()), |link| link.set_trust(&settings.trust))?;
+        self.control.cluster.as_ref().map_or(Ok(()), |cluster| cluster.link.set_trust(&settings.trust))?;
         let folder = &self.handles.agreed.data_folder;
-        if let Some(keys) = cookie_keys_after_reload(settings, &self.data.has_own_cookie_key, folder) {
+        if let Some(keys) = cookie_keys_after_reload(settings, &self.data.own_cookie_key, folder) {
             self.data.cookie_keys.replace(CookieKeys::from_key_ring(&keys));
         }
         Ok(())
@@ -49,8 +48,7 @@ impl Peer {
     /// [`Peer::file_was_read`], because that catalog may contain the routes that protect the listener. Until then,
     /// clients wait in the backlog.
     pub fn listen(&self, listeners: &Listeners, after_catalog: bool) {
-        let (catalog, view) = (&self.handles.agreed.catalog, &self.handles.view);
-        let catalog = after_catalog.then(|| self.control.file.wait_served(catalog.clone(), view.clone()));
+        let catalog = after_catalog.then(|| self.handles.agreed.file.clone().wait_served());
         self.data.listeners.replace(listeners, catalog.map(|served| (served, &self.control.thread.runtime)));
     }
 
@@ -69,9 +67,8 @@ impl Peer {
     /// Replaces the drivers that move, start and stop nodes on this peer. The old drivers finish what they have
     /// started.
     pub fn set_drivers(&self, drivers: BTreeMap<DriverName, DriverSettings>) {
-        let ConsensusHandles { data_folder, catalog, failover, .. } = &self.handles.agreed;
-        let owner = container_owner(&self.handles.id, data_folder, catalog);
-        failover.executor().set_drivers(create_drivers(drivers, &owner));
+        let agreed = &self.handles.agreed;
+        agreed.failover.executor().set_drivers(create_drivers(drivers, &self.control.context, &agreed.data_folder));
     }
 
     /// Replaces the webhooks that receive alerts, and the commands for alerts and health checks.
@@ -86,7 +83,7 @@ impl Peer {
 
     /// Replaces the settings of speed tests. A running test keeps the old settings.
     pub fn set_speed(&self, settings: speed_test::Settings) {
-        self.control.speed.send_replace(Arc::new(settings));
+        self.speed.send_replace(Arc::new(settings));
     }
 
     /// Replaces the names for which the peer answers DNS queries, and the limit of the rate. The addresses stay.
@@ -97,28 +94,25 @@ impl Peer {
     }
 
     /// Replaces the list of certificates that the peer uses, from which it warns of those that expire.
-    pub fn set_certificate_validity(&self, certificates: BTreeMap<String, ValidityPeriod>) {
+    pub fn set_certificate_validity(&self, certificates: Vec<CertificateUse>) {
         self.handles.agreed.alerts.certificates.set(certificates);
     }
 
     /// Records the catalog from this peer's settings file after the file was read again. With `applies`, it replaces
     /// the cluster's catalog as soon as there is a leader. Only a peer that follows its file does that.
     pub fn file_was_read(&self, desired: &Arc<JsonObject>, applies: bool) {
-        self.control.file.set_last_read(desired);
-        if applies {
-            self.control.file.request_apply(desired);
-        }
+        self.handles.agreed.file.set_last_read(desired, applies);
     }
 
     /// Returns the catalog from the settings file that is still to be applied; `None`: this peer serves it already, or
     /// it was rejected.
     pub fn file_under_way(&self) -> Option<Arc<JsonObject>> {
-        self.control.file.pending(&self.handles.agreed.catalog)
+        self.handles.agreed.file.pending()
     }
 
     /// Replaces the catalog that this peer serves. Active requests continue.
     #[doc(hidden)]
     pub fn set_catalog(&self, catalog: Arc<Catalog>) {
-        self.control.context.view.catalog.send_replace(catalog);
+        self.control.context.state.update(|state| Arc::make_mut(&mut state.applied).catalog = catalog);
     }
 }

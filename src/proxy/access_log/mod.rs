@@ -13,11 +13,12 @@ mod fields;
 mod format;
 mod output;
 mod record;
+mod sampling_rate;
 mod writer;
 
 use std::sync::Arc;
 
-use evenkeel_core::settings::{Bool, Choice, Decimal, SectionReader, SettingType, Text, inline, parse_text, section};
+use evenkeel_core::settings::{Bool, Choice, SectionReader, SettingType, Text, inline, parse_text, section};
 
 use super::listen::{BindError, OpenListener};
 use super::settings::ListenerSettings;
@@ -27,6 +28,7 @@ pub use destination::{LogDestination, LogDestinationError, SyslogFacility};
 pub(crate) use fields::{AccessLogRecord, LoggedRequest, TlsVersionName};
 pub use format::{AccessLogFormat, AccessLogFormatError};
 pub(crate) use record::{ExchangeEnd, ExchangeNote};
+pub use sampling_rate::SamplingRate;
 pub(crate) use writer::LogWriter;
 pub use writer::{LogLineCounts, LogOpenError};
 
@@ -91,29 +93,6 @@ impl Settings {
             }
             LogDestination::Stdout | LogDestination::SyslogUnix(..) | LogDestination::SyslogUdp(..) => {}
         }
-    }
-}
-
-/// A sampling rate, above 0 and at most 1.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct SamplingRate(f64);
-
-impl SamplingRate {
-    /// Setting type for a share of requests.
-    pub const SETTING: Decimal<Self> =
-        Decimal { allowed: "a number above 0, at most 1", read: Self::new, show: |share| share.get().to_string() };
-
-    /// The rate 1, which samples everything.
-    pub const ALL: Self = Self(1.0);
-
-    /// Creates a sampling rate. Returns `None` unless it is above 0 and at most 1.
-    pub fn new(share: f64) -> Option<Self> {
-        (share > 0.0 && share <= 1.0).then_some(Self(share))
-    }
-
-    /// Returns the sampling rate as a number.
-    pub fn get(self) -> f64 {
-        self.0
     }
 }
 

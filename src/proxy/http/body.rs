@@ -1,5 +1,7 @@
 //! Message bodies in all versions of HTTP. A body is data, then trailers, then its end. A [`Decoder`] finds these parts
 //! in the input of one side, and an [`Encoder`] frames them for the other side.
+//!
+//! Trailers are forwarded in both directions, except those of a request with `Content-Length`.
 
 use super::fields::{Fields, KnownField};
 use super::h1::chunked::{self, ChunkedDecoder};

@@ -1,22 +1,27 @@
 //! Request bodies before a node is picked: their maximum size, and those that are read first, so that a slow client
 //! occupies no place at a node, and the node is told their length.
+//!
+//! A body without a length gets `Content-Length` if it ends in time, and is otherwise forwarded in chunks. Bodies of
+//! gRPC calls are never read first. POST, PUT and PATCH requests without a body reach the node with `Content-Length:
+//! 0`.
 
 use std::future::poll_fn;
 use std::ops::ControlFlow::{self, Break, Continue};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 use std::time::Duration;
 
 use tokio::io::sink;
 
 use super::body::{Decoder, Encoder};
+use super::body_memory::BUFFERED;
 use super::client_connection::ClientConnection;
 use super::encoded_message::EncodedMessage;
 use super::exchange::{Exchange, Replay};
 use super::forward::write_interim_head;
-use super::local_reply::StatusReply;
 use super::message::{Length, ResponseHead};
 use super::reply::Reply;
+use super::status_reply::StatusReply;
 use super::upload::{BodyDeadlines, reply_for_body_error};
 use crate::listener_counters::increment;
 use crate::model::bounds::BODY_BUFFERS_BYTES_MAX;
@@ -31,31 +36,6 @@ use crate::worker::Worker;
 const UNKNOWN_LENGTH_WAIT: Duration = Duration::from_millis(50);
 /// Maximum number of bytes for which a buffer gets memory before they arrive.
 const EXPECTED_MAX: u64 = 256 * 1024;
-
-/// Number of bytes in the body buffers of this process.
-static BUFFERED: AtomicU64 = AtomicU64::new(0);
-
-/// The share of one request in the memory for bodies.
-#[derive(Debug, Default)]
-pub(crate) struct BodyMemory(u64);
-
-impl BodyMemory {
-    /// Counts a buffer of this size. Returns false if all buffers together exceed their limit.
-    fn grow_to(&mut self, bytes: u64) -> bool {
-        let more = bytes.saturating_sub(self.0);
-        self.0 += more;
-        BUFFERED.fetch_add(more, Relaxed) + more <= BODY_BUFFERS_BYTES_MAX
-    }
-}
-
-impl Drop for BodyMemory {
-    fn drop(&mut self) {
-        // Most requests have none, and all workers share the counter.
-        if self.0 > 0 {
-            BUFFERED.fetch_sub(self.0, Relaxed);
-        }
-    }
-}
 
 /// Determines the maximum size of the request body. Returns true if the body is known to exceed it.
 pub(super) fn exceeds_max_body(worker: &Worker, exchange: &mut Exchange, target: &UpstreamTarget<'_>) -> bool {

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use evenkeel_core::settings::{Bool, FILE, OneOrMore, SectionReader, SettingType, one_or_more, section};
 
 use super::fields::{self, Fields};
-use super::local_reply::StatusReply;
-use super::message::ResponseHead;
+use super::message::{Method, RequestHead, ResponseHead};
+use super::status_reply::StatusReply;
 use crate::model::bounds::{ERROR_PAGE_BYTES_MAX, ERROR_PAGES_MAX, ROUTE_VALUES_MAX};
 use crate::model::{FixedResponse, StatusRange};
 use crate::sys::NamedFile;
@@ -127,6 +127,15 @@ pub(super) fn wants_json(request: &Fields) -> bool {
         takes_json |= kind == b"application/json" || kind.ends_with(b"+json");
     }
     takes_json
+}
+
+impl RequestHead {
+    /// Returns true if a browser loads a page with this request, and can repeat it without harm.
+    pub(super) fn wants_page(&self) -> bool {
+        let accepted = self.fields.iter().filter(|field| field.name.eq_ignore_ascii_case(b"accept"));
+        let mut ranges = fields::list_elements(accepted.map(|field| field.value));
+        self.method == Method::Get && ranges.any(|range| range.starts_with(b"text/html"))
+    }
 }
 
 /// Formats a local reply as problem details in JSON (RFC 9457).

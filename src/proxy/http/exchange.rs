@@ -3,14 +3,14 @@
 use std::time::Instant;
 
 use super::body::{Decoder, Encoder};
-use super::body_buffer::BodyMemory;
+use super::body_memory::BodyMemory;
 use super::grpc::GrpcCall;
 use super::message::{Length, RequestHead, ResponseHead};
-use super::response::count_response;
 use super::routing::RoutingResult;
 use super::upstream_connection::UpstreamConnection;
 use crate::access_log::ExchangeNote;
 use crate::copy::{Pump, PumpSide};
+use crate::listener_counters::increment;
 use crate::stream::{BufferedStream, Stream};
 use crate::view::PickedNode;
 
@@ -125,5 +125,15 @@ pub(crate) enum Replay {
 impl Replay {
     pub(super) fn is_replayable(&self) -> bool {
         !matches!(self, Self::Lost)
+    }
+}
+
+/// Counts a response by its status class, and status 501 separately.
+pub(crate) fn count_response(status: u16, picked: &PickedNode) {
+    let counts = &picked.node().live.counts;
+    let class = usize::from(status / 100).clamp(1, 5) - 1;
+    increment(&counts.answers[class]);
+    if status == 501 {
+        increment(&counts.unsupported);
     }
 }

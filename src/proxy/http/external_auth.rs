@@ -1,5 +1,8 @@
 //! External authorization: nodes of another pool decide whether a request is forwarded, as with `auth_request` in
 //! nginx.
+//!
+//! If several matching routes have a check, each has to allow the request, in the order of the routes. Checks also
+//! protect files, redirects and fixed responses. A request that a route refuses is not checked.
 
 mod request_head;
 
@@ -10,10 +13,11 @@ use std::time::Instant;
 use super::client_connection::{ClientConnection, ConnectionContext};
 use super::exchange::Exchange;
 use super::fields::Fields;
-use super::local_reply::{LocalReply, StatusReply};
+use super::local_reply::{AuthorizationResponse, LocalReply};
 use super::pick_inputs::PickInputs;
 use super::reply::Reply;
 use super::retry::{AttemptError, RetryTarget};
+use super::status_reply::StatusReply;
 use super::subrequest::{self, BodyHandling, Subrequest, SubrequestResponse};
 use crate::attempts::{Attempts, RetryDecision};
 use crate::client_disconnect::run_until_disconnect;
@@ -36,13 +40,6 @@ const FOR_THE_CLIENT: [&[u8]; 8] = [
     b"vary",
     b"www-authenticate",
 ];
-
-/// The response for a client whose request the authorization server rejected.
-pub(crate) struct AuthorizationResponse {
-    pub(crate) status: u16,
-    pub(crate) fields: Fields,
-    pub(crate) body: Vec<u8>,
-}
 
 /// Sends an authorization request for every matching route that requires one. If all are accepted, the request has the
 /// response fields that these routes copy.
@@ -113,9 +110,11 @@ async fn send_with_retries(
     let ConnectionContext { worker, listener, .. } = &*context;
     let response = async {
         let mut attempts = Attempts::default();
-        let first =
-            tokio::time::timeout_at(until.into(), pick_or_wait(worker, listener, &pick_request, attempts.nodes()))
-                .await;
+        let first = tokio::time::timeout_at(
+            until.into(),
+            pick_or_wait(worker, listener, &pick_request, attempts.nodes(), || false),
+        )
+        .await;
         let Ok(Ok(mut picked)) = first else { return Err(AttemptError::Connect) };
         let mut fresh_only = false;
         loop {

@@ -271,7 +271,7 @@ mod tests {
     use std::net::SocketAddr;
 
     use super::*;
-    use crate::link::KeyRing;
+    use crate::keys::KeyRing;
     use crate::sticky::CookieKeys;
 
     #[test]

@@ -11,13 +11,15 @@ use super::fallback::forward_with_fallback;
 use super::forward;
 use super::grpc;
 use super::health_endpoint;
-use super::local_reply::{LocalReply, StatusReply};
+use super::local_reply::LocalReply;
 use super::mirror;
 use super::rate_limit;
 use super::reply::{Reply, send_reply};
-use super::routing;
+use super::route_request::{redirect_location, route_request};
 use super::static_files;
+use super::status_reply::StatusReply;
 use crate::listener_counters::increment;
+use crate::model::FixedResponse;
 use crate::sys;
 use crate::upstream_target::{RouteAction, UpstreamTarget};
 
@@ -56,7 +58,7 @@ async fn run_steps(connection: &mut ClientConnection<'_>, is_new: bool) -> Contr
     let ClientConnection { context, exchange, .. } = &mut *connection;
     answer_request_for_peer(context, exchange)?;
     reject_loop(context, exchange)?;
-    routing::route_request(context, exchange);
+    route_request(context, exchange);
     if is_new {
         apply_limits(context, exchange)?;
     }
@@ -89,6 +91,11 @@ fn answer_request_for_peer(context: &ConnectionContext<'_>, exchange: &mut Excha
     if health_endpoint::is_health_request(context.settings, &exchange.request) {
         exchange.record(|note| note.is_silent = true);
         let response = health_endpoint::health_response(context.worker, context.listener);
+        return Break(Reply::Local(LocalReply::Fixed(response)));
+    }
+    // Other tokens take the way of every request, because a node or certbot may answer them.
+    if let Some(answer) = context.worker.shared.shared_tls.answer_to_request(&exchange.request.target) {
+        let response = FixedResponse { status: 200, body: answer.into(), content_type: "text/plain".into() };
         return Break(Reply::Local(LocalReply::Fixed(response)));
     }
     Continue(())
@@ -133,8 +140,7 @@ async fn answer_without_node<'r>(
 ) -> ControlFlow<Reply, UpstreamTarget<'r>> {
     Break(match action {
         Some(RouteAction::Forward(target)) => return Continue(target),
-        Some(RouteAction::Redirect(redirect)) => match routing::redirect_location(redirect, context.listener, exchange)
-        {
+        Some(RouteAction::Redirect(redirect)) => match redirect_location(redirect, context.listener, exchange) {
             Some(location) => Reply::Local(LocalReply::Redirect(redirect.status, location)),
             None => return reject(context, StatusReply::NO_HOST),
         },

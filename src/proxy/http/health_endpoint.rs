@@ -23,9 +23,11 @@ pub(super) fn health_response(worker: &Worker, listener: &OpenListener) -> Fixed
         let nodes = view.pool(name).map_or(&[][..], |pool| &pool.nodes);
         (name, nodes.len(), nodes.iter().filter(|node| node.is_usable() && !node.live.is_suspect()).count())
     });
+    // A balancer in front has to send the request that wakes the pool.
+    let is_asleep = || worker.with_view(|view| view.pool(name).is_some_and(|pool| pool.pool.is_asleep()));
     let status = match (worker.is_going_out_of_service(), usable) {
         (true, _) => "draining",
-        (false, 0) => "no_node",
+        (false, 0) if !is_asleep() => "no_node",
         (false, _) => "ok",
     };
     // The values are names and numbers, so nothing has to be escaped.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::exchange::Exchange;
 use super::fields::Fields;
-use super::local_reply::StatusReply;
+use super::status_reply::StatusReply;
 use crate::model::FieldName;
 use crate::rate_limit::Limiter;
 use crate::request_limits;
@@ -26,6 +26,15 @@ pub(crate) fn single_value<'a>(fields: &'a Fields, name: &FieldName) -> Option<&
     match (values.next(), values.next()) {
         (Some(only), None) => Some(only.value).filter(|value| !value.is_empty()),
         _ => None,
+    }
+}
+
+impl StatusReply {
+    /// Returns the reply to a request over the limit.
+    pub(crate) const fn for_limit(
+        request_limits::LimitExceededError { status, retry_after_s }: request_limits::LimitExceededError,
+    ) -> Self {
+        Self { status, reason: "too many requests", retry_after_s: Some(retry_after_s) }
     }
 }
 

@@ -9,15 +9,15 @@ use std::time::Instant;
 use super::body::Encoder;
 use super::body_reader::drain_body;
 use super::client_connection::{ClientConnection, ConnectionAction, ConnectionContext};
-use super::exchange::{Exchange, UpstreamRequest};
+use super::exchange::{Exchange, UpstreamRequest, count_response};
 use super::forward::ResponsePlan;
 use super::grpc;
 use super::h1::error::ProtocolError;
 use super::invalid_responses::{log_rejected_response, log_tolerated_response};
-use super::local_reply::StatusReply;
 use super::message::Length;
 use super::reply::Reply;
 use super::response_head::start_response;
+use super::status_reply::StatusReply;
 use super::upload::reply_for_body_error;
 use crate::access_log::ExchangeEnd;
 use crate::client_disconnect::{ClientPresence, HALF_CLOSED_TIMEOUT, LOOK_INTERVAL};
@@ -168,16 +168,6 @@ async fn finish_request(
     let decoder = exchange.upload.stop(client);
     let is_drained = Box::pin(drain_body(client, &context.worker.buffers, decoder)).await;
     if is_drained { ConnectionAction::Request } else { ConnectionAction::Close }
-}
-
-/// Counts a response by its status class, and status 501 separately.
-pub(crate) fn count_response(status: u16, picked: &PickedNode) {
-    let counts = &picked.node().live.counts;
-    let class = usize::from(status / 100).clamp(1, 5) - 1;
-    increment(&counts.answers[class]);
-    if status == 501 {
-        increment(&counts.unsupported);
-    }
 }
 
 fn count_bytes(context: &ConnectionContext<'_>, exchange: &Exchange, picked: &PickedNode) {

@@ -44,5 +44,9 @@ fn apply_response_settings(context: &ConnectionContext<'_>, exchange: &mut Excha
     // gRPC has its own compression.
     let compression = settings.compression.as_ref().filter(|_| grpc.is_none())?;
     let enabled = routed.decision.routes().filter_map(|route| route.then.compression).last();
-    if enabled == Some(false) { None } else { compress::start_compression(compression, worker, request, response) }
+    if enabled == Some(false) {
+        None
+    } else {
+        compress::start_compression(compression, &worker.codecs, request, response)
+    }
 }

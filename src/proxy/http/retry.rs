@@ -3,8 +3,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use super::local_reply::StatusReply;
 use super::message::Method;
+use super::status_reply::StatusReply;
 use crate::connect::ConnectError;
 
 /// Idle times after which a server does not close a connection as idle. Shorter ones say nothing: some servers close

@@ -9,16 +9,14 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use jiff::Timestamp;
 
-use super::client_connection::ConnectionContext;
-use super::exchange::Exchange;
 use super::fields::eq_ignore_case_and_separator;
 use super::message::{Length, RequestHead};
 use super::origin::RequestOrigin;
 use crate::geo::GeoCell;
 use crate::listen::OpenListener;
-use crate::model::{Actions, ListenerName, Redirect, RegionName, Scheme, SecurityHeaders};
+use crate::model::{Actions, ListenerName, RegionName, Scheme, SecurityHeaders};
 use crate::rate_limit::ConcurrencyPermit;
-use crate::route::{RequestFacts, RequestTarget, RouteDecision, path, render};
+use crate::route::{RequestFacts, RequestTarget, RouteDecision, path};
 use crate::settings::HttpSettings;
 use crate::sys::{self, Rng};
 use crate::view::{Regions, View};
@@ -77,15 +75,6 @@ impl Default for RoutingResult {
 }
 
 impl RoutingResult {
-    /// Matches a request against the current routes.
-    fn from_request(context: &ConnectionContext<'_>, request: &RequestHead) -> Self {
-        let ConnectionContext { worker, listener, settings, origin, .. } = *context;
-        worker.with_view(|view| {
-            let of = (settings, origin, &worker.shared.geo);
-            Self::match_routes(view, listener, of, request, &mut worker.rng.borrow_mut())
-        })
-    }
-
     /// Matches a request against the routes of a view.
     pub(crate) fn match_routes(
         view: &View,
@@ -173,28 +162,6 @@ impl RoutingResult {
         let of_route = self.decision.routes().filter_map(|route| route.then.security_headers).last();
         of_route.unwrap_or(settings.security_headers)
     }
-}
-
-/// Matches the request of `exchange` against the current routes. If it was routed before, it keeps its concurrency
-/// permits.
-pub(super) fn route_request(context: &ConnectionContext<'_>, exchange: &mut Exchange) {
-    let permits = std::mem::take(&mut exchange.routed.permits);
-    exchange.routed = RoutingResult::from_request(context, &exchange.request);
-    exchange.routed.permits = permits;
-}
-
-/// Returns the URL to which a route redirects a request. Returns `None` if it contains the host, and the request has
-/// none.
-pub(super) fn redirect_location(redirect: &Redirect, listener: &OpenListener, exchange: &Exchange) -> Option<Vec<u8>> {
-    let Exchange { request, routed, .. } = exchange;
-    if !redirect.can_build_location(&request.authority) {
-        return None;
-    }
-    let mut location = Vec::with_capacity(128);
-    if let Some(entry) = &routed.decision.end {
-        render(&redirect.to, &routed.facts(listener, request), &entry.route.name, &mut location);
-    }
-    Some(location)
 }
 
 /// Returns the target that routes are matched against, with dot segments resolved. It is also sent to nodes, unless a

@@ -8,15 +8,15 @@ use std::ops::ControlFlow;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use super::body_buffer::BodyMemory;
+use super::body_memory::BodyMemory;
 use super::client_connection::ClientConnection;
 use super::exchange::{Exchange, UpstreamRequest};
 use super::forward;
 use super::h1::error::ProtocolError;
 use super::hedging::{AlternativeFinder, HedgedRequest, HedgedRequests};
-use super::local_reply::StatusReply;
 use super::retry::AttemptError;
 use super::silent_nodes::{SilenceAction, SilenceMonitor};
+use super::status_reply::StatusReply;
 use super::upload::{BodyDeadlines, prepare_upload, reply_for_body_error};
 use super::upstream_connection::{UpstreamConnection, reject_response};
 use crate::balance::RetryPermit;

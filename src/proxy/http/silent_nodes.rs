@@ -12,6 +12,9 @@
 //!
 //! A node may also pass its health check and still respond to no client. Once several requests in a row wait there, one
 //! of them is sent to another node. If that node responds, the others follow: see [`crate::balance::HangEvidence`].
+//!
+//! Sessions stay at a suspected node until it has failed a health check. A node that was removed from the catalog or
+//! from DNS is not checked any more, so its active requests stay there.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};

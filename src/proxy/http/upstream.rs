@@ -20,12 +20,12 @@ use super::client_connection::ClientConnection;
 use super::exchange::{Exchange, UpstreamRequest};
 use super::hang_probe::probe_hanging_node;
 use super::hedging::HedgedRequests;
-use super::local_reply::StatusReply;
 use super::message::ResponseHead;
 use super::pick_inputs::PickInputs;
 use super::reply::Reply;
 use super::retry::AttemptError;
 use super::send::{self, SendResult};
+use super::status_reply::StatusReply;
 use super::upstream_connection::UpstreamConnection;
 use crate::client_disconnect::run_until_disconnect;
 use crate::connect::{ConnectionNeeds, reuse_or_connect};
@@ -227,5 +227,6 @@ fn reply_for_pick_error(no_node: NoNodeError) -> StatusReply {
         NoNodeError::Unusable | NoNodeError::NoPrimary => StatusReply::NO_NODE,
         NoNodeError::QueueFull | NoNodeError::QueueTimeout => StatusReply::FULL,
         NoNodeError::OverCapacity => StatusReply::OVER_CAPACITY,
+        NoNodeError::Waking => StatusReply::WAKING,
     }
 }

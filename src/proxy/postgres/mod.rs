@@ -6,6 +6,10 @@
 //! names no server, so every server gets it to which the session may have gone, and the others ignore it. Evenkeel
 //! stores no keys: it cannot read those of encrypted sessions, and would have to request those of other sessions from
 //! the other peers.
+//!
+//! Limits of routes do not apply to cancel requests. If the listener has a `role` or the pool has a `postgres` check,
+//! they also pass while all nodes have `max_connections`. A server to which a host name no longer leads gets them only
+//! from the peers that still have a connection to it.
 
 mod cancel;
 mod encryption;

@@ -33,7 +33,8 @@ section! {
     struct TlsKeys {
         /// A certificate of the listener. Can also be written as `certificates = [{ certificate_file = "...", key_file
         /// = "..." }]`, or without the list if there is only one. A client gets the first certificate for the requested
-        /// name whose key type it supports. Exact names take precedence over wildcards.
+        /// name whose key type it supports. Exact names take precedence over wildcards. A listener without any, `tls =
+        /// {}`, uses those in `[[certificate]]` of the catalog.
         certificates: Vec<Certificate> = list_or_one(CERTIFICATES_PER_LISTENER_MAX, read_certificate)
             .map(|files| files.into_iter().flatten().collect())
             .at_most(CERTIFICATES_PER_LISTENER_MAX),
@@ -77,11 +78,9 @@ impl ListenerTls {
     /// Reads the section with its files. `protocols` are the names for ALPN.
     pub fn read(s: &mut SectionReader<'_>, protocols: &[&str]) -> Option<Self> {
         let TlsKeys { certificates, default, min_version, handshake_timeout, client_certificates } = TlsKeys::read(s)?;
-        if certificates.is_empty() {
-            let hint = "write certificates = { certificate_file = \"shop.pem\", key_file = \"shop.key\" }";
-            return s.reject("certificates", "it is missing", hint);
+        if let Some(name) = default.as_ref().filter(|_| !certificates.is_empty()) {
+            check_default(s, &certificates, name)?;
         }
-        let default = default.map_or(Some(Vec::new()), |name| find_default(s, &certificates, &name))?;
         let protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
         let settings =
             TlsServerSettings { certificates, default, min_version, clients: client_certificates, protocols };
@@ -92,12 +91,11 @@ impl ListenerTls {
     }
 }
 
-/// Returns the indexes of the certificates for the host name `name`; `None` if there is none, which is reported.
-fn find_default(s: &mut SectionReader<'_>, certificates: &[Certificate], name: &str) -> Option<Vec<usize>> {
+/// Reports an error and returns `None` if no certificate has the host name `name`.
+fn check_default(s: &mut SectionReader<'_>, certificates: &[Certificate], name: &str) -> Option<()> {
     /// Maximum number of host names in the error message.
     const NAMED_MAX: usize = 20;
-    let found: Vec<usize> = (0..certificates.len()).filter(|at| certificates[*at].lists_name(name)).collect();
-    if found.is_empty() {
+    if !certificates.iter().any(|certificate| certificate.lists_name(name)) {
         let names: Vec<String> = certificates.iter().flat_map(Certificate::names).take(NAMED_MAX).map(quote).collect();
         let mut fault =
             s.fault("default", "no certificate of this listener has this name").with_allowed(names.join(", "));
@@ -105,7 +103,7 @@ fn find_default(s: &mut SectionReader<'_>, certificates: &[Certificate], name: &
         s.report(fault);
         return None;
     }
-    Some(found)
+    Some(())
 }
 
 fn read_certificate(s: &mut SectionReader<'_>) -> Option<Vec<Certificate>> {

@@ -65,7 +65,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::link::{ClusterKey, KeyRing};
+    use crate::keys::{ClusterKey, KeyRing};
 
     fn new_key() -> ClusterKey {
         ClusterKey::generate().unwrap()

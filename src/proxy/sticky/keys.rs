@@ -7,7 +7,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use aws_lc_rs::hmac;
 
-use crate::link::KeyRing;
+use crate::keys::KeyRing;
 
 /// The keys that sign and verify session cookies. The first one signs, and all verify. They correspond to the cluster
 /// keys, and are rotated with them in the same three steps.

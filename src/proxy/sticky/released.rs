@@ -2,7 +2,7 @@
 
 use super::CookieKeys;
 use super::cookie::{sign_cookie, verify_cookie};
-use crate::link::KeyRing;
+use crate::keys::KeyRing;
 use crate::model::{NodeId, PoolName};
 use evenkeel_testing::{Sample, check};
 

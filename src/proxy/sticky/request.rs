@@ -1,4 +1,7 @@
 //! Reads the session of a request, and sets the cookie of its response.
+//!
+//! A response that sets the cookie also gets `Cache-Control: private`, so that no shared cache gives the cookie of one
+//! client to others.
 
 use std::io::Write;
 use std::net::IpAddr;

@@ -50,7 +50,7 @@ async fn connect_to_pool(
     pick_request: &PickRequest<'_>,
 ) -> Option<(PickedNode, NodeConnection)> {
     let mut attempts = Attempts::default();
-    let mut picked = pick_or_wait(worker, listener, pick_request, attempts.nodes()).await.ok()?;
+    let mut picked = pick_or_wait(worker, listener, pick_request, attempts.nodes(), || false).await.ok()?;
     loop {
         let node = picked.node();
         increment(&node.live.counts.connections);
@@ -76,7 +76,7 @@ async fn connect_to_pool(
         }
         // Other requests may need the slot while this connection waits for another one.
         drop(picked);
-        picked = pick_or_wait(worker, listener, pick_request, attempts.nodes()).await.ok()?;
+        picked = pick_or_wait(worker, listener, pick_request, attempts.nodes(), || false).await.ok()?;
         if attempts.decide_and_count_retry(&picked, failure, pick_request, sys::now()) == RetryDecision::No {
             return None;
         }

@@ -12,6 +12,7 @@ mod export;
 #[path = "not_built.rs"]
 mod export;
 mod request_trace;
+mod settings;
 mod span;
 
 use std::io;
@@ -19,53 +20,12 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Instant;
 
-use evenkeel_core::settings::{Choice, SettingType, Text, ValueError, parse_text, quote, section};
-
-use super::access_log::{AccessLogRecord, SamplingRate};
+use super::access_log::AccessLogRecord;
 use crate::model::{Member, NodeAddress};
 use export::TraceExporter;
 
 pub(crate) use request_trace::RequestTrace;
-
-const COLLECTOR: Text<NodeAddress> =
-    Text::new("\"http://host:port\" or \"https://host[:port]\"", parse_collector, quote);
-
-const FOLLOW: Choice<SamplingAuthority> =
-    Choice::new(&[("proxies", SamplingAuthority::Proxies), ("everybody", SamplingAuthority::Everybody)]);
-
-fn parse_collector(text: &str) -> Result<NodeAddress, ValueError> {
-    if !cfg!(feature = "otlp") {
-        return Err(ValueError::new("this build of evenkeel does not support traces")
-            .with_hint("build it with the Cargo feature `otlp`"));
-    }
-    parse_text(text)
-}
-
-section! {
-    /// Trace settings.
-    #[derive(Clone, Debug, PartialEq)]
-    pub struct Settings {
-        /// Address of the collector, usually with port 4317. If the collector is not available, requests are not
-        /// affected; the spans are dropped and counted.
-        to: NodeAddress = COLLECTOR.optional("no traces").then(|to, _| to),
-        /// Share of requests that are recorded, chosen at random. It does not apply to requests for which a
-        /// `traceparent` header decides, see `follow`.
-        sample: SamplingRate = SamplingRate::SETTING.default(1).only_with_keys("`to`", &["to"]),
-        /// Whose `traceparent` header decides whether a request is recorded: only that of `trusted_proxies` of the
-        /// listener, or that of everybody.
-        follow: SamplingAuthority = FOLLOW.default_value(SamplingAuthority::default()).only_with_keys("`to`", &["to"]),
-    }
-}
-
-/// The senders of requests that may decide whether their requests are recorded in traces.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub enum SamplingAuthority {
-    /// Only trusted proxies may decide.
-    #[default]
-    Proxies,
-    /// All senders may decide: any client can have all of its requests recorded.
-    Everybody,
-}
+pub use settings::{SamplingAuthority, Settings};
 
 /// Counters of the trace spans for the collector.
 #[derive(Debug, Default)]

@@ -167,6 +167,7 @@ impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         self.listener.counts.connections_open.fetch_sub(1, Relaxed);
         self.worker.connections.set(self.worker.connections.get() - 1);
+        self.worker.connection_tasks.remove_current();
         self.worker.connection_ended.notify_one();
     }
 }
@@ -186,7 +187,8 @@ fn serve_connection(worker: &Rc<Worker>, listener: &Arc<OpenListener>, stream: T
         _ => return increment(&listener.counts.connections_refused),
     }
     listen::set_client_socket_options(&stream);
-    spawn_local(async move {
+    let local = worker.shared.moved_addresses.as_ref().and_then(|_| stream.local_addr().ok());
+    let task = spawn_local(async move {
         let ConnectionGuard { worker, listener, .. } = &guard;
         let _registration = worker.register_task().await;
         let stream = match &listener.settings().tls {
@@ -202,4 +204,7 @@ fn serve_connection(worker: &Rc<Worker>, listener: &Arc<OpenListener>, stream: T
             Protocol::Tcp(settings) => tcp::serve(worker, listener, settings, stream, client).await,
         }
     });
+    if let Some(local) = local {
+        worker.connection_tasks.add(local.ip(), task.abort_handle());
+    }
 }

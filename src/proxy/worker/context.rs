@@ -1,5 +1,6 @@
 //! The data that a peer passes to its workers.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use tokio::sync::{mpsc, watch};
@@ -11,7 +12,7 @@ use crate::rate_limit::Limiter;
 use crate::request_limits::ProcessConnectionLimit;
 use crate::settings::Settings;
 use crate::sticky::CookieKeysCell;
-use crate::tls::NodeTlsCell;
+use crate::tls::{NodeTlsCell, SharedTls};
 use crate::traces::Tracer;
 use crate::view::ViewCell;
 
@@ -26,6 +27,8 @@ pub struct WorkerContext {
     pub view: ViewCell,
     /// The TLS configurations for nodes.
     pub tls: NodeTlsCell,
+    /// Ordered certificates, answers to challenges, and keys for session tickets.
+    pub shared_tls: SharedTls,
     /// The keys that sign session cookies.
     pub cookie_keys: CookieKeysCell,
     /// The locations of IP addresses.
@@ -36,6 +39,8 @@ pub struct WorkerContext {
     pub suspects: mpsc::Sender<TrafficFailure>,
     /// The phase of the peer: starting, serving, or a step of its shutdown.
     pub phase: watch::Receiver<TrafficPhase>,
+    /// The floating addresses that another peer has just taken; `None`: this peer has no floating addresses.
+    pub moved_addresses: Option<watch::Receiver<Vec<IpAddr>>>,
     /// The counters of rate and concurrency limits.
     pub limiter: Arc<Limiter>,
     /// The limit of client connections of the process.
@@ -54,6 +59,9 @@ pub enum TrafficPhase {
     Starting,
     /// The peer serves traffic.
     Serving,
+    /// The peer serves traffic, but closes connections after their requests, because a floating address is about to
+    /// move.
+    Vacating,
     /// The peer serves traffic with the last state of the nodes that it knows, until another process accepts
     /// connections in its place. The workers go on without their actors.
     HandingOver,

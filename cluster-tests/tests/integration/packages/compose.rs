@@ -1,5 +1,6 @@
-//! Tests of the file for Docker Compose.
+//! Tests of the file for Docker Compose, and of the dashboard in containers.
 
+use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,7 +12,7 @@ use std::time::Duration;
 use cluster_tests::docker::Engine;
 use cluster_tests::raw::get_once;
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_for, wait_until};
-use cluster_tests::{need, ports};
+use cluster_tests::{need, ports, report};
 use serde_json::Value;
 
 use super::{Cleanup, SOURCE, own_name, package, peer_states};
@@ -24,6 +25,7 @@ struct Compose {
     program: PathBuf,
     /// Ports at which the peers accept requests.
     ports: [u16; 3],
+    dashboard_port: u16,
     project: String,
     image: String,
 }
@@ -33,6 +35,7 @@ impl Compose {
         let mut command = Command::new(&self.program);
         command.current_dir(Path::new(SOURCE).join("deploy/container")).env("EVENKEEL_IMAGE", &self.image);
         command.envs((1..).zip(self.ports).map(|(peer, port)| (format!("EVENKEEL_PORT_{peer}"), port.to_string())));
+        command.env("EVENKEEL_DASHBOARD_PORT", self.dashboard_port.to_string());
         command.args(["--file", "compose.yaml", "--project-name", &self.project]).args(arguments);
         command
     }
@@ -42,6 +45,20 @@ impl Compose {
         let output = self.command(arguments).output().expect("docker-compose runs");
         assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
+    /// Runs `evenkeel` in the container of a peer, until it succeeds: it fails while the peer starts.
+    #[track_caller]
+    fn evenkeel(&self, peer: &str, arguments: &[&str]) -> String {
+        let mut command = self.command(&[&["exec", "-T", peer, "evenkeel"], arguments].concat());
+        let (output, _) = wait_for(&format!("{arguments:?} to succeed at {peer}"), WAIT_TIMEOUT, || {
+            let output = command.output().expect("docker-compose runs");
+            if !output.status.success() {
+                report::line(&String::from_utf8_lossy(&output.stderr));
+            }
+            output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+        });
+        output
     }
 }
 
@@ -137,9 +154,9 @@ fn a_compose_cluster_serves_while_a_peer_and_a_node_are_killed() {
     cleanup.images.push(image.clone());
     package(&["--tag", &image, "image"]);
     let ports = [(); 3].map(|()| ports::free().port());
-    let compose = Compose { program, ports, project: own_name("project"), image };
+    let compose = Compose { program, ports, dashboard_port: ports::free().port(), project: own_name("project"), image };
     compose.run(&["up", "--detach"]);
-    let peers_at = |peer: &str| peer_states(&compose.run(&["exec", "-T", peer, "evenkeel", "peers", "--json"]));
+    let peers_at = |peer: &str| peer_states(&compose.evenkeel(peer, &["peers", "--json"]));
     let states = |states: [&str; 3]| -> Vec<(String, String)> {
         (1..).zip(states).map(|(number, state)| (format!("peer-{number}"), state.to_owned())).collect()
     };
@@ -151,6 +168,8 @@ fn a_compose_cluster_serves_while_a_peer_and_a_node_are_killed() {
     for port in ports {
         wait_until("a response from a node", || is_answered(port));
     }
+    let peer = compose.run(&["ps", "--quiet", "peer-1"]);
+    expect_dashboard(&engine, &format!("{}:/keys", peer.trim()), compose.dashboard_port);
 
     // Requests go on before, during and after each kill.
     let clients = Clients::start(ports);
@@ -172,22 +191,59 @@ fn a_compose_cluster_serves_while_a_peer_and_a_node_are_killed() {
     wait_for("the killed peer to be back", WAIT_TIMEOUT, || (peers_at("peer-1") == states(["alive"; 3])).then_some(()));
     // The peers share a volume, but each has its own socket for commands.
     for peer in ["peer-1", "peer-2", "peer-3"] {
-        let cluster = compose.run(&["exec", "-T", peer, "evenkeel", "api", "/api/v1/cluster"]);
+        let cluster = compose.evenkeel(peer, &["api", "/api/v1/cluster"]);
         let cluster: Value = serde_json::from_str(&cluster).expect("JSON");
         assert_eq!(cluster["peer"], peer);
     }
     replace_containers(&engine, &compose);
 }
 
+#[test]
+fn the_dashboard_of_a_container_can_be_opened() {
+    let Some(engine) = Engine::here() else { return };
+    let (name, port) = (own_name("dashboard"), ports::free().port());
+    let mut cleanup = Cleanup::new(&engine);
+    cleanup.images.push(name.clone());
+    package(&["--tag", &name, "image"]);
+    // The volume of this container holds the files, and is removed with it.
+    let setup = format!("{name}-setup");
+    cleanup.containers.extend([name.clone(), setup.clone()]);
+    let lines = engine.run(["run", "--name", &setup, &name, "dashboard-setup", "/var/lib/evenkeel/api"]);
+    let folder = tempfile::tempdir().unwrap();
+    let (file, defaults) =
+        (folder.path().join("evenkeel.toml"), Path::new(SOURCE).join("deploy/container/evenkeel.toml"));
+    fs::write(&file, fs::read_to_string(defaults).unwrap() + &lines).unwrap();
+    let (publish, volume) =
+        (format!("127.0.0.1:{port}:8080"), format!("{}:/etc/evenkeel/evenkeel.toml:ro", file.display()));
+    cleanup.start(&name, &["--publish", &publish, "--volumes-from", &setup, "--volume", &volume, &name]);
+    expect_dashboard(&engine, &format!("{name}:/var/lib/evenkeel/api"), port);
+}
+
+/// Asserts that the dashboard at a port needs a login, and accepts the password in this folder of a container.
+fn expect_dashboard(engine: &Engine, files: &str, port: u16) {
+    let Some(curl) = need::program("curl") else { return };
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    for name in ["admin.password", "api.pem"] {
+        engine.run(["cp", &format!("{files}/{name}"), folder.path().to_str().expect("a temporary folder")]);
+    }
+    let password = fs::read_to_string(folder.path().join("admin.password")).expect("the password was copied");
+    let page = |login: &[&str]| {
+        let mut command = Command::new(&curl);
+        command.args(["--silent", "--location", "--max-time", "10", "--cacert", "api.pem"]).args(login);
+        let output = command.arg(format!("https://localhost:{port}/ui/")).current_dir(folder.path()).output();
+        String::from_utf8_lossy(&output.expect("curl runs").stdout).into_owned()
+    };
+    wait_until("the login page", || page(&[]).contains("Log in to Evenkeel"));
+    let overview = page(&["--user", &format!("admin:{}", password.trim())]);
+    assert!(overview.contains("admin (admin)"), "{overview}");
+}
+
 /// Asserts that Docker starts the containers again with the machine, and that new containers keep a change.
 fn replace_containers(engine: &Engine, compose: &Compose) {
     let peer = compose.run(&["ps", "--quiet", "peer-1"]);
     assert_eq!(engine.inspect(peer.trim())["HostConfig"]["RestartPolicy"]["Name"], "unless-stopped");
-    compose.run(&["exec", "-T", "peer-1", "evenkeel", "drain", "node-3"]);
+    compose.evenkeel("peer-1", &["drain", "node-3"]);
     compose.run(&["down"]);
     compose.run(&["up", "--detach"]);
-    // The command fails until the new peer has started.
-    let nodes =
-        || compose.command(&["exec", "-T", "peer-1", "evenkeel", "nodes"]).output().expect("docker-compose runs");
-    wait_until("the restored drain", || String::from_utf8_lossy(&nodes().stdout).contains("draining"));
+    wait_until("the restored drain", || compose.evenkeel("peer-1", &["nodes"]).contains("draining"));
 }

@@ -14,8 +14,20 @@ use super::{Cleanup, own_name, package};
 /// An image of Debian with systemd, which `.ci/run` makes.
 const DEBIAN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/debian.tar");
 
+/// The response of a new installation.
+const NO_POOL: &str = "no upstream server is available";
+
 /// The device that VPN programs use to get packets.
 const TUN: &str = "/dev/net/tun";
+
+/// The catalog of a peer that follows its settings file.
+const OWN_CATALOG: &str = r#"
+[[pool]]
+name = "web"
+[[route]]
+name = "welcome"
+then = { answer = { body = "It is mine" } }
+"#;
 
 /// Settings for documented features of the service: static files, a command, and the API at a socket.
 const MORE_SETTINGS: &str = r#"
@@ -148,6 +160,22 @@ impl<'e> Machine<'e> {
         wait_for(&format!("{text:?} at {path}"), WAIT_TIMEOUT, || self.page(path).contains(text).then_some(()));
     }
 
+    /// Waits until the peer has started. `systemctl restart` returns earlier, and a starting peer rejects a restart.
+    #[track_caller]
+    fn wait_started(&self) {
+        let status = "evenkeel api --api unix:/run/evenkeel/api.sock /api/v1/restart 2>/dev/null || echo null";
+        wait_until("the start of the peer", || {
+            serde_json::from_str::<Value>(&self.sh(status)).is_ok_and(|status| status["restarting"] == false)
+        });
+    }
+
+    /// Changes the default settings to a file that has the catalog too.
+    #[track_caller]
+    fn use_one_file(&self) {
+        self.sh(&format!("cat >> /etc/evenkeel/evenkeel.toml <<'END'{OWN_CATALOG}END"));
+        self.sh("sed -i /^follow_file/d /etc/evenkeel/evenkeel.toml; systemctl restart evenkeel");
+    }
+
     /// Starts another server with these options of `systemd-socket-activate`, and waits until it has its port.
     #[track_caller]
     fn start_other_server(&self, options: &str, port: u16) {
@@ -175,8 +203,7 @@ impl<'e> Machine<'e> {
     #[track_caller]
     fn make_new_package(&self) {
         self.sh("cd /root; dpkg-deb --raw-extract evenkeel.deb new; sed -i 's/^Version: .*/&.1/' new/DEBIAN/control");
-        self.sh("sed -i 's/Evenkeel runs/The new default/' /root/new/usr/share/evenkeel/evenkeel.toml");
-        self.sh("grep -q 'The new default' /root/new/usr/share/evenkeel/evenkeel.toml");
+        self.sh("echo '# The new default' >> /root/new/usr/share/evenkeel/evenkeel.toml");
         self.sh("cd /root; dpkg-deb -Znone --build new new.deb");
     }
 }
@@ -198,9 +225,15 @@ fn the_package_can_be_installed_upgraded_and_removed() {
     sh("evenkeel peers; man_page=$(zcat /usr/share/man/man1/evenkeel-drain.1.gz); test -n \"$man_page\"");
     assert_eq!(sh(LIST_MISSING_PAGES), "");
 
+    // The catalog that was applied stays after a restart. The API of the peer stands in for a node.
+    sh("sed -i s/:3000/:8080/ /etc/evenkeel/catalog.toml; evenkeel apply --yes /etc/evenkeel/catalog.toml");
+    sh("systemctl restart evenkeel");
+    machine.wait_page("/api/openapi.json", "openapi");
     // A reload applies changed settings.
-    sh("sed -i 's/Evenkeel runs/It is mine/' /etc/evenkeel/evenkeel.toml; systemctl reload evenkeel");
+    machine.use_one_file();
     machine.wait_page("/", "It is mine");
+    sh("sed -i 's/It is mine/It is new/' /etc/evenkeel/evenkeel.toml; systemctl reload evenkeel");
+    machine.wait_page("/", "It is new");
     use_documented_features(&machine);
     widen_an_address(&machine);
 
@@ -244,16 +277,19 @@ fn the_package_can_be_installed_upgraded_and_removed() {
 
     // As with Debian's conffiles, an upgrade replaces unchanged settings and does not restore deleted ones.
     sh("dpkg --install /root/evenkeel.deb");
-    machine.wait_page("/", "Evenkeel runs");
-    sh("dpkg --install /root/new.deb");
-    machine.wait_page("/", "The new default");
+    machine.wait_page("/", NO_POOL);
+    sh("dpkg --install /root/new.deb; grep -q 'The new default' /etc/evenkeel/evenkeel.toml");
     assert_eq!(sh("stat --format '%a %U %G' /etc/evenkeel/evenkeel.toml"), "640 root evenkeel\n");
+    // Defaults that have the catalog stay, so that the peer still follows its file.
+    let files = "/etc/evenkeel/evenkeel.toml /usr/share/evenkeel/evenkeel.toml";
+    sh(&format!("sed -i '/^follow_file/d; $a [[pool]]\\nname = \"web\"' {files}; cmp {files}"));
+    sh("dpkg --install /root/new.deb; ! grep -q '^follow_file' /etc/evenkeel/evenkeel.toml");
     sh("rm /etc/evenkeel/evenkeel.toml; dpkg --install /root/new.deb; test ! -e /etc/evenkeel/evenkeel.toml");
 
     // The package is damaged, so dpkg fails while it unpacks the files.
     sh("cd /root; head --bytes=1000000 new.deb > damaged.deb; ! dpkg --install damaged.deb");
-    sh("dpkg --purge evenkeel; dpkg --install /root/new.deb");
-    machine.wait_page("/", "The new default");
+    sh("dpkg --purge evenkeel; dpkg --install /root/new.deb; grep -q 'The new default' /etc/evenkeel/evenkeel.toml");
+    machine.wait_page("/", NO_POOL);
 }
 
 /// Asserts that the package can be installed while other servers use its ports, and that the output names the port and
@@ -263,7 +299,7 @@ fn install_beside_other_servers(machine: &Machine<'_>) {
         machine.start_other_server(&format!("--listen={listen}"), port);
         let output = machine.sh("dpkg --install /root/evenkeel.deb 2>&1");
         machine.sh("systemctl stop other; systemctl reset-failed evenkeel || true; systemctl restart evenkeel");
-        machine.wait_page("/", "Evenkeel runs");
+        machine.wait_page("/", NO_POOL);
         output
     };
     let output = install("127.0.0.1:8080", 8_080);
@@ -300,6 +336,7 @@ fn restart_after_a_restart_in_place(machine: &Machine<'_>) {
     // Each download lasts for 5 s.
     let download = "curl --silent --fail --limit-rate 20M --output /dev/null http://127.0.0.1/site/large";
     let restart = "evenkeel restart --api unix:/run/evenkeel/api.sock >/dev/null";
+    machine.wait_started();
     machine.sh(&format!(
         "date +%s >/root/began; {download} & old=$!; sleep 1; {restart}; {download} & new=$!; sleep 1; \
             systemctl restart evenkeel; wait $old; wait $new"
@@ -310,6 +347,7 @@ fn restart_after_a_restart_in_place(machine: &Machine<'_>) {
         "{journal}"
     );
 
+    machine.wait_started();
     machine.sh(&format!("{restart}; systemctl kill --kill-who=main --signal=KILL evenkeel"));
     machine.wait_page("/site/page.txt", "hello");
     machine.sh("systemctl is-active evenkeel");
@@ -341,7 +379,7 @@ fn widen_an_address(machine: &Machine<'_>) {
 }
 
 #[test]
-fn each_drop_in_gives_drivers_the_permission_that_they_need() {
+fn each_drop_in_gives_the_permission_that_it_is_for() {
     let Some(engine) = Engine::here() else { return };
     if !Path::new(TUN).exists() {
         need::missing(&format!("there is no {TUN}, which modprobe tun makes"));
@@ -352,6 +390,7 @@ fn each_drop_in_gives_drivers_the_permission_that_they_need() {
     let Some(machine) = Machine::start(&mut cleanup, "drop-ins", &options) else { return };
     let sh = |script: &str| machine.sh(script);
     sh("dpkg --install /root/evenkeel.deb");
+    machine.use_one_file();
     sh(&format!("cat >> /etc/evenkeel/evenkeel.toml <<'END'{DRIVER_SETTINGS}END"));
     // Outside of containers, udev lets every user open the device.
     sh(&format!("chmod 666 {TUN}; mkdir /srv/vpn; chown evenkeel /srv/vpn"));
@@ -376,6 +415,25 @@ fn each_drop_in_gives_drivers_the_permission_that_they_need() {
         let attempt = move_node(&machine);
         assert_eq!(attempt["outcome"], "done", "with {drop_in}: {attempt}");
     }
+    use_a_floating_address(&machine);
+}
+
+/// Asserts that the service can hold a floating address only with its drop-in, and keeps it when it restarts.
+fn use_a_floating_address(machine: &Machine<'_>) {
+    machine.sh("ip link add near type veth peer name far; ip address add 10.77.8.1/24 dev near");
+    machine.sh("ip link set near up; ip link set far up; rm -r /etc/systemd/system/evenkeel.service.d");
+    machine.sh("printf '[[address]]\\naddress = \"10.77.8.10/24\"\\n' >> /etc/evenkeel/evenkeel.toml");
+    let restart = "systemctl daemon-reload; systemctl restart evenkeel";
+    machine.sh(restart);
+    let drop_in = "/usr/share/doc/evenkeel/examples/addresses.conf";
+    wait_until("the hint", || machine.sh("journalctl --quiet --unit evenkeel").contains(drop_in));
+    machine.sh(&format!("install -D -m 644 -t /etc/systemd/system/evenkeel.service.d {drop_in}; {restart}"));
+    let has_address = || machine.sh("ip address show near").contains("10.77.8.10/32");
+    wait_until("the address", has_address);
+    machine
+        .sh("until evenkeel restart; do sleep 1; done; sleep 3; curl --silent --fail --max-time 5 http://10.77.8.10/");
+    machine.sh("systemctl stop evenkeel");
+    wait_until("the address to expire", || !has_address());
 }
 
 /// Has the driver move the node to its other server, and returns the attempt when it has finished.

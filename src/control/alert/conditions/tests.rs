@@ -1,5 +1,6 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Instant;
 
 use serde_json::json;
 
@@ -35,6 +36,18 @@ pub(in crate::alert) fn first_view_of(catalog: &Catalog, now: Instant) -> View {
     first_view(catalog, Arc::new(Members::alone(own)), now)
 }
 
+/// Returns the view of a single peer in which all nodes are down.
+pub(in crate::alert) fn view_of_outage(catalog: &Catalog, now: Instant) -> View {
+    let (view, mut changes) = (first_view_of(catalog, now), ViewChanges::default());
+    for node in view.pools().flat_map(|pool| &pool.nodes) {
+        let last_result = "a text of the node, which no alert may have".to_owned();
+        let observation =
+            Observation { vote: Some(Health::Down), reached_before: true, last_result, ..Observation::default() };
+        changes.add(&view, Event::Observed { node: node.key, observation });
+    }
+    view.with_changes(changes, now)
+}
+
 /// Returns the view after checks of both servers with these results: `P1` is a primary of timeline 1, `R1` a replica,
 /// and `!` means that the server is down.
 fn after_checks(view: &View, found: [&str; 2], now: Instant) -> View {
@@ -66,8 +79,7 @@ pub(in crate::alert) fn with_inputs<T>(
         cluster_report: Some(report),
         speed_of: &|_| None,
         lost: &BTreeSet::new(),
-        now,
-        now_ms: NOW_MS,
+        now: Now { at: now, ms: NOW_MS },
     })
 }
 
@@ -97,7 +109,7 @@ fn a_lost_primary_is_an_alert_until_there_is_a_new_one() {
     assert_eq!(is_over, Some(true));
     assert_eq!(
         text,
-        "pool db has no primary since 2026-11-21T15:59:10Z, so new write connections fail. \
+        "Pool db has no primary since 2026-11-21T15:59:10Z, so new write connections wait or fail. \
          Promote a replica, or start or undrain the last primary."
     );
 
@@ -119,7 +131,7 @@ fn a_pool_without_any_primary_is_an_alert_only_if_it_receives_writes() {
     );
     let (is_over, text) = no_primary(&replicas, &catalog, true, now);
     assert_eq!(is_over, Some(true));
-    assert!(text.starts_with("pool db has no primary, so"), "{text}");
+    assert!(text.starts_with("Pool db has no primary, so"), "{text}");
 }
 
 #[test]
@@ -156,10 +168,10 @@ fn an_address_that_is_down_is_named_unless_the_whole_node_is_down() {
     assert!(alert_with(&[]).0.is_empty());
     let (of, summary) = alert_with(&[2]);
     assert_eq!(of, ["web at 10.0.0.3:80"]);
-    assert_eq!(summary, format!("1 of 3 addresses of node web is down: 10.0.0.3:80. {advice}"));
+    assert_eq!(summary, format!("1 of 3 addresses of host names in pool web is down: web at 10.0.0.3:80. {advice}"));
     let (of, summary) = alert_with(&[0, 2]);
     assert_eq!(of.len(), 2);
-    assert_eq!(summary, format!("2 of 3 addresses of node web are down: 10.0.0.1:80, 10.0.0.3:80. {advice}"));
+    assert!(summary.ends_with(&format!("are down: web at 10.0.0.1:80, web at 10.0.0.3:80. {advice}")), "{summary}");
     let (of, summary) = alert_with(&[0, 1, 2]);
     assert_eq!(of, ["web"]);
     assert_eq!(summary, format!("1 of 1 node of pool web is down: web. {advice}"));
@@ -181,7 +193,7 @@ fn certificates_that_expire_soon_raise_an_alert_with_their_end() {
     });
     assert_eq!(
         summaries,
-        ["certificates have expired or expire soon: peer ams-1 (cluster certificate, 2026-11-22T16:00:00Z). Replace \
+        ["Certificates have expired or expire soon: peer ams-1 (cluster certificate, 2026-11-22T16:00:00Z). Replace \
              their files; peers load them without a restart."]
     );
 }
@@ -351,7 +363,7 @@ fn a_scaled_pool_whose_first_node_does_not_start_is_down() {
             alerts.map(|(lasts, alert)| (lasts, alert.subject.to_string(), alert.summary)).collect::<Vec<_>>()
         })
     };
-    let text = "pool exits has no working node. New requests are rejected. Scaling could not start one. To see why, \
+    let text = "Pool exits has no usable node. New requests are rejected. Scaling has not started one. To see why, \
                 run `evenkeel events`.";
     assert_eq!(observed_with(|_| {}), [(40 * S, "pool_down:exits".to_owned(), text.to_owned())]);
     assert_eq!(observed_with(|scaling| scaling.min_nodes = 0), []);

@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 
-use super::super::notification::{Notice, NoticeState, format_time};
-use super::MessageContext;
-use crate::alert::resend::ENDS_AFTER;
+use super::super::notification::{Notice, NoticeState};
+use super::common::{ENDS_AFTER, MessageContext};
+use crate::problems::format_time;
 
 pub(super) fn format_alerts(notices: &[Notice], context: MessageContext<'_>) -> Value {
     notices.iter().map(|notice| format_alert(notice, context)).collect()

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::super::notification::{Notice, NoticeState};
 use super::super::secret::Secret;
-use super::{MessageContext, alert_key, truncate};
+use super::common::{MessageContext, alert_key, truncate};
 
 /// Maximum length of a summary at PagerDuty, in characters.
 const SUMMARY_CHARS_MAX: usize = 1_024;

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::super::notification::Notice;
-use super::truncate;
+use super::common::truncate;
 
 /// Maximum length of the text of a block, in characters. Slack accepts 3,000 after escaping, and escaping makes at most
 /// five characters of one.

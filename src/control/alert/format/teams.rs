@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 
 use super::super::notification::{Notice, NoticeState};
-use super::truncate;
+use super::common::truncate;
 use crate::model::{AlertLevel, PoolName, RegionName};
 
 /// Maximum length of the text, in characters. Teams accepts messages of at most 28 KB.

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::super::notification::{Notice, NoticeState};
-use super::{MessageContext, alert_key};
+use super::common::{MessageContext, alert_key};
 use crate::settings::find_nearest;
 
 /// Maximum length of a template, in bytes.

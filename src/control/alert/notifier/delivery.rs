@@ -1,17 +1,15 @@
 //! Sends the notifications that are due, each to its receiver, and tries again if that fails.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::task::JoinSet;
-
 use super::senders::{DeliveryError, deliver_notice};
-use super::{AlertRunner, Arguments, committed_alerts};
+use super::{AlertEvent, AlertRunner, AlertStep};
 use crate::alert::notification::Notice;
 use crate::catalog::{AlertChange, ManagedAlert, ManagedAlerts};
+use crate::model::ReceiverName;
 use crate::model::bounds::PATIENT_QUESTIONS_PER_PEER_MAX;
-use crate::model::{PeerId, ReceiverName};
 use crate::sys;
 
 /// The first pause before a failed notification is retried, and the longest one.
@@ -28,7 +26,7 @@ const REMOTE_DELIVERIES_MAX: usize = PATIENT_QUESTIONS_PER_PEER_MAX / 2;
 
 /// A notification that one receiver still has to get.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(super) struct DueNotification {
+pub(in crate::alert) struct DueNotification {
     pub(super) name: String,
     pub(super) begun: u64,
     pub(super) cleared: bool,
@@ -56,22 +54,12 @@ impl RetryState {
     }
 }
 
-/// The notifications that are being sent.
-#[derive(Default)]
-pub(super) struct Deliveries {
-    pub(super) tasks: JoinSet<(DueNotification, Result<(), DeliveryError>)>,
-    /// The last peer that could not send a notification, by receiver. As long as there are notifications for the
-    /// receiver, the next try begins with the next peer.
-    failed_senders: BTreeMap<ReceiverName, PeerId>,
-}
-
 impl AlertRunner {
     /// Sends the notifications that are due, each to its receiver.
-    pub(super) fn send_due_notifications(&mut self) {
-        let now = sys::now();
-        let of_cluster =
-            if self.leader_tasks.is_some() { committed_alerts(&self.applied.borrow()) } else { ManagedAlerts::new() };
-        let (applied, now_ms) = (Arc::clone(&self.applied.borrow()), sys::wall_now_ms());
+    pub(super) fn send_due_notifications(&mut self, step: &mut AlertStep) {
+        let now = step.now;
+        let of_cluster = if self.leader_tasks.is_some() { self.committed.clone() } else { ManagedAlerts::new() };
+        let (applied, now_ms) = (Arc::clone(&self.applied), sys::wall_now_ms());
         self.contacted.retain(|(name, begun, _)| {
             let alerts = [&of_cluster, &self.own];
             alerts.iter().any(|alerts| alerts.get(name).is_some_and(|alert| alert.begun == *begun))
@@ -92,12 +80,12 @@ impl AlertRunner {
                     receiver: receiver.clone(),
                 };
                 let notice = || {
-                    let alert = self.arguments.handle.current.with_current_values(managed).alert;
+                    let alert = self.handle.current.with_current_values(managed).alert;
                     let mut begun = format!("{}-{}", managed.begun, managed.told_of);
                     if managed.updates > 0 {
                         begun += &format!("-{}", managed.updates);
                     }
-                    Notice::new(&alert, &begun, managed.at_ms, managed.cleared_ms, &self.arguments.own)
+                    Notice::new(&alert, &begun, managed.at_ms, managed.cleared_ms, &self.context.own.id)
                 };
                 let receivers =
                     managed.untold.iter().filter(move |receiver| is_sent_now(managed, receiver, notify, is_silenced));
@@ -106,7 +94,7 @@ impl AlertRunner {
             .filter(|(due, _)| !self.done.contains(due) && !self.on_their_way.contains(due))
             .collect();
         self.tries.retain(|tried, _| due.iter().any(|(due, _)| due == tried) || self.on_their_way.contains(tried));
-        self.deliveries.failed_senders.retain(|receiver, _| {
+        self.failed_senders.retain(|receiver, _| {
             due.iter().map(|(due, _)| due).chain(&self.on_their_way).any(|due| due.receiver == *receiver)
         });
         for (due, notice) in due {
@@ -116,10 +104,9 @@ impl AlertRunner {
             }
             let tries =
                 self.tries.entry(due.clone()).or_insert(RetryState { since: now, pause: PAUSE_MIN, again_at: now });
-            let failed_senders = &self.deliveries.failed_senders;
-            let is_sent_here = |receiver: &ReceiverName| {
-                self.arguments.handle.telling.has(receiver) && !failed_senders.contains_key(receiver)
-            };
+            let failed_senders = &self.failed_senders;
+            let is_sent_here =
+                |receiver: &ReceiverName| self.handle.telling.has(receiver) && !failed_senders.contains_key(receiver);
             if tries.again_at > now || !has_free_place(&self.on_their_way, &due.receiver, is_sent_here) {
                 continue;
             }
@@ -128,21 +115,19 @@ impl AlertRunner {
             }
             self.on_their_way.insert(due.clone());
             let failed = failed_senders.get(&due.receiver).cloned();
-            let Arguments { handle, link, .. } = &self.arguments;
-            let (handle, link) = (handle.clone(), link.clone());
-            self.deliveries.tasks.spawn(async move {
-                let result = deliver_notice(&handle, link.as_deref(), failed.as_ref(), &due.receiver, notice).await;
-                (due, result)
+            let handle = self.handle.clone();
+            step.spawn(async move {
+                let result = deliver_notice(&handle, failed.as_ref(), &due.receiver, notice).await;
+                AlertEvent::Delivered(due, result)
             });
         }
     }
 
-    pub(super) fn handle_send_result(&mut self, due: DueNotification, result: Result<(), DeliveryError>) {
+    pub(super) fn handle_send_result(&mut self, due: DueNotification, result: Result<(), DeliveryError>, now: Instant) {
         self.on_their_way.remove(&due);
         if let Err(DeliveryError::Failed { sender, .. }) = &result {
-            self.deliveries.failed_senders.insert(due.receiver.clone(), sender.clone());
+            self.failed_senders.insert(due.receiver.clone(), sender.clone());
         }
-        let now = sys::now();
         let DueNotification { name, receiver, .. } = &due;
         match (result.map_err(|error| error.to_string()), self.tries.get_mut(&due)) {
             (Ok(()), _) | (Err(_), None) => {

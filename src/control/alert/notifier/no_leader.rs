@@ -1,18 +1,17 @@
 //! The alert about a missing leader. A remaining peer raises and ends it by itself, because only a leader can commit
 //! alerts.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::AlertRunner;
 use super::delivery::possibly_notified;
-use crate::alert::summary::{join_names, summarize_end};
+use crate::alert::summary::summarize_end;
 use crate::catalog::{AppliedCatalog, ManagedAlert};
-use crate::election::ElectionStatus;
 use crate::gossip::leader_known_elsewhere;
-use crate::model::{Alert, AlertCondition, AlertSubject, Electors, PeerId, ReceiverName};
-use crate::report::format_count;
+use crate::model::{Alert, AlertCondition, AlertSubject, ReceiverName};
+use crate::problems::{Now, no_leader};
+use crate::state::State;
 use crate::sys;
 
 /// The time without a leader after which that is an alert. Elections take less.
@@ -20,24 +19,19 @@ const LEADERLESS_AFTER: Duration = Duration::from_secs(15);
 
 impl AlertRunner {
     /// Raises an alert when there is no leader for long, and ends it later. Of the peers that are left, the one with
-    /// the lowest id does so. The alert is not in the catalog: `peer/saved_alerts.rs` saves it for the next start.
-    pub(super) fn update_no_leader_alert(&mut self) {
-        let name = AlertCondition::NoLeader.name();
-        let (now, now_ms) = (sys::now(), sys::wall_now_ms());
-        let status = Arc::clone(&self.status.borrow());
+    /// the lowest id does so. The alert is not in the catalog: it is saved for the next start.
+    pub(super) fn update_no_leader_alert(&mut self, state: &State, now: Instant) {
+        let (name, now_ms) = (AlertCondition::NoLeader.name(), sys::wall_now_ms());
         // Perhaps only the path between this peer and the leader is broken.
-        let is_led = status.leader(&self.arguments.own).is_some()
-            || self.arguments.peers.as_ref().is_some_and(|peers| leader_known_elsewhere(&peers.borrow()).is_some());
+        let is_led = state.leader().or(leader_known_elsewhere(&state.peers)).is_some();
         if is_led {
             self.led_at = now;
         }
-        let view = self.arguments.handle.view.load();
-        let is_responsible = view.members().iter().map(|member| &member.id).min() == Some(&self.arguments.own);
-        let had_one = self.applied.borrow().revision().is_some();
+        let is_responsible = state.members.iter().map(|member| &member.id).min() == Some(&self.context.own.id);
+        let had_one = state.applied.revision().is_some();
         let lasts = now.saturating_duration_since(self.led_at) >= LEADERLESS_AFTER;
         let before = self.own.clone();
-        let notify = || self.applied.borrow().catalog.alerts(None).notify.clone();
-        let lost = self.lost_peers();
+        let notify = || state.applied.catalog.alerts(None).notify.clone();
         for due in &self.done {
             let is_that =
                 |alert: &&mut ManagedAlert| alert.begun == due.begun && alert.cleared_ms.is_some() == due.cleared;
@@ -49,19 +43,19 @@ impl AlertRunner {
             Some(alert) if is_led => {
                 let receivers = possibly_notified(&self.contacted, name, alert);
                 alert.record_notified(&receivers);
-                end_alert(alert, &self.applied.borrow(), now_ms);
+                end_alert(alert, &state.applied, now_ms);
             }
             // More peers may be unreachable now.
-            Some(alert) => alert.alert = no_leader_alert(&status, &lost),
+            Some(alert) => alert.alert = no_leader_alert(state, now),
             None if !is_led && had_one && lasts && is_responsible => {
-                let begun = begin_alert(&no_leader_alert(&status, &lost), self.own.get(name), &notify(), now_ms);
+                let begun = begin_alert(&no_leader_alert(state, now), self.own.get(name), &notify(), now_ms);
                 self.own.extend(begun.map(|alert| (name.to_owned(), alert)));
             }
             _ => {}
         }
         self.own.retain(|_, alert| alert.cleared_ms.is_none() || !alert.untold.is_empty());
         if self.own != before {
-            self.arguments.shown.send_replace(Arc::new(self.own.clone()));
+            self.handle.own.send_replace(Arc::new(self.own.clone()));
         }
     }
 }
@@ -87,37 +81,17 @@ fn end_alert(alert: &mut ManagedAlert, applied: &AppliedCatalog, now_ms: u64) {
     alert.end(now_ms, &applied.catalog.alerts(None).notify, is_silenced);
 }
 
-fn no_leader_alert(status: &ElectionStatus, lost: &BTreeSet<PeerId>) -> Alert {
+fn no_leader_alert(state: &State, now: Instant) -> Alert {
     let subject = AlertSubject { condition: AlertCondition::NoLeader, pool: None, region: None };
-    let of: Vec<String> = lost.iter().map(ToString::to_string).collect();
+    let of: Vec<String> = state.lost_peers(now).iter().map(ToString::to_string).collect();
     Alert {
         level: subject.condition.level(),
         count: u32::try_from(of.len()).unwrap_or(u32::MAX),
         value: None,
-        summary: no_leader_summary(status.electors.as_ref().map_or(0, Electors::len), &of),
+        summary: no_leader(state, Now { at: now, ms: sys::wall_now_ms() }).summary(),
         of,
         subject,
     }
-}
-
-/// Returns the summary of the alert. `electors`: their number, 0 if it is unknown; `lost`: the unreachable peers.
-fn no_leader_summary(electors: usize, lost: &[String]) -> String {
-    let mut summary =
-        "the cluster has no leader: failover, scaling and changes are unavailable; traffic is not affected.".to_owned();
-    if electors > 0 {
-        let quorum = electors / 2 + 1;
-        let are = if quorum == 1 { "is" } else { "are" };
-        summary += &format!(" {quorum} of {} {are} needed.", format_count(electors, "elector"));
-    }
-    summary += &match lost {
-        [] => " To see why, run `evenkeel leader`.".to_owned(),
-        [peer] => format!(" Start the unreachable peer {peer}, or repair its network."),
-        peers => {
-            let names = join_names(peers.iter().map(String::as_str), peers.len());
-            format!(" Start the unreachable peers {names}, or repair their network.")
-        }
-    };
-    summary
 }
 
 #[cfg(test)]
@@ -185,28 +159,5 @@ mod tests {
         let first: ManagedAlert = serde_json::from_value(first).unwrap();
         assert_eq!(receivers_of_end(Some(&first)), std::slice::from_ref(&pager));
         assert!(receivers_of_end(None).is_empty());
-    }
-
-    #[test]
-    fn the_no_leader_summary_says_how_many_electors_are_needed_and_which_peers_to_start() {
-        let peers = ["ams-1", "waw-1"].map(str::to_owned);
-        for (electors, lost, expected) in [
-            (0, &[][..], "not affected. To see why, run `evenkeel leader`."),
-            (1, &[], "not affected. 1 of 1 elector is needed. To see why, run `evenkeel leader`."),
-            (
-                2,
-                &peers[1..],
-                "not affected. 2 of 2 electors are needed. Start the unreachable peer waw-1, or repair its network.",
-            ),
-            (
-                3,
-                &peers,
-                "not affected. 2 of 3 electors are needed. Start the unreachable peers ams-1, waw-1, or repair their \
-                    network.",
-            ),
-        ] {
-            let summary = no_leader_summary(electors, lost);
-            assert!(summary.ends_with(expected), "{summary}");
-        }
     }
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use crate::alert::handle::{AlertHandle, NoticeOutcome, NoticeRequest};
 use crate::alert::notification::Notice;
-use crate::link::Link;
 use crate::model::{Member, Members, PeerId, ReceiverName};
 use crate::sys::command::TIMEOUT_MAX;
 
@@ -16,7 +15,7 @@ const REMOTE_DELIVERY_TIMEOUT: Duration = Duration::from_secs(TIMEOUT_MAX.as_sec
 
 /// The reason why a notification was not sent.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum DeliveryError {
+pub(in crate::alert) enum DeliveryError {
     /// The receiver did not accept the notification, or the peer did not respond.
     #[error("{why}")]
     Failed {
@@ -34,12 +33,11 @@ pub(super) enum DeliveryError {
 /// the last choice.
 pub(super) async fn deliver_notice(
     handle: &AlertHandle,
-    link: Option<&dyn Link>,
     failed: Option<&PeerId>,
     receiver: &ReceiverName,
     notice: Notice,
 ) -> Result<(), DeliveryError> {
-    let members = Arc::clone(handle.view.load().members());
+    let members = Arc::clone(&handle.context().state.load().members);
     let request = NoticeRequest { receiver: receiver.clone(), notice, wants_reply: false };
     for sender in list_senders(&members, failed) {
         let sent = if sender == members.own().id {
@@ -48,7 +46,7 @@ pub(super) async fn deliver_notice(
             }
             handle.telling.tell(receiver, &request.notice).await
         } else {
-            let Some(link) = link else { continue };
+            let Some(link) = &handle.context().link else { continue };
             match link.call(&sender, &request, REMOTE_DELIVERY_TIMEOUT).await {
                 Ok(NoticeOutcome::Taken) => Ok(()),
                 Ok(NoticeOutcome::Refused(why)) => Err(format!("peer {sender}: {why}")),

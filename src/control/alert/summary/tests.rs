@@ -3,11 +3,11 @@ use std::num::NonZeroU32;
 use serde_json::json;
 
 use super::*;
-use crate::alert::conditions::tests::{first_view_of, with_inputs};
+use crate::alert::conditions::tests::{first_view_of, view_of_outage, with_inputs};
 use crate::alert::conditions::{build_alert, evaluate_conditions};
 use crate::alert::traffic::{ClusterReport, PoolTraffic};
 use crate::catalog::ManagedState;
-use crate::model::{Capacity, Catalog, CatalogParts, Node, Region, Revision};
+use crate::model::{AdminState, Capacity, Catalog, CatalogParts, Node, Region, Revision};
 use crate::sys;
 
 /// Returns a catalog with a pool `web` of nodes `web-0`, `web-1` and so on, in these regions.
@@ -32,6 +32,8 @@ fn subject(condition: AlertCondition, region: Option<&str>) -> AlertSubject {
         AlertCondition::PeerLost
             | AlertCondition::HistoryFailing
             | AlertCondition::CertificateExpiring
+            | AlertCondition::CertificateLate
+            | AlertCondition::DiscoveryFailing
             | AlertCondition::PlanAbandoned
             | AlertCondition::DuplicateNode
             | AlertCondition::NoLeader
@@ -46,7 +48,7 @@ fn each_summary_says_what_happened_to_what_and_what_to_do() {
     let summary = |nodes: usize, condition, affected: &[(&str, f64)]| {
         let catalog = catalog(&vec![None; nodes], 9);
         let affected = affected.iter().map(|(name, value)| ((*name).to_owned(), Some(*value))).collect();
-        with_inputs(&first_view_of(&catalog, now), &catalog, &ClusterReport::default(), now, |inputs| {
+        with_inputs(&view_of_outage(&catalog, now), &catalog, &ClusterReport::default(), now, |inputs| {
             build_alert(&subject(condition, None), affected, inputs).summary
         })
     };
@@ -69,21 +71,21 @@ fn each_summary_says_what_happened_to_what_and_what_to_do() {
             5,
             AlertCondition::NodeDown,
             &four,
-            "4 of 5 nodes of pool web are down: web-0, web-2, web-3 and 1 more. To see why, run `evenkeel check-node \
+            "4 of 5 nodes of pool web are down: web-0, web-1, web-2 and 1 more. To see why, run `evenkeel check-node \
                 web-0`.",
         ),
         (
             2,
             AlertCondition::PoolDown,
             &[("", 0.0)],
-            "pool web has no working node. Requests are still sent to its nodes, and fail if none of them responds. \
-                Down: web-0, web-1. To see why, run `evenkeel check-node web-0`.",
+            "Pool web has no usable node. Requests are still sent to its nodes, and fail if none of them responds. \
+                Unavailable: web-0, web-1. To see why, run `evenkeel check-node web-0`.",
         ),
         (
             1,
             AlertCondition::Connections,
             &[("web-0", 1.0)],
-            "node web-0 of pool web: 1 connection from one peer; the limit is 100 from all peers together and 819 from \
+            "Node web-0 of pool web: 1 connection from one peer; the limit is 100 from all peers together and 819 from \
                 one peer (80 % of `max_connections`). Add nodes to share the load.",
         ),
         (
@@ -104,7 +106,7 @@ fn each_summary_says_what_happened_to_what_and_what_to_do() {
             1,
             AlertCondition::Cpu,
             &four[2..3],
-            "node web-2 of pool web: CPU usage is 93.5 %; the limit is 80 %. Check what uses the CPU, or add nodes.",
+            "Node web-2 of pool web: CPU usage is 93.5 %; the limit is 80 %. Check what uses the CPU, or add nodes.",
         ),
         (
             4,
@@ -124,19 +126,20 @@ fn each_summary_says_what_happened_to_what_and_what_to_do() {
             0,
             AlertCondition::PeerLost,
             &[("waw-1", 0.0)],
-            "peer waw-1 is unreachable. Check its machine and network, and start it again.",
+            "Peer waw-1 has stopped or is unreachable. Check its machine and network, and start it again.",
         ),
         (
             0,
             AlertCondition::PeerLost,
             &[("ams-1", 0.0), ("waw-1", 0.0)],
-            "2 peers are unreachable: ams-1, waw-1. Check their machines and network, and start them again.",
+            "2 peers have stopped or are unreachable: ams-1, waw-1. Check their machines and network, and start them \
+                again.",
         ),
         (
             0,
             AlertCondition::HistoryFailing,
             &[("waw-1", 0.0)],
-            "peer waw-1 cannot write history to disk. Check the free space and permissions of its data folder.",
+            "Peer waw-1 cannot write history to disk. Check the free space and permissions of its data folder.",
         ),
     ] {
         assert_eq!(summary(nodes, condition, affected), expected);
@@ -157,8 +160,8 @@ fn a_value_over_its_limit_is_never_shown_as_equal_to_it() {
         // 104 errors in 10,000 responses.
         (AlertCondition::Errors, 1.04, 1.04, "1.04 % of the responses of pool web in eu are errors"),
         (AlertCondition::Errors, 1.14, 1.1, "1.1 % of the responses of pool web in eu are errors"),
-        (AlertCondition::Cpu, 80.04, 80.04, "node web-0 of pool web in eu: CPU usage is 80.04 %; the limit is 80 %."),
-        (AlertCondition::HealthScore, 69.996, 69.996, "node web-0 of pool web in eu: health score is 69.996; the"),
+        (AlertCondition::Cpu, 80.04, 80.04, "Node web-0 of pool web in eu: CPU usage is 80.04 %; the limit is 80 %."),
+        (AlertCondition::HealthScore, 69.996, 69.996, "Node web-0 of pool web in eu: health score is 69.996; the"),
     ] {
         let (shown_value, summary) = shown(condition, measured);
         assert_eq!(shown_value, Some(value));
@@ -222,7 +225,7 @@ fn the_alert_about_a_pool_without_working_nodes_names_a_drained_one() {
         })
     };
     let of_operator = summary(&ManagedState::default());
-    let expected = "Down: web-0. To see why, run `evenkeel check-node web-0`. Node web-1 is drained. To use it again, \
+    let expected = "Unavailable: web-0. To see why, run `evenkeel check-node web-0`. Node web-1 is drained. To use it again, \
         run `evenkeel undrain web-1`.";
     assert!(of_operator.ends_with(expected), "{of_operator}");
     let plan = json!({
@@ -304,7 +307,7 @@ fn a_stuck_plan_is_reported_with_its_peer_and_the_command_that_closes_it() {
     });
     assert_eq!(
         summary,
-        "a move, start or stop of node web-0 is stuck, because peer ams-1 does not respond. Start peer ams-1, or check \
+        "A move, start or stop of node web-0 is stuck, because peer ams-1 does not respond. Start peer ams-1, or check \
             the node yourself and run `evenkeel failover resolve i42`."
     );
 }
@@ -324,7 +327,7 @@ fn a_node_that_runs_twice_is_reported_once_its_former_peer_is_back() {
         })
     };
     assert_eq!(summary("fra-1"), None, "this peer is still away");
-    let expected = "web-0 may run on two machines: own did not respond during a move, and has not stopped the old copy \
+    let expected = "Node web-0 may run on two machines: own did not respond during a move, and has not stopped the old copy \
         since. Stop it there.";
     assert_eq!(summary("own").as_deref(), Some(expected));
 }

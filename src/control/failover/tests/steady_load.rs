@@ -83,7 +83,7 @@ impl Load {
     }
 }
 
-/// An alert about the pool, evaluated as `docs/operating/alerts.md` describes it.
+/// An alert about the pool, evaluated as `docs/reference/alerts.md` describes it.
 struct TestAlert {
     subject: AlertSubject,
     /// Time since which the value has been on the other side of its limit.

@@ -11,8 +11,8 @@ const AFTER_SUSPICION: CheckReason = CheckReason { suspicion: true, hint: false 
 
 fn finding(word: &str) -> Finding {
     let (result, connect) = match word {
-        "good" => (Ok(HealthGrade::Well), Some(Duration::from_millis(8))),
-        "degraded" => (Ok(HealthGrade::Degraded), Some(Duration::from_millis(8))),
+        "good" => (Ok(Health::Up), Some(Duration::from_millis(8))),
+        "degraded" => (Ok(Health::Degraded), Some(Duration::from_millis(8))),
         "refused" => (Err(CheckFailure::Hard), None),
         "other" => (Err(CheckFailure::OtherServer), Some(Duration::from_millis(8))),
         "503" => (Err(CheckFailure::Soft), Some(Duration::from_millis(8))),

@@ -71,7 +71,7 @@ impl HealthMonitor {
             }
         }
         self.disabled.retain(|key, _| disabled.contains(key));
-        self.unsent_disabled.retain(|key, _| disabled.contains(key));
+        self.unsent_disabled.retain(|key| disabled.contains(key));
         self.written.retain(|pool, _| catalog.pool(pool).is_some());
         self.count_first_round_checks();
     }
@@ -92,16 +92,16 @@ impl HealthMonitor {
                 self.queue_observation(index);
             }
         }
-        for (key, node) in &self.disabled {
+        for key in self.disabled.keys() {
             if published.get(key).is_some_and(|published| published.observation != disabled_observation()) {
-                self.unsent_disabled.insert(*key, node.clone());
+                self.unsent_disabled.insert(*key);
             }
         }
     }
 
     fn add_disabled_node(&mut self, key: NodeKey, id: &NodeId) {
         if self.disabled.insert(key, id.clone()).is_none() {
-            self.unsent_disabled.insert(key, id.clone());
+            self.unsent_disabled.insert(key);
         }
     }
 

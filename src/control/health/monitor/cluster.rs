@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::health::machine::{HealthGrade, SuspicionCause};
+use crate::health::machine::SuspicionCause;
 use crate::model::{
-    Check, CheckKind, Member, Node, NodeHealthReport, NodeKey, PeerId, Pool, RegionName, TcpCheck, Verdict,
+    Check, CheckKind, Health, Member, Node, NodeHealthReport, NodeKey, PeerId, Pool, RegionName, TcpCheck, Verdict,
 };
 use crate::sys;
 use crate::view::{Event, LocalStatus, NodeView, View, ViewChanges, first_view};
@@ -128,7 +128,7 @@ impl Cluster {
         while let Some(request) = peer.monitor.take_due_check(self.now) {
             self.probes[request.index] += 1;
             let is_there = !self.dead.contains(&request.index) && !self.cut.contains(&(at, request.index));
-            let result = if is_there { Ok(HealthGrade::Well) } else { Err(CheckFailure::Hard) };
+            let result = if is_there { Ok(Health::Up) } else { Err(CheckFailure::Hard) };
             let finding = Finding { connect: is_there.then_some(MS), ..Finding::new(result, String::new()) };
             let check_result = CheckResult { began: self.now, finding, responding: is_there.then_some(0) };
             if let Some((node, _)) = peer.monitor.on_check_result(request.index, check_result, self.now) {
@@ -150,13 +150,7 @@ impl Cluster {
     fn apply_outputs(&mut self, at: usize) {
         let peer = &mut self.peers[at];
         let mut changes = ViewChanges::default();
-        while let Some(output) = peer.monitor.take_output() {
-            let event = match output {
-                Output::Observed { key, observation, .. } => Event::Observed { node: key, observation },
-                Output::Resolved { key, addresses, .. } => Event::Resolved { node: key, addresses },
-                Output::Endpoints { key, endpoints, .. } => Event::Endpoints { node: key, endpoints },
-                Output::Swept { at } => Event::OwnSwept { at },
-            };
+        while let Some(event) = peer.monitor.take_output() {
             changes.add(&peer.view, event);
         }
         if !changes.is_empty() || peer.view.due().is_some_and(|due| due <= self.now) {

@@ -8,18 +8,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use super::endpoints::missing_address_lifetime;
-use super::{HealthMonitor, MonitoredNode};
+use super::{FormerAddresses, HealthMonitor, MonitoredNode};
 use crate::model::Health;
 
 /// Maximum time between two checks of a node that still uses its former addresses.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Addresses to which the host name of a node no longer leads, and which the node still uses.
-#[derive(Clone, Debug)]
-pub(super) struct FormerAddresses {
-    pub(super) addresses: Vec<SocketAddr>,
-    since: Instant,
-}
 
 impl MonitoredNode {
     /// Returns the addresses in the order in which a check tries them: the new ones before the former ones.

@@ -4,9 +4,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::PAUSE_MIN;
 use crate::health::machine::{CheckReason, CheckState};
 use crate::model::{Check, CheckKind, Transport};
+
+/// Minimum time from the end of a check to the start of the next one, regardless of suspicions and hints.
+pub(super) const PAUSE_MIN: Duration = Duration::from_millis(100);
 
 /// Timeout of a check that follows a hint about a node without responses: this multiple of the connect time, but at
 /// least [`RESPONSE_MIN`]. The peer that sent the hint gives up on its own check after the same time, see
@@ -101,5 +103,21 @@ impl NodeCheck {
         if self.round == FirstRoundStatus::Open {
             self.round = FirstRoundStatus::Unsent;
         }
+    }
+}
+
+/// State of a node before a check, as far as other nodes of its pool depend on it.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) struct DatabaseStatus {
+    pub(super) is_failing: bool,
+    /// Role of the server: true for a primary, and its timeline; `None`: it is no database, or has not reported its
+    /// role yet.
+    pub(super) role: Option<(bool, u32)>,
+}
+
+impl DatabaseStatus {
+    pub(super) fn from_check_state(machine: &CheckState) -> Self {
+        let role = machine.replication().map(|replication| (replication.is_primary(), replication.timeline));
+        Self { is_failing: machine.is_failing(), role }
     }
 }

@@ -2,52 +2,10 @@
 //! changed twice in the meantime gives one output with its latest state, so the queue cannot grow without limit,
 //! however slowly it is emptied.
 
-use std::net::SocketAddr;
-use std::time::Instant;
-
 use super::{FirstRoundStatus, HealthMonitor};
 use crate::health::aggregate::{CheckObservation, combine_observations};
-use crate::model::{Endpoint, NodeId, NodeKey, Observation};
-
-/// A change that the view and other peers must get.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Output {
-    /// The observation of a node has changed.
-    Observed {
-        /// Id of the observed node.
-        node: NodeId,
-        /// Key of the node, with the address that was checked.
-        key: NodeKey,
-        /// All current observations of this peer about the node.
-        observation: Observation,
-    },
-    /// The addresses of a node's host name have changed. The address that responded last comes first. The list is
-    /// empty if no address can be used. Nodes with a literal address have this output only if their container leaves
-    /// the address or returns to it.
-    Resolved {
-        /// Id of the node whose addresses have changed.
-        node: NodeId,
-        /// Key of the node, with the name that was resolved.
-        key: NodeKey,
-        /// Usable addresses of the node.
-        addresses: Vec<SocketAddr>,
-    },
-    /// The host name of a node stands for several machines.
-    Endpoints {
-        /// Id of the node whose host name stands for the machines.
-        node: NodeId,
-        /// Key of the node, with the name that was resolved.
-        key: NodeKey,
-        /// The machines behind the host name, at least one.
-        endpoints: Vec<Endpoint>,
-    },
-    /// This peer keeps time, and has sent everything that it found until then. Other peers trust its observations
-    /// only while it repeats this.
-    Swept {
-        /// Time until which everything was sent.
-        at: Instant,
-    },
-}
+use crate::model::Observation;
+use crate::view::Event;
 
 impl HealthMonitor {
     /// Returns whether [`HealthMonitor::take_output`] has an output.
@@ -56,26 +14,26 @@ impl HealthMonitor {
     }
 
     /// Takes the next output.
-    pub(in crate::health) fn take_output(&mut self) -> Option<Output> {
-        if let Some((key, node)) = self.unsent_disabled.pop_first() {
-            return Some(Output::Observed { node, key, observation: disabled_observation() });
+    pub(in crate::health) fn take_output(&mut self) -> Option<Event> {
+        if let Some(node) = self.unsent_disabled.pop_first() {
+            return Some(Event::Observed { node, observation: disabled_observation() });
         }
         let Some(&index) = self.unsent.front() else {
             // A sweep follows all results that it vouches for.
-            return self.swept.take().map(|at| Output::Swept { at });
+            return self.swept.take().map(|at| Event::OwnSwept { at });
         };
         let node = &mut self.nodes[index];
         let key = node.key;
         // The addresses come before the observation, so that no requests are sent to an address that is not known to
         // be good.
         if std::mem::take(&mut node.addresses_changed) {
-            let (node, addresses) = (node.id.clone(), node.addresses_for_requests().to_vec());
+            let addresses = node.addresses_for_requests().to_vec();
             let machines = &self.nodes[index].machines;
             return Some(if machines.is_empty() {
-                Output::Resolved { node, key, addresses }
+                Event::Resolved { node: key, addresses }
             } else {
                 let endpoints = machines.iter().map(|machine| self.nodes[*machine].to_endpoint()).collect();
-                Output::Endpoints { node, key, endpoints }
+                Event::Endpoints { node: key, endpoints }
             });
         }
         self.unsent.pop_front();
@@ -87,7 +45,7 @@ impl HealthMonitor {
                 self.round_left -= 1;
             }
         }
-        Some(Output::Observed { node: node.id.clone(), key, observation: self.combined_observation(index) })
+        Some(Event::Observed { node: key, observation: self.combined_observation(index) })
     }
 
     /// Combines the results of all checks of a node, or of the machines behind its host name.

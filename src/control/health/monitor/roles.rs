@@ -3,24 +3,8 @@
 use std::time::Instant;
 
 use super::HealthMonitor;
-use crate::health::machine::CheckState;
+use super::node_check::DatabaseStatus;
 use crate::model::{CheckKind, NodeId};
-
-/// State of a node before a check, as far as other nodes of its pool depend on it.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) struct DatabaseStatus {
-    is_failing: bool,
-    /// Role of the server: true for a primary, and its timeline; `None`: it is no database, or has not reported its
-    /// role yet.
-    role: Option<(bool, u32)>,
-}
-
-impl DatabaseStatus {
-    pub(super) fn from_check_state(machine: &CheckState) -> Self {
-        let role = machine.replication().map(|replication| (replication.is_primary(), replication.timeline));
-        Self { is_failing: machine.is_failing(), role }
-    }
-}
 
 impl HealthMonitor {
     /// Checks databases more often while their pool has no primary. `primary_missing_since` returns since when the pool

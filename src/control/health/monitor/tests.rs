@@ -1,9 +1,10 @@
 //! Tests the health monitor in virtual time with simulated results, without connections.
 
 use super::*;
-use crate::health::machine::{HealthGrade, SuspicionCause};
+use crate::health::machine::SuspicionCause;
 use crate::model::{AdminState, Check, CheckKind, Health, Member, Node, Pool, RegionName, Revision, TcpCheck};
 use crate::sys::{self, NameError, ResolvedName};
+use crate::view::Event;
 
 mod address_problems;
 mod change;
@@ -50,6 +51,8 @@ struct Fixture {
     resolved: HashMap<NodeId, Vec<SocketAddr>>,
     machines: HashMap<NodeId, Vec<Endpoint>>,
     swept: Option<Instant>,
+    /// The ids of all nodes that there have been.
+    ids: HashMap<NodeKey, NodeId>,
     /// The number of hints that were sent. Only some tests count them.
     hint_count: usize,
 }
@@ -74,6 +77,7 @@ impl Fixture {
             resolved: HashMap::new(),
             machines: HashMap::new(),
             swept: None,
+            ids: catalog.nodes().map(|(_, node)| (NodeKey::of(&node.id, &node.address), node.id.clone())).collect(),
             hint_count: 0,
         }
     }
@@ -102,13 +106,21 @@ impl Fixture {
     }
 
     fn drain_outputs(&mut self) {
+        self.ids.extend(self.monitor.keys.iter().map(|(key, number)| (*key, self.monitor.nodes[*number].id.clone())));
         while let Some(output) = self.monitor.take_output() {
             match output {
-                Output::Observed { key, .. } if self.is_machine(key) => None,
-                Output::Observed { node, observation, .. } => self.observed.insert(node, observation).map(drop),
-                Output::Resolved { node, addresses, .. } => self.resolved.insert(node, addresses).map(drop),
-                Output::Endpoints { node, endpoints, .. } => self.machines.insert(node, endpoints).map(drop),
-                Output::Swept { at } => self.swept.replace(at).map(drop),
+                Event::Observed { node, .. } if self.is_machine(node) => None,
+                Event::Observed { node, observation } => {
+                    self.observed.insert(self.ids[&node].clone(), observation).map(drop)
+                }
+                Event::Resolved { node, addresses } => {
+                    self.resolved.insert(self.ids[&node].clone(), addresses).map(drop)
+                }
+                Event::Endpoints { node, endpoints } => {
+                    self.machines.insert(self.ids[&node].clone(), endpoints).map(drop)
+                }
+                Event::OwnSwept { at } => self.swept.replace(at).map(drop),
+                other => panic!("not an output of health checks: {other:?}"),
             };
         }
         assert!(!self.monitor.has_output());
@@ -151,7 +163,7 @@ impl Fixture {
         &mut self,
         request: &CheckRequest,
         began: Instant,
-        result: Result<HealthGrade, CheckFailure>,
+        result: Result<Health, CheckFailure>,
         responding: usize,
     ) -> Option<(NodeId, SuspicionChange)> {
         let text = format!("{result:?} from {}", request.targets[responding].address);
@@ -162,7 +174,7 @@ impl Fixture {
     }
 
     /// Advances the clock to the next check and completes it at once. Returns the elapsed time.
-    fn check(&mut self, result: Result<HealthGrade, CheckFailure>) -> Duration {
+    fn check(&mut self, result: Result<Health, CheckFailure>) -> Duration {
         let waited = self.skip();
         let request = self.take_check();
         self.finish_check(&request, self.now, result, 0);
@@ -176,7 +188,7 @@ impl Fixture {
         while self.monitor.next_due().is_some_and(|due| due <= end) {
             let request = self.next_check();
             counts[request.index] += 1;
-            let result = if is_up(request.index) { Ok(HealthGrade::Well) } else { Err(CheckFailure::Hard) };
+            let result = if is_up(request.index) { Ok(Health::Up) } else { Err(CheckFailure::Hard) };
             self.finish_check(&request, self.now, result, 0);
         }
         self.now = end;
@@ -213,7 +225,7 @@ fn the_first_round_checks_every_node_at_once() {
     assert_eq!(first.targets[0].address, "10.0.0.1:80".parse().unwrap());
     assert_eq!(&*first.targets[0].authority, "10.0.0.1");
     assert!(fixture.monitor.take_due_check(fixture.now).is_none());
-    fixture.finish_check(&first, fixture.now, Ok(HealthGrade::Well), 0);
+    fixture.finish_check(&first, fixture.now, Ok(Health::Up), 0);
     fixture.drain_outputs();
     assert!(!fixture.monitor.is_first_round_done());
     fixture.finish_check(&second, fixture.now, Err(CheckFailure::Hard), 0);
@@ -225,7 +237,7 @@ fn the_first_round_checks_every_node_at_once() {
 #[test]
 fn a_recovered_node_is_up_within_a_second() {
     let mut fixture = Fixture::new(&catalog(tcp(), &[("a", "10.0.0.1:80")]));
-    fixture.check(Ok(HealthGrade::Well));
+    fixture.check(Ok(Health::Up));
     for _ in 0..3 {
         fixture.check(Err(CheckFailure::Hard));
     }
@@ -235,8 +247,8 @@ fn a_recovered_node_is_up_within_a_second() {
     }
     // The node responds from now on. Its next two checks are at most 275 ms apart.
     let back = fixture.now;
-    fixture.check(Ok(HealthGrade::Well));
-    fixture.check(Ok(HealthGrade::Well));
+    fixture.check(Ok(Health::Up));
+    fixture.check(Ok(Health::Up));
     assert_eq!(fixture.vote("a"), Some(Health::Up));
     assert!(fixture.now - back <= Duration::from_secs(1));
 }
@@ -267,13 +279,13 @@ fn the_first_and_the_latest_of_many_nodes_that_are_down_are_checked_most() {
 #[test]
 fn suspicions_trigger_checks_at_a_limited_rate() {
     let mut fixture = Fixture::new(&catalog(tcp(), &[("a", "10.0.0.1:80")]));
-    fixture.check(Ok(HealthGrade::Well));
+    fixture.check(Ok(Health::Up));
     fixture.now += 200 * MS;
     fixture.suspect("a", SuspicionCause::Gone);
     assert_eq!(fixture.skip(), Duration::ZERO);
     let request = fixture.take_check();
     assert_eq!(
-        fixture.finish_check(&request, fixture.now, Ok(HealthGrade::Well), 0),
+        fixture.finish_check(&request, fixture.now, Ok(Health::Up), 0),
         Some((id("a"), SuspicionChange::Disproved)),
         "a successful check clears the suspicion"
     );
@@ -290,7 +302,7 @@ fn suspicions_trigger_checks_at_a_limited_rate() {
 fn a_broken_exchange_triggers_a_check_but_no_suspicion() {
     let check = Check { fall: 3.try_into().unwrap(), ..tcp() };
     let mut fixture = Fixture::new(&catalog(check, &[("a", "10.0.0.1:80")]));
-    fixture.check(Ok(HealthGrade::Well));
+    fixture.check(Ok(Health::Up));
     for bad in 1..=3 {
         fixture.now += PAUSE_MIN;
         fixture.break_exchange("a");
@@ -305,11 +317,11 @@ fn a_broken_exchange_triggers_a_check_but_no_suspicion() {
 #[test]
 fn a_broken_exchange_during_a_check_triggers_another_check() {
     let mut fixture = Fixture::new(&catalog(tcp(), &[("a", "10.0.0.1:80")]));
-    fixture.check(Ok(HealthGrade::Well));
+    fixture.check(Ok(Health::Up));
     fixture.skip();
     let request = fixture.take_check();
     fixture.break_exchange("a");
-    fixture.finish_check(&request, fixture.now, Ok(HealthGrade::Well), 0);
+    fixture.finish_check(&request, fixture.now, Ok(Health::Up), 0);
     assert_eq!(fixture.skip(), PAUSE_MIN);
     fixture.take_check();
 }
@@ -317,19 +329,19 @@ fn a_broken_exchange_during_a_check_triggers_another_check() {
 #[test]
 fn a_suspicion_during_a_check_triggers_another_check() {
     let mut fixture = Fixture::new(&catalog(tcp(), &[("a", "10.0.0.1:80")]));
-    fixture.check(Ok(HealthGrade::Well));
+    fixture.check(Ok(Health::Up));
     fixture.skip();
     let request = fixture.take_check();
     fixture.suspect("a", SuspicionCause::Gone);
     assert!(fixture.monitor.take_due_check(fixture.now).is_none(), "a node has one check at a time");
     assert_eq!(
-        fixture.finish_check(&request, fixture.now, Ok(HealthGrade::Well), 0),
+        fixture.finish_check(&request, fixture.now, Ok(Health::Up), 0),
         None,
         "the check started before the suspicion"
     );
     let request = fixture.take_check();
     assert_eq!(
-        fixture.finish_check(&request, fixture.now, Ok(HealthGrade::Well), 0),
+        fixture.finish_check(&request, fixture.now, Ok(Health::Up), 0),
         Some((id("a"), SuspicionChange::Disproved))
     );
 }
@@ -337,7 +349,7 @@ fn a_suspicion_during_a_check_triggers_another_check() {
 #[test]
 fn failures_while_this_peer_was_delayed_do_not_count() {
     let mut fixture = Fixture::new(&catalog(tcp(), &[("a", "10.0.0.1:80")]));
-    fixture.check(Ok(HealthGrade::Well));
+    fixture.check(Ok(Health::Up));
     fixture.suspect("a", SuspicionCause::Gone);
     fixture.skip();
     let (request, began) = (fixture.take_check(), fixture.now);
@@ -360,7 +372,7 @@ fn an_aborted_check_changes_no_vote_and_is_repeated() {
     assert_eq!(fixture.vote("a"), None);
     assert!(fixture.last_result("a").contains("internal error"));
     assert!(!fixture.monitor.is_first_round_done());
-    fixture.check(Ok(HealthGrade::Well));
+    fixture.check(Ok(Health::Up));
     fixture.drain_outputs();
     assert!(fixture.monitor.is_first_round_done());
 }
@@ -374,7 +386,7 @@ fn disabled_nodes_are_not_checked_and_draining_ones_are() {
         pool.nodes.push(Node { admin, ..Node::new(id(name), "10.0.0.1:80".parse().unwrap()) });
     }
     let mut fixture = Fixture::new(&Catalog::new(vec![pool]).unwrap());
-    fixture.check(Ok(HealthGrade::Well));
+    fixture.check(Ok(Health::Up));
     fixture.drain_outputs();
     assert!(fixture.monitor.is_first_round_done());
     assert_eq!((fixture.vote("off"), fixture.vote("leaving")), (None, Some(Health::Up)));
@@ -391,8 +403,8 @@ fn nodes_without_checks_are_checked_only_on_suspicion() {
     fixture.check(Err(CheckFailure::Hard));
     assert_eq!(fixture.vote("a"), Some(Health::Down));
     assert!(fixture.check(Err(CheckFailure::Hard)) <= 275 * MS);
-    fixture.check(Ok(HealthGrade::Well));
-    fixture.check(Ok(HealthGrade::Well));
+    fixture.check(Ok(Health::Up));
+    fixture.check(Ok(Health::Up));
     assert_eq!(fixture.vote("a"), Some(Health::Up));
     assert_eq!(fixture.monitor.next_due(), None);
 }
@@ -422,7 +434,7 @@ fn names_are_resolved_before_checks_and_the_responding_address_comes_first() {
     assert_eq!(fixture.resolved[&id("b")], sockets(&["10.0.0.1:81", "[fd00::1]:81"]));
     let request = fixture.take_check();
     assert_eq!(request.targets.len(), 2, "both addresses belong to one machine");
-    fixture.finish_check(&request, fixture.now, Ok(HealthGrade::Well), 1);
+    fixture.finish_check(&request, fixture.now, Ok(Health::Up), 1);
     fixture.drain_outputs();
     assert_eq!(fixture.resolved[&id("a")], sockets(&["[fd00::1]:80", "10.0.0.1:80"]));
     // One address has changed. The responding address stays first.
@@ -437,7 +449,7 @@ fn names_are_resolved_before_checks_and_the_responding_address_comes_first() {
 fn a_node_moves_at_once_if_its_former_address_fails() {
     let mut fixture = Fixture::new(&catalog(tcp(), &[("a", "web.test:80")]));
     fixture.name(&["10.0.0.1"]);
-    fixture.check(Ok(HealthGrade::Well));
+    fixture.check(Ok(Health::Up));
     fixture.suspect("a", SuspicionCause::Gone);
     fixture.now += Duration::from_secs(1);
     let old = fixture.take_check();
@@ -457,8 +469,8 @@ fn an_unresolvable_node_is_down_until_its_name_resolves() {
     assert!(fixture.monitor.is_first_round_done());
     assert_eq!(fixture.skip(), Duration::from_secs(5), "only the lookup of the name is due");
     fixture.name(&["10.0.0.1"]);
-    fixture.check(Ok(HealthGrade::Well));
-    fixture.check(Ok(HealthGrade::Well));
+    fixture.check(Ok(Health::Up));
+    fixture.check(Ok(Health::Up));
     assert_eq!(fixture.vote("a"), Some(Health::Up));
     // A later failure of the name servers does not affect the node.
     fixture.now += Duration::from_secs(1);
@@ -501,9 +513,9 @@ fn a_restart_keeps_votes_and_addresses() {
 fn only_the_latest_observation_of_a_node_is_sent() {
     let mut fixture = Fixture::new(&catalog(tcp(), &[("a", "10.0.0.1:80")]));
     for _ in 0..50 {
-        fixture.check(Ok(HealthGrade::Well));
+        fixture.check(Ok(Health::Up));
     }
-    let Some(Output::Observed { observation, .. }) = fixture.monitor.take_output() else { panic!() };
+    let Some(Event::Observed { observation, .. }) = fixture.monitor.take_output() else { panic!() };
     assert_eq!(observation.checks_total, 50);
     assert_eq!(fixture.monitor.take_output(), None);
 }

@@ -1,28 +1,22 @@
 //! Measures from inside the container of a node, with the programs that are installed there.
+//!
+//! Unlike in other tests, the latency is that of a single attempt, and the speed is that of the whole transfer.
 
-use std::future::Future;
-use std::pin::Pin;
 use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
 
-use super::context::NodeTestContext;
+use super::context::{MeasurementFuture, NodeTestContext};
 use super::latency::ENDPOINT_LIMIT;
 use super::targets::ResolvedTargets;
 use super::{NodeTestPlan, NodeTestResults};
 use crate::driver::{MeasurementKind, MeasurementRequest, MeasurementResult, NO_CONNECTION};
-use crate::model::{EndpointResult, LatencyResult, NodeId, SpeedTarget, SpeedTestSettings};
+use crate::model::{EndpointResult, LatencyResult, SpeedTarget, SpeedTestSettings};
 use crate::speed_test::connect::ConnectionPath;
 use crate::speed_test::progress::{ProgressSender, SpeedTestStage};
 use crate::speed_test::statistics::{compute_mbps, to_ms};
 use crate::speed_test::transfer::TransferStats;
 use crate::sys;
-
-/// The future that a [`ContainerMeasurer`] function returns.
-pub type MeasurementFuture = Pin<Box<dyn Future<Output = Result<MeasurementResult, String>> + Send>>;
-
-/// A function that measures from inside the container of a node, on a peer that has access to the container.
-pub type ContainerMeasurer = dyn Fn(NodeId, MeasurementRequest) -> MeasurementFuture + Send + Sync;
 
 impl NodeTestResults {
     /// Measures from inside the container of the node, with the programs that are installed there.

@@ -1,14 +1,21 @@
 //! The context of a test of a node: the addresses to which it may connect, and the TLS settings for its connections.
 
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 
-use super::container::ContainerMeasurer;
-use crate::model::{Host, Transport};
+use crate::driver::{MeasurementRequest, MeasurementResult};
+use crate::model::{Host, NodeId, Transport};
 use crate::speed_test::address::{AddressOrigin, AllowedTargets, reaches_listener};
 use crate::speed_test::connect::TlsParameters;
 use crate::sys;
 use crate::tls::{InnerProtocol, NodeTls};
+
+/// The future that a [`ContainerMeasurer`] function returns.
+pub type MeasurementFuture = Pin<Box<dyn Future<Output = Result<MeasurementResult, String>> + Send>>;
+
+/// A function that measures from inside the container of a node, on a peer that has access to the container.
+pub type ContainerMeasurer = dyn Fn(NodeId, MeasurementRequest) -> MeasurementFuture + Send + Sync;
 
 /// The data that a speed test of a node needs besides its plan.
 #[derive(Clone)]

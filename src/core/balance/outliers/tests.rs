@@ -239,7 +239,6 @@ fn the_number_of_exclusions_is_limited_and_one_node_always_stays() {
     assert_eq!(pool.excluded(), [0; 0], "the other node is no longer in use");
 }
 
-/// `docs/operating/errors.md` states these numbers.
 #[test]
 fn a_node_that_fails_all_requests_is_excluded_after_few_failures() {
     for (requests_a_second, expected) in [(2.0, 5..=8), (50.0, 9..=16)] {

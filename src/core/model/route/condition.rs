@@ -56,7 +56,7 @@ section! {
     pub struct Conditions(depth: usize) {
         /// Listeners that received the request.
         listeners: Vec<ListenerName> = any_of(ListenerName::SETTING).refers_to(&["listener"]).named("listener"),
-        /// Matches clients with TLS (`true`) or without it (`false`). Behind `trusted_proxies`, it is the scheme that
+        /// Matches clients with TLS (`https`) or without it (`http`). Behind `trusted_proxies`, it is the scheme that
         /// the proxy reports.
         scheme: Option<Scheme> = SCHEME.optional("any"),
         /// Host of the request, without the port and regardless of upper and lower case.

@@ -1,10 +1,11 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
 
 use super::*;
 use crate::model::{
-    Catalog, Check, CheckKind, Health, Member, Members, Node, NodeId, Observation, PanicMode, PoolName, PostgresCheck,
-    RegionName, RetainedShare, Shift,
+    AdminState, Catalog, Check, CheckKind, Health, Member, Members, Node, NodeId, NodeKey, Observation, PanicMode,
+    Pool, PoolName, PostgresCheck, PostgresRole, RegionName, RetainedShare, Shift,
 };
 use crate::sys::{self, Rng};
 use crate::view::{Event, PickContext, ViewChanges, first_view};

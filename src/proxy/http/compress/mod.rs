@@ -1,5 +1,8 @@
 //! Compresses responses on their way to the client: decides whether and how, and adapts the head (RFC 9110 section
 //! 8.4). The pump that moves the body (`proxy/copy.rs`) runs the compressor.
+//!
+//! Event streams are compressed without a delay: whenever the node pauses, the client gets everything that the node has
+//! sent. Local replies other than files, and responses to HTTP/1.0 clients, are not compressed.
 
 mod accepted;
 mod codec;
@@ -12,7 +15,6 @@ use evenkeel_core::settings::{BYTES, Choice, ListOf, SectionReader, SettingType,
 use super::fields::{self, Fields, KnownField};
 use super::message::{Length, Method, RequestHead, ResponseHead};
 use crate::model::bounds::{COMPRESSED_TYPES_MAX, COMPRESSIONS_PER_WORKER_MAX};
-use crate::worker::Worker;
 
 pub(crate) use codec::{Codec, CodecLimiter};
 
@@ -159,7 +161,7 @@ enum CompressionDecision {
 /// Adapts the head of a response for compression. Returns the codec for the body if it is compressed.
 pub(super) fn start_compression(
     settings: &Compression,
-    worker: &Worker,
+    codecs: &CodecLimiter,
     request: &RequestHead,
     response: &mut ResponseHead,
 ) -> Option<Codec> {
@@ -181,7 +183,7 @@ pub(super) fn start_compression(
         CompressionDecision::By(algorithm) => algorithm,
     };
     add_vary(&mut response.fields);
-    let place = worker.codecs.try_acquire(COMPRESSIONS_PER_WORKER_MAX)?;
+    let place = codecs.try_acquire(COMPRESSIONS_PER_WORKER_MAX)?;
     set_encoding_fields(algorithm, response);
     // The response to HEAD has the same fields as the one to GET, but no body to compress.
     (request.method != Method::Head).then(|| Codec::new(algorithm, settings.level, place))

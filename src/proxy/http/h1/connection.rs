@@ -10,15 +10,14 @@ use std::task::Poll;
 use std::time::Duration;
 
 use super::head::{self, HeadScanner, ScanResult};
-use crate::http::access_log_record;
 use crate::http::client_connection::{ClientConnection, ConnectionAction, ConnectionContext};
-use crate::http::h2;
 use crate::http::handle_request::handle_request;
-use crate::http::local_reply::StatusReply;
 use crate::http::message::{Method, RequestError};
 use crate::http::origin::RequestOrigin;
 use crate::http::reply::{Reply, send_reply};
+use crate::http::status_reply::StatusReply;
 use crate::http::tunnel::relay_tunnel;
+use crate::http::{access_log_record, h2};
 use crate::listen::OpenListener;
 use crate::listener_counters::increment;
 use crate::settings::HttpSettings;

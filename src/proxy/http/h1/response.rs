@@ -1,5 +1,11 @@
 //! Parses the heads of responses from nodes. [`Tolerance`] defines which errors in them are tolerated. The errors are
 //! never forwarded, because the client gets a new head that is written from the parsed one.
+//!
+//! An empty line before the response, the same `Content-Length` twice, and a head whose lines all end with LF have one
+//! meaning, so they are always tolerated. With `accept_invalid_responses`, chunks take precedence over
+//! `Content-Length`, a length that is not a number and the coding `identity` are ignored, and a status such as `404.7`
+//! is cut to its first part. An invalid field is left out, unless its name is empty or contains white space, it
+//! contains NUL or CR, or it is about the length of the body. The connection is closed after such a response.
 
 use std::mem::MaybeUninit;
 

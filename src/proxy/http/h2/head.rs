@@ -8,8 +8,8 @@ use super::websocket;
 use crate::http::fields::{Field, KnownField};
 use crate::http::h1::error::{ProtocolError, Tolerance};
 use crate::http::h1::{framing, head as h1};
-use crate::http::local_reply::reason_phrase;
 use crate::http::message::{Length, Method, RequestError, RequestHead, ResponseHead};
+use crate::http::status_reply::reason_phrase;
 use crate::model::bounds::{HEAD_FIELDS_MAX, TARGET_BYTES_MAX};
 use crate::sys::Rng;
 

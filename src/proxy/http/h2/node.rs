@@ -1,4 +1,7 @@
 //! An HTTP/2 connection to a node, which the requests of one worker share.
+//!
+//! A connection on which the node has sent nothing during a whole request gets no further requests. A request that the
+//! node has not processed (GOAWAY, `REFUSED_STREAM`) is sent again, whatever its method, if its body was kept.
 
 use std::cell::RefCell;
 use std::future::poll_fn;

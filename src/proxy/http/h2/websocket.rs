@@ -1,5 +1,8 @@
 //! WebSockets over HTTP/2 (RFC 8441). Nodes expect the handshake of HTTP/1.1 (RFC 6455 section 4), so this peer creates
 //! the client's part of it.
+//!
+//! If the node responds with 2xx, or with 101 and an invalid handshake, the client gets 502. Other responses are
+//! forwarded.
 
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use base64::Engine as _;

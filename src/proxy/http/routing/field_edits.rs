@@ -120,7 +120,8 @@ fn removes_field(changes: &FieldChanges, name: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::local_reply::{LocalReply, StatusReply};
+    use crate::http::local_reply::LocalReply;
+    use crate::http::status_reply::StatusReply;
     use crate::listen;
     use crate::model::{Conditions, Route};
     use crate::route::Table;

@@ -12,10 +12,11 @@ use crate::http::client_connection::{ClientConnection, ConnectionContext};
 use crate::http::error_pages;
 use crate::http::exchange::{Exchange, UpstreamRequest};
 use crate::http::hedging::AlternativeFinder;
-use crate::http::local_reply::{LocalReply, StatusReply};
+use crate::http::local_reply::LocalReply;
 use crate::http::pick_inputs::PickInputs;
 use crate::http::reply::Reply;
 use crate::http::retry::{AttemptError, RetryTarget};
+use crate::http::status_reply::StatusReply;
 use crate::listener_counters::increment;
 use crate::pick::{NoNodeError, pick_next_now, pick_now, pick_or_wait};
 use crate::sys;
@@ -74,8 +75,10 @@ impl<'w> PendingRequest<'w> {
         &self,
         connection: &mut ClientConnection<'_>,
     ) -> Option<Result<PickedNode, NoNodeError>> {
-        let ClientConnection { context: ConnectionContext { worker, listener, .. }, client, timer, .. } = connection;
-        let pick = pick_or_wait(worker, listener, &self.pick_request, self.attempts.nodes());
+        let ClientConnection { context: ConnectionContext { worker, listener, .. }, client, timer, exchange } =
+            connection;
+        let is_browser = || exchange.request.wants_page();
+        let pick = pick_or_wait(worker, listener, &self.pick_request, self.attempts.nodes(), is_browser);
         run_until_disconnect(client, timer, &worker.buffers, pick).await
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::*;
-use crate::link::{ClusterKey, KeyRing};
+use crate::keys::{ClusterKey, KeyRing};
 use crate::model::{AdminState, Catalog, Check, CheckKind, Member, Members, Node, PoolName, RegionName};
 use crate::sys;
 use crate::view::first_view;

@@ -9,8 +9,8 @@ fn all_with(problem: &AddressProblem, nodes: &[NodeKey]) -> Arc<BTreeMap<NodeKey
 fn a_node_has_no_address_while_its_container_has_moved() {
     let nodes = catalog(tcp(), &[("fr", "10.0.0.1:80"), ("de", "10.0.0.2:80")]);
     let mut fixture = Fixture::new(&nodes);
-    fixture.check(Ok(HealthGrade::Well));
-    fixture.check(Ok(HealthGrade::Well));
+    fixture.check(Ok(Health::Up));
+    fixture.check(Ok(Health::Up));
     assert_eq!((fixture.vote("fr"), fixture.vote("de")), (Some(Health::Up), Some(Health::Up)));
 
     let fr = key("fr", "10.0.0.1:80");
@@ -29,7 +29,7 @@ fn a_node_has_no_address_while_its_container_has_moved() {
             sockets(&["10.0.0.2:80"])[0],
             "the old address of the container is not checked"
         );
-        fixture.finish_check(&request, fixture.now, Ok(HealthGrade::Well), 0);
+        fixture.finish_check(&request, fixture.now, Ok(Health::Up), 0);
     }
 
     assert_eq!((fixture.vote("fr"), fixture.vote("de")), (Some(Health::Down), Some(Health::Up)));
@@ -41,7 +41,7 @@ fn a_node_has_no_address_while_its_container_has_moved() {
     assert_eq!(fixture.resolved[&id("fr")], sockets(&["10.0.0.1:80"]));
     for _ in 0..5 {
         let request = fixture.next_check();
-        fixture.finish_check(&request, fixture.now, Ok(HealthGrade::Well), 0);
+        fixture.finish_check(&request, fixture.now, Ok(Health::Up), 0);
     }
     assert_eq!(fixture.vote("fr"), Some(Health::Up));
 }
@@ -64,7 +64,7 @@ fn a_node_is_not_down_while_its_driver_may_still_respond_after_a_start() {
 
     // The first good check brings the node up.
     fixture.monitor.set_address_problems(Arc::default(), fixture.now);
-    fixture.check(Ok(HealthGrade::Well));
+    fixture.check(Ok(Health::Up));
     assert_eq!((fixture.vote("fr"), &fixture.resolved[&id("fr")]), (Some(Health::Up), &sockets(&["10.0.0.1:80"])));
 
     let mut fixture = Fixture::new(&nodes);

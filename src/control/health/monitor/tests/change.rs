@@ -15,7 +15,7 @@ impl Fixture {
     /// Completes all checks that are due now, with success. Returns their addresses, sorted.
     fn finish_all_checks(&mut self) -> Vec<String> {
         let requests: Vec<CheckRequest> = std::iter::from_fn(|| self.monitor.take_due_check(self.now)).collect();
-        requests.iter().for_each(|request| drop(self.finish_check(request, self.now, Ok(HealthGrade::Well), 0)));
+        requests.iter().for_each(|request| drop(self.finish_check(request, self.now, Ok(Health::Up), 0)));
         let mut addresses: Vec<String> =
             requests.iter().map(|request| request.targets[0].address.to_string()).collect();
         addresses.sort_unstable();
@@ -42,7 +42,7 @@ fn unchanged_nodes_keep_their_state_and_new_ones_are_checked_at_once() {
     for _ in 0..20 {
         let request = fixture.next_check();
         assert_ne!(request.targets[0].address, "10.0.0.1:80".parse().unwrap());
-        fixture.finish_check(&request, fixture.now, Ok(HealthGrade::Well), 0);
+        fixture.finish_check(&request, fixture.now, Ok(Health::Up), 0);
     }
     assert!(!fixture.observed.contains_key(&id("a")));
 }
@@ -54,7 +54,7 @@ fn a_late_result_of_a_removed_node_is_ignored() {
     // During the check, the address of the node changes twice and other nodes are added.
     fixture.change(&catalog(tcp(), &[("a", "10.0.0.9:80"), ("b", "10.0.0.2:80")]));
     fixture.change(&catalog(tcp(), &[("a", "10.0.0.8:80"), ("b", "10.0.0.2:80"), ("c", "10.0.0.3:80")]));
-    assert_eq!(fixture.finish_check(&late, fixture.now, Ok(HealthGrade::Well), 0), None);
+    assert_eq!(fixture.finish_check(&late, fixture.now, Ok(Health::Up), 0), None);
     assert_eq!((fixture.vote("a"), fixture.vote("b"), fixture.vote("c")), (None, None, None));
     assert!(!fixture.monitor.is_first_round_done());
     assert_eq!(fixture.finish_all_checks(), ["10.0.0.2:80", "10.0.0.3:80", "10.0.0.8:80"]);
@@ -89,7 +89,7 @@ fn changed_check_settings_apply_to_existing_nodes() {
     assert_eq!(fixture.vote("a"), Some(Health::Up));
     let request = fixture.take_check();
     assert!(matches!(request.check.kind, CheckKind::Http(_)));
-    fixture.finish_check(&request, fixture.now, Ok(HealthGrade::Well), 0);
+    fixture.finish_check(&request, fixture.now, Ok(Health::Up), 0);
     // Another `fall`.
     fixture.change(&catalog(Check { fall: std::num::NonZeroU8::MIN, ..http() }, &nodes));
     fixture.check(Err(CheckFailure::Soft));
@@ -123,7 +123,7 @@ fn a_disabled_node_is_not_checked_until_it_is_enabled() {
     for _ in 0..5 {
         let request = fixture.next_check();
         assert_eq!(request.targets[0].address, "10.0.0.2:80".parse().unwrap());
-        fixture.finish_check(&request, fixture.now, Ok(HealthGrade::Well), 0);
+        fixture.finish_check(&request, fixture.now, Ok(Health::Up), 0);
     }
     fixture.change(&catalog_with(AdminState::Enabled));
     assert_eq!(fixture.finish_all_checks(), ["10.0.0.1:80"]);

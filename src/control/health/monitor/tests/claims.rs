@@ -23,7 +23,7 @@ impl Fixture {
     fn check_all(&mut self) {
         for _ in 0..8 {
             while let Some(request) = self.monitor.take_due_check(self.now) {
-                self.finish_check(&request, self.now, Ok(HealthGrade::Well), 0);
+                self.finish_check(&request, self.now, Ok(Health::Up), 0);
             }
             self.now += Duration::from_millis(100);
         }

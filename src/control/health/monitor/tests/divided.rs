@@ -7,7 +7,7 @@ use super::*;
 #[test]
 fn nodes_observed_by_other_peers_are_not_checked() {
     let (mut fixture, here, elsewhere) = divided();
-    fixture.check(Ok(HealthGrade::Well));
+    fixture.check(Ok(Health::Up));
     fixture.drain_outputs();
     assert!(fixture.monitor.is_first_round_done());
     assert_eq!((fixture.vote(&here), fixture.vote(&elsewhere)), (Some(Health::Up), None));
@@ -16,14 +16,14 @@ fn nodes_observed_by_other_peers_are_not_checked() {
         fixture.skip();
         let request = fixture.take_check();
         assert_eq!(request.index, 0);
-        fixture.finish_check(&request, fixture.now, Ok(HealthGrade::Well), 0);
+        fixture.finish_check(&request, fixture.now, Ok(Health::Up), 0);
     }
 }
 
 #[test]
 fn a_suspected_node_of_other_observers_is_checked_without_a_vote() {
     let (mut fixture, _, elsewhere) = divided();
-    fixture.check(Ok(HealthGrade::Well));
+    fixture.check(Ok(Health::Up));
     fixture.suspect(&elsewhere, SuspicionCause::Gone);
     for _ in 0..3 {
         let request = fixture.next_check();
@@ -32,7 +32,7 @@ fn a_suspected_node_of_other_observers_is_checked_without_a_vote() {
     }
     let request = fixture.next_check();
     assert_eq!(
-        fixture.finish_check(&request, fixture.now, Ok(HealthGrade::Well), 0),
+        fixture.finish_check(&request, fixture.now, Ok(Health::Up), 0),
         Some((id(&elsewhere), SuspicionChange::Disproved))
     );
     assert_eq!(fixture.next_check().index, 0, "only the observed node is still checked");
@@ -41,7 +41,7 @@ fn a_suspected_node_of_other_observers_is_checked_without_a_vote() {
 #[test]
 fn member_changes_update_the_schedule_and_keep_known_state() {
     let (mut fixture, here, elsewhere) = divided();
-    fixture.check(Ok(HealthGrade::Well));
+    fixture.check(Ok(Health::Up));
     // The other peers leave, so this peer checks the other node too. Its state is known, so the check is not urgent.
     fixture.monitor.set_members(members(&["own"]), |_| true, fixture.now);
     assert_eq!(fixture.vote(&here), Some(Health::Up));
@@ -49,7 +49,7 @@ fn member_changes_update_the_schedule_and_keep_known_state() {
     loop {
         waited += fixture.skip();
         let request = fixture.take_check();
-        fixture.finish_check(&request, fixture.now, Ok(HealthGrade::Well), 0);
+        fixture.finish_check(&request, fixture.now, Ok(Health::Up), 0);
         if request.index == 1 {
             break;
         }
@@ -74,11 +74,11 @@ fn the_first_round_does_not_wait_for_nodes_handed_to_other_peers() {
     let nodes = [(here.as_str(), "10.0.0.1:80"), (elsewhere.as_str(), "10.0.0.1:80")];
     let mut fixture = Fixture::new(&catalog(tcp(), &nodes));
     let (first, second) = (fixture.take_check(), fixture.take_check());
-    fixture.finish_check(&first, fixture.now, Ok(HealthGrade::Well), 0);
+    fixture.finish_check(&first, fixture.now, Ok(Health::Up), 0);
     fixture.monitor.set_members(members(&MANY), |_| false, fixture.now);
     fixture.drain_outputs();
     assert!(fixture.monitor.is_first_round_done());
-    fixture.finish_check(&second, fixture.now, Ok(HealthGrade::Well), 0);
+    fixture.finish_check(&second, fixture.now, Ok(Health::Up), 0);
     assert_eq!(fixture.vote(elsewhere.as_str()), None);
 }
 
@@ -149,7 +149,7 @@ fn three_of_twenty_peers_observe_a_node_and_a_dead_observer_is_replaced() {
             while now < until {
                 while let Some(request) = monitor.take_due_check(now) {
                     checks.push((own, request.index, now));
-                    let finding = Finding { connect: Some(MS), ..Finding::new(Ok(HealthGrade::Well), "ok".into()) };
+                    let finding = Finding { connect: Some(MS), ..Finding::new(Ok(Health::Up), "ok".into()) };
                     monitor.on_check_result(
                         request.index,
                         CheckResult { began: now, finding, responding: Some(0) },

@@ -10,7 +10,7 @@ impl Fixture {
         while let Some(request) = self.monitor.take_due_check(self.now) {
             let responds = |target: &CheckTarget| !dead.contains(&&*target.address.to_string());
             let responding = request.targets.iter().position(responds);
-            let result = responding.map(|_| HealthGrade::Well).ok_or(CheckFailure::Hard);
+            let result = responding.map(|_| Health::Up).ok_or(CheckFailure::Hard);
             self.finish_check(&request, self.now, result, responding.unwrap_or_default());
         }
         self.drain_outputs();
@@ -104,7 +104,7 @@ fn a_service_that_shrinks_to_one_machine_keeps_its_vote() {
     fixture.now += SECOND;
     fixture.name(&["10.0.0.2", "::1"]);
     assert_eq!(fixture.machines(), ["10.0.0.1:80", "10.0.0.2:80"], "the other machine has no result yet");
-    fixture.finish_check(&checks[1], fixture.now, Ok(HealthGrade::Well), 0);
+    fixture.finish_check(&checks[1], fixture.now, Ok(Health::Up), 0);
     assert_eq!((fixture.vote("web"), fixture.monitor.machine_count), (Some(Health::Up), 0));
     assert_eq!(fixture.resolved[&id("web")], sockets(&["10.0.0.2:80", "[::1]:80"]));
 }

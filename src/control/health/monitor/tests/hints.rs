@@ -20,9 +20,9 @@ fn failures_are_hinted_at_once_and_at_most_once_a_second() {
     // A node that was never up causes no hint.
     fixture.check(Err(CheckFailure::Hard));
     assert_eq!(fixture.hints(), Vec::<String>::new());
-    fixture.check(Ok(HealthGrade::Well));
-    fixture.check(Ok(HealthGrade::Well));
-    fixture.check(Ok(HealthGrade::Well));
+    fixture.check(Ok(Health::Up));
+    fixture.check(Ok(Health::Up));
+    fixture.check(Ok(Health::Up));
     assert_eq!((fixture.vote("a"), fixture.vote("z")), (Some(Health::Up), Some(Health::Up)));
     // Traffic raises a suspicion, and the check confirms it.
     fixture.suspect("a", SuspicionCause::Gone);
@@ -51,7 +51,7 @@ fn failures_are_hinted_at_once_and_at_most_once_a_second() {
 #[test]
 fn hints_go_to_the_observers_of_a_node_and_never_to_this_peer() {
     let (mut fixture, here, elsewhere) = divided();
-    fixture.check(Ok(HealthGrade::Well));
+    fixture.check(Ok(Health::Up));
     for node in [&here, &elsewhere] {
         fixture.suspect(node, SuspicionCause::Gone);
     }
@@ -64,7 +64,7 @@ fn hints_go_to_the_observers_of_a_node_and_never_to_this_peer() {
 #[test]
 fn a_single_peer_sends_no_hints() {
     let mut fixture = Fixture::new(&catalog(tcp(), &[("a", "10.0.0.1:80")]));
-    fixture.check(Ok(HealthGrade::Well));
+    fixture.check(Ok(Health::Up));
     fixture.suspect("a", SuspicionCause::Gone);
     fixture.now += PAUSE_MIN;
     fixture.check(Err(CheckFailure::Hard));
@@ -74,7 +74,7 @@ fn a_single_peer_sends_no_hints() {
 #[test]
 fn a_delayed_peer_sends_no_hints_and_no_sweep() {
     let mut fixture = Fixture::with_peers(&catalog(tcp(), &[("a", "10.0.0.1:80")]), HashMap::new(), &FEW);
-    fixture.check(Ok(HealthGrade::Well));
+    fixture.check(Ok(Health::Up));
     fixture.monitor.run_periodic_tasks(fixture.now);
     fixture.drain_outputs();
     let swept = fixture.swept;
@@ -101,21 +101,21 @@ fn a_delayed_peer_sends_no_hints_and_no_sweep() {
 fn a_sweep_is_sent_after_the_observations_it_covers() {
     let mut fixture = Fixture::new(&catalog(tcp(), &[("a", "10.0.0.1:80")]));
     fixture.drain_outputs();
-    fixture.check(Ok(HealthGrade::Well));
+    fixture.check(Ok(Health::Up));
     fixture.monitor.run_periodic_tasks(fixture.now);
-    assert!(matches!(fixture.monitor.take_output(), Some(Output::Observed { .. })));
-    assert_eq!(fixture.monitor.take_output(), Some(Output::Swept { at: fixture.now }));
+    assert!(matches!(fixture.monitor.take_output(), Some(Event::Observed { .. })));
+    assert_eq!(fixture.monitor.take_output(), Some(Event::OwnSwept { at: fixture.now }));
     assert_eq!(fixture.monitor.take_output(), None);
 }
 
 #[test]
 fn a_hint_triggers_a_check_and_only_its_result_counts() {
     let mut fixture = Fixture::with_peers(&catalog(tcp(), &[("a", "10.0.0.1:80")]), HashMap::new(), &FEW);
-    fixture.check(Ok(HealthGrade::Well));
+    fixture.check(Ok(Health::Up));
     for (result, vote) in [
-        (Ok(HealthGrade::Well), Health::Up),
+        (Ok(Health::Up), Health::Up),
         (Err(CheckFailure::Soft), Health::Up),
-        (Ok(HealthGrade::Well), Health::Up),
+        (Ok(Health::Up), Health::Up),
         (Err(CheckFailure::Hard), Health::Down),
     ] {
         fixture.now += PAUSE_MIN;
@@ -144,7 +144,7 @@ fn peers_share_the_checks_of_many_nodes_that_are_down() {
             }
             fixture.finish_check(&request, fixture.now, Err(CheckFailure::Hard), 0);
         };
-        fixture.finish_check(&request, fixture.now, Ok(HealthGrade::Well), 0);
+        fixture.finish_check(&request, fixture.now, Ok(Health::Up), 0);
         assert_eq!(fixture.hints(), hints, "{count} nodes are down");
     }
     // This peer checks few of the nodes frequently, and each of them after a hint.
@@ -165,7 +165,7 @@ fn hints_trigger_one_check_at_a_time_and_one_per_100_ms() {
         fixture.now += MS;
         (0..10).for_each(|_| fixture.monitor.on_hint(&id("a"), fixture.now));
         if let Some((request, began)) = in_flight.take_if(|(_, began)| fixture.now - *began >= 7 * MS) {
-            fixture.finish_check(&request, began, Ok(HealthGrade::Well), 0);
+            fixture.finish_check(&request, began, Ok(Health::Up), 0);
         }
         if let Some(request) = fixture.monitor.take_due_check(fixture.now) {
             assert!(in_flight.is_none());
@@ -179,11 +179,11 @@ fn hints_trigger_one_check_at_a_time_and_one_per_100_ms() {
 #[test]
 fn a_hint_during_a_check_triggers_another_check() {
     let mut fixture = Fixture::with_peers(&catalog(tcp(), &[("a", "10.0.0.1:80")]), HashMap::new(), &FEW);
-    fixture.check(Ok(HealthGrade::Well));
+    fixture.check(Ok(Health::Up));
     fixture.skip();
     let request = fixture.take_check();
     fixture.monitor.on_hint(&id("a"), fixture.now);
-    fixture.finish_check(&request, fixture.now, Ok(HealthGrade::Well), 0);
+    fixture.finish_check(&request, fixture.now, Ok(Health::Up), 0);
     assert_eq!(fixture.skip(), PAUSE_MIN);
     let request = fixture.take_check();
     fixture.finish_check(&request, fixture.now, Err(CheckFailure::Hard), 0);
@@ -193,7 +193,7 @@ fn a_hint_during_a_check_triggers_another_check() {
 #[test]
 fn a_hint_about_an_unreachable_node_of_other_observers_raises_a_suspicion() {
     let (mut fixture, _, elsewhere) = divided();
-    fixture.check(Ok(HealthGrade::Well));
+    fixture.check(Ok(Health::Up));
     fixture.monitor.on_hint(&id(&elsewhere), fixture.now);
     let request = fixture.take_check();
     let changed = fixture.finish_check(&request, fixture.now, Err(CheckFailure::Hard), 0);
@@ -206,7 +206,7 @@ fn a_hint_about_an_unreachable_node_of_other_observers_raises_a_suspicion() {
 #[test]
 fn a_broken_exchange_with_an_unreachable_node_of_other_observers_raises_a_suspicion() {
     let (mut fixture, _, elsewhere) = divided();
-    fixture.check(Ok(HealthGrade::Well));
+    fixture.check(Ok(Health::Up));
     fixture.break_exchange(&elsewhere);
     let request = fixture.take_check();
     assert_eq!(fixture.finish_check(&request, fixture.now, Err(CheckFailure::Soft), 0), None);
@@ -223,8 +223,8 @@ fn a_broken_exchange_with_an_unreachable_node_of_other_observers_raises_a_suspic
 fn hints_tell_which_nodes_are_silent() {
     let mut fixture =
         Fixture::with_peers(&catalog(tcp(), &[("a", "10.0.0.1:80"), ("z", "10.0.0.2:80")]), HashMap::new(), &FEW);
-    fixture.check(Ok(HealthGrade::Well));
-    fixture.check(Ok(HealthGrade::Well));
+    fixture.check(Ok(Health::Up));
+    fixture.check(Ok(Health::Up));
     fixture.suspect("a", SuspicionCause::Silent);
     fixture.suspect("z", SuspicionCause::Gone);
     let hints = fixture.monitor.take_due_hints(fixture.now + 20 * MS);
@@ -235,7 +235,7 @@ fn hints_tell_which_nodes_are_silent() {
 #[test]
 fn a_silence_hint_raises_a_suspicion_unless_the_node_responds() {
     let mut fixture = Fixture::with_peers(&catalog(tcp(), &[("a", "10.0.0.1:80")]), HashMap::new(), &FEW);
-    fixture.check(Ok(HealthGrade::Well));
+    fixture.check(Ok(Health::Up));
     fixture.now += PAUSE_MIN;
     fixture.monitor.on_silence_hint(&id("a"), fixture.now);
     let (request, began) = (fixture.take_check(), fixture.now);
@@ -259,7 +259,7 @@ fn a_silence_hint_raises_a_suspicion_unless_the_node_responds() {
     let request = fixture.take_check();
     assert_eq!((request.check.needs_response(), request.check.timeout), (true, tcp().timeout));
     assert_eq!(
-        fixture.finish_check(&request, fixture.now, Ok(HealthGrade::Well), 0),
+        fixture.finish_check(&request, fixture.now, Ok(Health::Up), 0),
         Some((id("a"), SuspicionChange::Disproved))
     );
 
@@ -267,7 +267,7 @@ fn a_silence_hint_raises_a_suspicion_unless_the_node_responds() {
     fixture.monitor.on_silence_hint(&id("a"), fixture.now);
     let request = fixture.take_check();
     assert_eq!(
-        fixture.finish_check(&request, fixture.now, Ok(HealthGrade::Well), 0),
+        fixture.finish_check(&request, fixture.now, Ok(Health::Up), 0),
         None,
         "a node that responds is not suspected"
     );
@@ -277,14 +277,14 @@ fn a_silence_hint_raises_a_suspicion_unless_the_node_responds() {
 #[test]
 fn a_failed_check_confirms_that_a_node_is_silent() {
     let mut fixture = Fixture::new(&catalog(tcp(), &[("db", "10.0.0.7:80")]));
-    fixture.check(Ok(HealthGrade::Well));
+    fixture.check(Ok(Health::Up));
     fixture.now += PAUSE_MIN;
     fixture.suspect("db", SuspicionCause::Silent);
     for (result, change) in [
         (Err(CheckFailure::Soft), Some(SuspicionChange::Confirmed)),
         (Err(CheckFailure::Ours), None),
         (Err(CheckFailure::Soft), Some(SuspicionChange::Confirmed)),
-        (Ok(HealthGrade::Well), Some(SuspicionChange::Disproved)),
+        (Ok(Health::Up), Some(SuspicionChange::Disproved)),
         (Err(CheckFailure::Soft), None),
     ] {
         let request = fixture.next_check();
@@ -297,7 +297,7 @@ fn a_failed_check_confirms_that_a_node_is_silent() {
 fn a_silent_node_still_has_to_respond_with_the_expected_text() {
     let expected = TcpCheck { expect: b"{node}".as_slice().into(), ..TcpCheck::default() };
     let mut fixture = Fixture::new(&catalog(Check::of(CheckKind::Tcp(expected.clone())), &[("a", "10.0.0.1:80")]));
-    fixture.check(Ok(HealthGrade::Well));
+    fixture.check(Ok(Health::Up));
     fixture.suspect("a", SuspicionCause::Silent);
     // Another server may have its address by now, and would respond to any request.
     assert_eq!(fixture.next_check().check.kind, CheckKind::Tcp(expected));

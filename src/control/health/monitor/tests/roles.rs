@@ -25,7 +25,7 @@ impl Fixture {
                 let finding = match roles[request.index] {
                     Some(role) => {
                         let replication = Some(ReplicationState { role, timeline });
-                        Finding { connect: Some(MS), replication, ..Finding::new(Ok(HealthGrade::Well), String::new()) }
+                        Finding { connect: Some(MS), replication, ..Finding::new(Ok(Health::Up), String::new()) }
                     }
                     None => Finding::new(Err(CheckFailure::Soft), String::new()),
                 };

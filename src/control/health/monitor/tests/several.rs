@@ -17,7 +17,7 @@ fn catalog_with_checks(checks: &[Check]) -> Catalog {
 
 impl Fixture {
     /// Completes checks until each of these ports was checked. Checks of other ports succeed.
-    fn finish_checks(&mut self, answers: &[(u16, Result<HealthGrade, CheckFailure>)]) {
+    fn finish_checks(&mut self, answers: &[(u16, Result<Health, CheckFailure>)]) {
         let mut remaining = answers.to_vec();
         while !remaining.is_empty() {
             let request = self.next_check();
@@ -25,7 +25,7 @@ impl Fixture {
             let found = answers
                 .iter()
                 .find(|(checked_port, _)| *checked_port == port)
-                .map_or(Ok(HealthGrade::Well), |(_, found)| *found);
+                .map_or(Ok(Health::Up), |(_, found)| *found);
             self.finish_check(&request, self.now, found, 0);
             remaining.retain(|(checked_port, _)| *checked_port != port);
         }
@@ -35,7 +35,7 @@ impl Fixture {
     fn report_replication(&mut self, state: ReplicationState) {
         while let Some(request) = self.monitor.take_due_check(self.now) {
             let replication = matches!(request.check.kind, CheckKind::Postgres(_)).then_some(state);
-            let finding = Finding { replication, ..Finding::new(Ok(HealthGrade::Well), String::new()) };
+            let finding = Finding { replication, ..Finding::new(Ok(Health::Up), String::new()) };
             let check_result = CheckResult { began: self.now, finding, responding: Some(0) };
             self.monitor.on_check_result(request.index, check_result, self.now);
         }
@@ -47,7 +47,7 @@ impl Fixture {
 fn each_check_uses_its_port_and_the_worst_result_counts() {
     let checks = [check("web", 0, true), check("queue", 9_000, true), check("disk", 9_001, false)];
     let mut fixture = Fixture::new(&catalog_with_checks(&checks));
-    let (well, bad) = (Ok(HealthGrade::Well), Err(CheckFailure::Hard));
+    let (well, bad) = (Ok(Health::Up), Err(CheckFailure::Hard));
     let first = fixture.take_check();
     assert_eq!(first.targets[0].address, "10.0.0.1:80".parse().unwrap());
     assert_eq!(&*first.targets[0].authority, "10.0.0.1");
@@ -73,7 +73,7 @@ fn each_check_uses_its_port_and_the_worst_result_counts() {
 #[test]
 fn a_suspicion_is_checked_at_the_port_of_the_node() {
     let mut fixture = Fixture::new(&catalog_with_checks(&[check("agent", 9_000, true)]));
-    fixture.finish_checks(&[(9_000, Ok(HealthGrade::Well))]);
+    fixture.finish_checks(&[(9_000, Ok(Health::Up))]);
     assert_eq!(fixture.vote("a"), Some(Health::Up));
     fixture.suspect("a", SuspicionCause::Gone);
     let request = fixture.take_check();
@@ -81,15 +81,15 @@ fn a_suspicion_is_checked_at_the_port_of_the_node() {
     fixture.finish_check(&request, fixture.now, Err(CheckFailure::Hard), 0);
     assert_eq!(fixture.vote("a"), Some(Health::Down), "the agent is healthy, but the node refuses connections");
     assert!(fixture.last_result("a").starts_with("connection: "));
-    fixture.finish_checks(&[(80, Ok(HealthGrade::Well))]);
-    fixture.finish_checks(&[(80, Ok(HealthGrade::Well))]);
+    fixture.finish_checks(&[(80, Ok(Health::Up))]);
+    fixture.finish_checks(&[(80, Ok(Health::Up))]);
     assert_eq!(fixture.vote("a"), Some(Health::Up));
 }
 
 #[test]
 fn added_checks_start_from_the_known_state_and_removed_ones_stop() {
     let mut fixture = Fixture::new(&catalog_with_checks(&[check("web", 0, true)]));
-    fixture.check(Ok(HealthGrade::Well));
+    fixture.check(Ok(Health::Up));
     let both = catalog_with_checks(&[
         check("web", 0, true),
         Check { fall: 2.try_into().unwrap(), ..check("queue", 9_000, true) },
@@ -102,7 +102,7 @@ fn added_checks_start_from_the_known_state_and_removed_ones_stop() {
     assert_eq!(fixture.vote("a"), Some(Health::Down));
     fixture.monitor.apply_catalog(&catalog_with_checks(&[check("web", 0, true)]), |_| true, fixture.now);
     for _ in 0..5 {
-        fixture.finish_checks(&[(80, Ok(HealthGrade::Well))]);
+        fixture.finish_checks(&[(80, Ok(Health::Up))]);
     }
     assert_eq!(fixture.vote("a"), Some(Health::Up));
 }
@@ -133,12 +133,12 @@ fn an_added_check_does_not_hide_the_role_that_another_one_reports() {
 #[test]
 fn the_usage_at_the_time_of_a_failure_is_not_reported_later() {
     let mut fixture = Fixture::new(&catalog_with_checks(&[check("agent", 9_000, true)]));
-    fixture.finish_checks(&[(9_000, Ok(HealthGrade::Well))]);
+    fixture.finish_checks(&[(9_000, Ok(Health::Up))]);
     fixture.suspect("a", SuspicionCause::Gone);
     let request = fixture.take_check();
     assert_eq!(request.targets[0].address.port(), 80);
     let usage = ResourceUsage { cpu_percent: Some(97.0), memory_mb: None };
-    let finding = Finding { usage, connect: Some(MS), ..Finding::new(Ok(HealthGrade::Well), String::new()) };
+    let finding = Finding { usage, connect: Some(MS), ..Finding::new(Ok(Health::Up), String::new()) };
     let check_result = CheckResult { began: fixture.now, finding, responding: Some(0) };
     fixture.monitor.on_check_result(request.index, check_result, fixture.now);
     fixture.drain_outputs();

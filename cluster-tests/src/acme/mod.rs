@@ -1,0 +1,215 @@
+//! A small internet for certificates, in a network namespace that reaches no other: a resolver, an ACME server behind a
+//! proxy that tests control, and peers on the ports 80, 443 and 53.
+
+mod authority;
+mod proxy;
+
+use std::fs;
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::path::{Path, PathBuf};
+
+use rustix::process::Signal;
+use serde_json::Value;
+use tempfile::TempDir;
+
+pub use authority::{AcmeServer, BINDING_KEY, ServerKind};
+pub use proxy::{AuthorityProxy, Interference};
+
+use crate::certificates::Authority;
+use crate::loopback::Loopback;
+use crate::network::Network;
+use crate::peer::{Peer, evenkeel, write_settings};
+use crate::process::{Process, Spawn};
+use crate::raw::{RawClient, TlsClient};
+use crate::wait::{WAIT_TIMEOUT, wait_for, wait_until};
+use crate::{binary, need};
+
+const API: &str = "[api]\nlisten = \"127.0.0.1:0\"\n";
+const RESOLVER: &str = "127.0.0.53";
+/// The records of the whole namespace. `p1` to `p4` are the peers, and nothing listens at `closed`.
+const ZONE: &str = "\
+. 1 SOA ns. hostmaster. 1 1 1 1 1
+. 1 NS ns.
+ns. 1 A 127.0.0.53
+localhost. 1 A 127.0.0.1
+*.p1.example.com. 1 A 127.0.0.11
+*.p2.example.com. 1 A 127.0.0.12
+*.p3.example.com. 1 A 127.0.0.13
+shop.example.com. 1 A 127.0.0.11
+shop.example.com. 1 A 127.0.0.12
+shop.example.com. 1 A 127.0.0.13
+_acme-challenge.shop.example.com. 1 NS shop.example.com.
+closed.example.com. 1 A 127.0.0.99
+elsewhere.example.com. 1 A 127.0.0.98
+forbidden.example.com. 1 A 127.0.0.11
+forbidden.example.com. 1 CAA 0 issue \"other.example\"
+";
+
+/// The servers and the peers of a test.
+pub struct AcmeWorld {
+    /// The ACME server.
+    pub server: AcmeServer,
+    /// The proxy through which the peers reach it.
+    pub proxy: AuthorityProxy,
+    /// The settings that the peers share.
+    pub shared: Loopback,
+    /// Further sections in the settings of peers that start from now on.
+    pub sections: String,
+    /// The peers that start without listeners from now on.
+    pub witnesses: Vec<usize>,
+    peers: Vec<Option<Peer>>,
+    /// The file of the authority of the proxy's own certificate, and that authority.
+    trust: (PathBuf, Authority),
+    _resolver: Process,
+    folder: TempDir,
+}
+
+impl AcmeWorld {
+    /// Runs a test with this server and a cluster of this many peers, which have no catalog yet.
+    pub fn run(kind: ServerKind, peers: usize, test: impl FnOnce(Self) + Send) {
+        let programs = [kind.program(), "unbound", "unshare"].map(need::program);
+        let ([Some(server), Some(unbound), Some(_)], Some(network)) = (programs, Network::of(1)) else { return };
+        network.host(0).within(|| {
+            let folder = tempfile::tempdir().expect("can create a temporary folder");
+            fs::write(folder.path().join("resolv.conf"), format!("nameserver {RESOLVER}\n")).expect("can write");
+            let authority = Authority::new();
+            let server =
+                AcmeServer::start(kind, spawn_with_resolver(kind.program(), &server, folder.path()), &authority);
+            let mut world = Self {
+                proxy: AuthorityProxy::start(&authority),
+                server,
+                shared: Loopback::new(peers),
+                sections: String::new(),
+                witnesses: Vec::new(),
+                peers: (0..peers).map(|_| None).collect(),
+                trust: (authority.write(folder.path()), authority),
+                _resolver: start_resolver(&unbound),
+                folder,
+            };
+            let started: Vec<Process> = (0..peers).map(|peer| world.spawn(peer)).collect();
+            world.peers = started.into_iter().map(|process| Some(Peer::await_ready_of(process))).collect();
+            world.leader();
+            test(world);
+        });
+    }
+
+    /// Returns the address of a peer with this port.
+    pub fn address(peer: usize, port: u16) -> SocketAddr {
+        (Ipv4Addr::new(127, 0, 0, 11 + u8::try_from(peer).expect("a few peers")), port).into()
+    }
+
+    fn spawn(&self, peer: usize) -> Process {
+        let [http, https, dns] = [80, 443, 53].map(|port| Self::address(peer, port));
+        let sections = format!(
+            "[dns]\nlisten = \"{dns}\"\n[[tls]]\nname = \"authority\"\nca_file = {:?}\n\
+             [[listener]]\nname = \"http\"\nlisten = \"{http}\"\npool = \"web\"\n\
+             [[listener]]\nname = \"https\"\nlisten = \"{https}\"\npool = \"web\"\n[listener.tls]\n{}",
+            self.trust.0, self.sections
+        );
+        let sections = if self.witnesses.contains(&peer) { API.to_owned() } else { format!("{API}{sections}") };
+        let folder = tempfile::tempdir().expect("can create a temporary folder");
+        let file = write_settings(folder.path(), &self.shared.toml(peer, &sections));
+        let spawn = spawn_with_resolver(&format!("evenkeel p{}", peer + 1), &binary::evenkeel(), self.folder.path());
+        spawn.arg("run").arg("--config").arg(file).start(folder)
+    }
+
+    /// Starts a peer that does not run, and returns when it accepts connections.
+    pub fn start_peer(&mut self, peer: usize) {
+        self.peers[peer] = Some(Peer::await_ready_of(self.spawn(peer)));
+    }
+
+    /// Kills a peer.
+    pub fn kill_peer(&mut self, peer: usize) {
+        self.peers[peer].take().expect("the peer runs").process().kill();
+    }
+
+    /// Returns a running peer.
+    pub fn peer(&self, peer: usize) -> &Peer {
+        self.peers[peer].as_ref().expect("the peer runs")
+    }
+
+    /// Returns the numbers of the running peers.
+    pub fn running(&self) -> Vec<usize> {
+        (0..self.peers.len()).filter(|peer| self.peers[*peer].is_some()).collect()
+    }
+
+    /// Waits until the running peers know the same leader, and returns it.
+    pub fn leader(&self) -> usize {
+        let known = |peer: &usize| self.peer(*peer).json("/api/v1/leader")["leader"]["id"].clone();
+        let is_leader = |leader: &usize| self.running().iter().all(|peer| known(peer) == self.shared.id(*leader));
+        wait_for("a leader", WAIT_TIMEOUT, || self.running().into_iter().find(is_leader)).0
+    }
+
+    /// Runs a command at the first running peer, and returns whether it has succeeded, with its output.
+    pub fn command(&self, arguments: &[&str]) -> (bool, String) {
+        let output = evenkeel(arguments, &[("EVENKEEL_API", &self.peer(self.running()[0]).api().to_string())]);
+        (output.status.success(), output.out + &output.err)
+    }
+
+    /// Applies a catalog that redirects HTTP, answers HTTPS, and ends with these lines in or after `[acme]`.
+    #[track_caller]
+    pub fn apply(&self, lines: &str) {
+        let catalog = format!(
+            "[[pool]]\nname = \"web\"\n\
+             [[route]]\nname = \"http\"\nwhen.scheme = \"http\"\nthen.redirect.to = \"https://{{host}}{{target}}\"\n\
+             [[route]]\nname = \"https\"\nthen.answer.body = \"hello\"\n[alerts]\ndown_for = \"1s\"\n\
+             [acme]\nemail = \"ops@example.com\"\ndirectory = {:?}\ntls = \"authority\"\n{lines}",
+            self.server.directory()
+        );
+        let file = self.folder.path().join("catalog.toml");
+        fs::write(&file, catalog).expect("can write to the temporary folder");
+        let (is_done, output) = self.command(&["apply", "--yes", file.to_str().expect("a plain path")]);
+        assert!(is_done, "{output}");
+    }
+
+    /// Returns the certificate with this first name, as the API of the first running peer lists it.
+    pub fn status(&self, name: &str) -> Value {
+        let list = self.peer(self.running()[0]).json("/api/v1/certificates");
+        let mut items = list["items"].as_array().into_iter().flatten();
+        items.find(|certificate| certificate["names"][0] == name).cloned().unwrap_or_default()
+    }
+
+    /// Waits until every running peer with listeners has a certificate for this name that the ACME server has issued.
+    #[track_caller]
+    pub fn wait_for_certificate(&self, name: &str) {
+        for peer in self.running().into_iter().filter(|peer| !self.witnesses.contains(peer)) {
+            let what = format!("a certificate for {name} at peer {peer}");
+            wait_until(&what, || served_certificate(peer, &self.server.client(name)).is_some());
+        }
+    }
+
+    /// Returns the authority of the proxy's certificate, which the ACME server does not know.
+    pub fn other_authority(&self) -> &Authority {
+        &self.trust.1
+    }
+}
+
+/// Sends a request to a peer, and returns the certificate with which it has responded.
+pub fn served_certificate(peer: usize, client: &TlsClient) -> Option<Vec<u8>> {
+    let mut connection = RawClient::try_connect_tls(AcmeWorld::address(peer, 443), client).ok()?;
+    connection.request("GET / HTTP/1.1\r\nHost: test\r\n\r\n").ok().filter(|response| response.text() == "hello")?;
+    Some(connection.tls()?.peer_certificates()?.first()?.to_vec())
+}
+
+/// Prepares a process that has the `resolv.conf` in this folder.
+fn spawn_with_resolver(name: &str, program: &Path, folder: &Path) -> Spawn {
+    let script = "mount --bind \"$0\" /etc/resolv.conf && exec \"$@\"";
+    let spawn = Spawn::new(name, Path::new("unshare"), Signal::KILL).args(["--mount", "sh", "-c", script]);
+    spawn.arg(folder.join("resolv.conf")).arg(program)
+}
+
+/// Starts a recursive resolver, which follows the delegation to the peers as that of an authority would.
+fn start_resolver(unbound: &Path) -> Process {
+    let folder = tempfile::tempdir().expect("can create a temporary folder");
+    let (zone, settings) = (folder.path().join("zone"), folder.path().join("unbound.conf"));
+    fs::write(&zone, ZONE).expect("can write to the temporary folder");
+    let text = format!(
+        "server:\n interface: {RESOLVER}\n username: \"\"\n chroot: \"\"\n pidfile: \"\"\n use-syslog: no\n do-ip6: no\n \
+         module-config: \"iterator\"\n do-not-query-localhost: no\n\
+         auth-zone:\n name: \".\"\n zonefile: {zone:?}\n for-downstream: no\n fallback-enabled: no\n"
+    );
+    fs::write(&settings, text).expect("can write to the temporary folder");
+    let process = Spawn::new("unbound", unbound, Signal::KILL).args(["-d", "-c"]).arg(settings).start(folder);
+    wait_until("the resolver", || TcpStream::connect((RESOLVER, 53)).is_ok());
+    process
+}

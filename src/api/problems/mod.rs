@@ -1,0 +1,136 @@
+//! The one list of everything that is wrong, as this peer sees it. The health report, the list of alerts and the
+//! dashboard are made from it.
+
+mod earlier_outages;
+mod own;
+mod response;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use axum::extract::State;
+use axum::http::Uri;
+use axum::response::Response;
+use tokio::time::sleep;
+
+pub(super) use own::{describe_missing_pool, describe_missing_role_check, is_serving};
+pub(super) use response::ProblemResponse;
+
+use super::error::ApiError;
+use super::list::{PageRequest, QueryParams};
+use crate::catalog::ManagedState;
+use crate::model::{AlertCondition, NodeId, PoolName, RegionName};
+use crate::peer::Handles;
+use crate::problems::{self, Now, Problem, ProblemCode, StartTimes};
+use crate::sys;
+
+/// Interval at which problems are searched while nobody asks for them, in units of the interval for work that visits
+/// every node. A problem may have begun this much earlier than its time says.
+const SEARCH_INTERVALS: u32 = 3;
+/// Time after the start at which the history is read, for outages that are older than this peer. By then the other
+/// peers are connected.
+const HISTORY_AFTER: Duration = Duration::from_secs(20);
+
+/// Finds the problems of a peer, and remembers since when it has seen them.
+#[derive(Clone, Debug)]
+pub(super) struct Problems {
+    handles: Handles,
+    times: Arc<Mutex<StartTimes>>,
+}
+
+impl Problems {
+    pub(super) fn new(handles: Handles) -> Self {
+        Self { handles, times: Arc::default() }
+    }
+
+    pub(super) fn handles(&self) -> &Handles {
+        &self.handles
+    }
+
+    /// Returns all current problems, the most important first.
+    pub(super) fn current(&self) -> Vec<Problem> {
+        // With the lock, a search that began earlier cannot end problems that a later one has found.
+        let mut times = self.times();
+        let now = Now::read();
+        let mut problems = find_problems(&self.handles, now);
+        times.update(&mut problems, now.ms);
+        problems.sort_by_key(|problem| problem.severity);
+        problems
+    }
+
+    /// Returns the time since which a node is down.
+    pub(super) fn down_since_ms(&self, node: &NodeId) -> Option<u64> {
+        self.times().down_since_ms(node.as_str())
+    }
+
+    /// Notes the beginning of each problem, for as long as the API runs.
+    pub(super) async fn keep_updated(self) {
+        let mut history_at = Some(sys::now() + HISTORY_AFTER);
+        loop {
+            let is_any_down = self.current().iter().any(|problem| problem.code == ProblemCode::NodesMissing);
+            if history_at.take_if(|at| *at <= sys::now()).is_some() && is_any_down {
+                let started_ms = Now::read().ms_at(self.handles.started);
+                let outages = earlier_outages::down_times(&self.handles).await.into_iter();
+                for (node, at_ms) in outages.filter(|(_, at_ms)| *at_ms < started_ms) {
+                    self.times().backdate_outage(node.as_str(), at_ms);
+                }
+            }
+            sleep(self.handles.view.load().pass_interval() * SEARCH_INTERVALS).await;
+        }
+    }
+
+    fn times(&self) -> MutexGuard<'_, StartTimes> {
+        self.times.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn find_problems(handles: &Handles, now: Now) -> Vec<Problem> {
+    let (view, state, nothing) = (handles.view.load(), handles.state(), ManagedState::default());
+    let managed = state.applied.managed().unwrap_or(&nothing);
+    let mut found = Vec::from_iter(own::not_ready(handles));
+    found.extend(own::pool_outages(handles, &view, managed));
+    for pool in view.pools() {
+        // If the whole pool is down, that alone is the reason for the health status.
+        let is_reason = is_serving(pool);
+        let of_nodes = problems::node_problems(&view, pool, managed, now).into_iter();
+        found.extend(of_nodes.map(|problem| Problem { health: problem.health.filter(|_| is_reason), ..problem }));
+        found.extend(problems::pool_full(pool));
+    }
+    found.extend(own::listener_problems(handles, &view, now));
+    found.extend(problems::peer_problems(&state, now));
+    if handles.cluster.is_some() && state.leader().is_none() {
+        found.push(problems::no_leader(&state, now));
+    }
+    found.extend(handles.disk_error().map(|error| problems::disk_failing(&error)));
+    found.extend(handles.children.children().iter().filter_map(own::failed_child));
+    found.extend(handles.agreed.certificates.problems(now.ms));
+    found.extend(handles.agreed.addresses.problems());
+    found.extend(handles.agreed.discovery.problems());
+    found.extend(problems::region_problems(&view, managed, now.at));
+    for alert in handles.agreed.alerts.raised() {
+        let subject = &alert.alert.alert.subject;
+        // This peer knows these conditions itself, and sees their end before the alert does.
+        let is_known_here = match subject.condition {
+            AlertCondition::NodeDown | AlertCondition::NoLeader | AlertCondition::CertificateLate => true,
+            AlertCondition::PoolDown => {
+                subject.pool.iter().filter_map(|pool| view.pool(pool)).all(|pool| is_serving(pool))
+            }
+            _ => false,
+        };
+        if !alert.mark_reported(&mut found) && !is_known_here {
+            found.extend(alert.to_problem(now.ms_at(handles.started)));
+        }
+    }
+    found
+}
+
+/// `GET /api/v1/problems?pool=&region=`: lists the problems, the most important first.
+pub(super) async fn list(State(problems): State<Problems>, uri: Uri) -> Result<Response, ApiError> {
+    let params = QueryParams::from_uri(&uri, &[&["pool", "region"], &PageRequest::PARAMS[..]].concat())?;
+    let (pool, region) = (params.parse_name::<PoolName>("pool")?, params.parse_name::<RegionName>("region")?);
+    let mut found = problems.current();
+    found.retain(|found| (pool.is_none() || found.pool == pool) && (region.is_none() || found.region == region));
+    let ordered = found.into_iter().map(|found| (format!("{}:{}", found.severity as u8, found.key()), found)).collect();
+    let page = PageRequest::from_params(&params)?;
+    Ok(page.paginate(ordered, |(order, _)| order, |(_, found)| ProblemResponse::new(found), &problems.handles))
+}

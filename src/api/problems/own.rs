@@ -1,0 +1,159 @@
+//! Problems that depend on the peer that answers: on its listeners, its settings and its components.
+
+use std::collections::BTreeSet;
+
+use crate::api::verdict_counts::VerdictCounts;
+use crate::catalog::ManagedState;
+use crate::model::{Actions, ListenerRole};
+use crate::peer::{BoundListener, Handles, NotReadyError};
+use crate::problems::{self, HealthStatus, Now, Problem, ProblemCode};
+use crate::supervise::{ChildState, ChildStatus};
+use crate::sys;
+use crate::view::{PoolView, View};
+
+/// Describes a peer that is starting or shutting down.
+pub(super) fn not_ready(handles: &Handles) -> Option<Problem> {
+    let (code, message, advice) = match handles.ready().err()? {
+        NotReadyError::Starting => {
+            (ProblemCode::Starting, "Not all nodes have been checked yet.", "Wait a few seconds.")
+        }
+        NotReadyError::Draining => {
+            (ProblemCode::Draining, "The peer is shutting down and accepts no new traffic.", "Use another peer.")
+        }
+        // The component is a problem of its own.
+        NotReadyError::PartGivenUp => return None,
+    };
+    Some(Problem::new(code, message, advice))
+}
+
+/// Describes a component that has failed; `None` if it has not.
+pub(super) fn failed_child(child: &ChildStatus) -> Option<Problem> {
+    let (name, reason) = (child.name.clone(), child.last_failure.as_deref().unwrap_or("no reason is known"));
+    let problem = match child.state {
+        ChildState::GivenUp => {
+            let message =
+                format!("Component {name} failed too often and is stopped until the peer restarts: {reason}.");
+            let problem =
+                Problem::new(ProblemCode::ChildGivenUp, message, "Restart the peer. Its log has the details.");
+            unhealthy_if(child.critical, problem)
+        }
+        ChildState::Restarting => {
+            let message = format!("Component {name} failed and is restarting: {reason}.");
+            Problem::new(ProblemCode::ChildRestarting, message, "The log of the peer has the details.")
+        }
+        ChildState::Starting | ChildState::Running | ChildState::Stopped => return None,
+    };
+    Some(Problem { name, ..problem })
+}
+
+fn unhealthy_if(is_unhealthy: bool, problem: Problem) -> Problem {
+    Problem { health: if is_unhealthy { Some(HealthStatus::Unhealthy) } else { problem.health }, ..problem }
+}
+
+/// Returns whether a pool has a usable node, or a request would start one.
+pub(in crate::api) fn is_serving(pool: &PoolView) -> bool {
+    VerdictCounts::from_nodes(&pool.nodes).usable > 0 || pool.pool.is_asleep()
+}
+
+/// Describes the pools that need nodes and have no usable one. The peer is unhealthy if its clients can use no pool.
+pub(super) fn pool_outages(handles: &Handles, view: &View, managed: &ManagedState) -> Vec<Problem> {
+    let mut empty: Vec<_> = view.pools().filter(|pool| !is_serving(pool)).collect();
+    empty.sort_by_key(|pool| &pool.pool.name);
+    let serves_any = !empty.is_empty() && view.pools().any(|pool| is_serving(pool) && is_in_use(pool, handles, view));
+    let outages = empty.into_iter().filter_map(|pool| {
+        let is_in_use = is_in_use(pool, handles, view);
+        let is_needed = is_in_use || !pool.nodes.is_empty();
+        is_needed.then(|| unhealthy_if(is_in_use && !serves_any, problems::pool_outage(view, pool, managed)))
+    });
+    outages.collect()
+}
+
+/// Returns whether clients of this peer may need the nodes of a pool. Of a peer without listeners, this is always true,
+/// because the listeners of other peers are not known.
+fn is_in_use(pool: &PoolView, handles: &Handles, view: &View) -> bool {
+    let (name, routes, listeners) = (&pool.pool.name, view.routes(), handles.listeners.now());
+    let is_covered = |listener: &BoundListener| match listener.protocol {
+        "http" | "https" => routes.covers_listener(&listener.name),
+        _ => routes.covers_tcp_listener(&listener.name),
+    };
+    let is_named = |then: &Actions| {
+        then.pools().any(|named| named == name)
+            || then.node().is_some_and(|id| pool.nodes.iter().any(|node| node.node.id == *id))
+    };
+    listeners.is_empty()
+        || listeners.iter().any(|listener| listener.pool == *name && !is_covered(listener))
+        || routes.entries().iter().any(|entry| is_named(&entry.route.then))
+        || handles.dns.as_ref().is_some_and(|dns| dns.uses_pool(name))
+}
+
+/// Describes the listeners that cannot serve their clients, and the pools that this peer cannot connect to.
+pub(super) fn listener_problems(handles: &Handles, view: &View, now: Now) -> Vec<Problem> {
+    let (listeners, without_pool) = (handles.listeners.now(), handles.listeners_without_pool(view));
+    let of_listener = |listener: &BoundListener, problem| Problem { name: listener.name.to_string(), ..problem };
+    let mut found = Vec::new();
+    for listener in &without_pool {
+        let advice = "Add a [[pool]] with this name to catalog.toml and run `evenkeel apply catalog.toml`, or change \
+            the listener.";
+        let problem = Problem::new(ProblemCode::ListenerWithoutPool, describe_missing_pool(listener), advice);
+        found.push(of_listener(listener, unhealthy_if(without_pool.len() == listeners.len(), problem)));
+    }
+    for listener in listeners.iter() {
+        let ip = listener.address.ip().to_canonical();
+        if !handles.agreed.addresses.has(ip) && sys::is_missing_address(ip) {
+            let message = format!(
+                "Clients cannot reach listener {}: no interface of this machine has its address {ip}.",
+                listener.name
+            );
+            let advice = "Correct `listen`, or add the address to the machine or as [[address]].";
+            found.push(of_listener(listener, Problem::new(ProblemCode::ListenerWithoutAddress, message, advice)));
+        }
+    }
+    let mut written = BTreeSet::new();
+    for listener in listeners.iter().filter(|listener| listener.role == Some(ListenerRole::Writer)) {
+        if let Some(message) = describe_missing_role_check(listener, view) {
+            let problem =
+                Problem::new(ProblemCode::WriterWithoutPrimary, message, "Add this health check to the pool.");
+            found.push(of_listener(listener, problem.in_pool(&listener.pool)));
+        } else {
+            written.insert(&listener.pool);
+        }
+    }
+    for pool in written.into_iter().filter_map(|pool| view.pool(pool)).filter(|pool| pool.primary().is_none()) {
+        let rivals: Vec<String> = pool.rival_primaries().iter().map(|node| node.node.id.to_string()).collect();
+        found.push(match rivals[..] {
+            [] => problems::no_primary(pool, now),
+            _ => problems::rival_primaries(&pool.pool.name, rivals),
+        });
+    }
+    for (pool, profile) in handles.pools_without_profile(view) {
+        let message = format!(
+            "This peer does not use the nodes of pool {pool}, because its settings have no [[tls]] with the name \
+                {profile}."
+        );
+        let advice = "Add the profile to the settings of this peer.";
+        found.push(Problem::new(ProblemCode::PoolWithoutTls, message, advice).in_pool(&pool));
+    }
+    found
+}
+
+/// Describes a listener whose pool is not in the catalog.
+pub(in crate::api) fn describe_missing_pool(listener: &BoundListener) -> String {
+    let BoundListener { name, pool, .. } = listener;
+    format!(
+        "Listener {name} of this peer rejects all requests that no route handles, because its pool {pool} is not in \
+            the catalog."
+    )
+}
+
+/// Describes a listener that forwards to the primary of a pool without a PostgreSQL health check, so that the primary
+/// is never known; `None` if the listener is not affected.
+pub(in crate::api) fn describe_missing_role_check(listener: &BoundListener, view: &View) -> Option<String> {
+    let pool = view.pool(&listener.pool).filter(|_| listener.role == Some(ListenerRole::Writer))?;
+    let (name, of) = (&listener.name, &listener.pool);
+    pool.pool.checks.postgres().is_none().then(|| {
+        format!(
+            "Listener {name} rejects its clients: it forwards to the primary of pool {of}, which needs a health \
+            check of type postgres."
+        )
+    })
+}

@@ -1,0 +1,89 @@
+//! `evenkeel dashboard-setup`: creates what the dashboard needs to be opened from another machine, or from outside a
+//! container: a certificate, and a user with a password.
+
+use std::fs;
+use std::io::{self, Write};
+use std::path::{self, Path, PathBuf};
+
+use clap::Args;
+use rcgen::{CertificateParams, DnType, KeyPair, date_time_ymd};
+use zeroize::Zeroizing;
+
+use super::api_user::{parse_user_name, user_section};
+use super::outcome::CliError;
+use super::secret_file;
+use crate::api::access::{PasswordHash, UserRole, new_token};
+use crate::sys;
+
+const USER: &str = "admin";
+/// Number of years after the current one in which the certificate is valid.
+const VALID_YEARS: i32 = 10;
+
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "\
+Creates these files, readable only by their owner, and keeps those that exist:
+  api.pem           a self-signed certificate; browsers ask whether to trust it
+  api.key           its private key
+  admin.password    a random password of the user admin
+  admin.hash        its hash, which the peer reads
+
+Add the output to the settings file, let the peer's user read the files, and restart the peer.")]
+pub(super) struct DashboardSetupArgs {
+    /// Folder for the files
+    #[arg(value_name = "FOLDER")]
+    folder: PathBuf,
+    /// Host name or IP address in the certificate; may be repeated
+    #[arg(long = "name", value_name = "NAME", default_values = ["localhost", "127.0.0.1"])]
+    names: Vec<String>,
+}
+
+/// Runs `evenkeel dashboard-setup`.
+pub(super) fn dashboard_setup(args: &DashboardSetupArgs) -> Result<(), CliError> {
+    let folder = fs::create_dir_all(&args.folder).and_then(|()| path::absolute(&args.folder));
+    let folder = folder.map_err(|error| write_error(&args.folder, &error))?;
+    let [certificate, key, password, hash] =
+        ["api.pem", "api.key", "admin.password", "admin.hash"].map(|name| folder.join(name));
+    if !certificate.exists() {
+        let (certificate_pem, key_pem) = self_signed_certificate(&args.names).map_err(|error| {
+            CliError::new(format_args!("Cannot create the certificate: {error}"), "Check the values of --name.")
+        })?;
+        for (file, pem) in [(&key, key_pem.as_str()), (&certificate, &certificate_pem)] {
+            secret_file::create(file, pem.trim_end()).map_err(|error| write_error(file, &error))?;
+        }
+    }
+    // Users may delete the password once they have copied it.
+    if !hash.exists() {
+        let no_user = |error| CliError::new(error, "No user was created.");
+        let (secret, _) = new_token().map_err(no_user)?;
+        let hashed = PasswordHash::of(&secret).map_err(no_user)?.to_string();
+        secret_file::create(&password, &secret).map_err(|error| write_error(&password, &error))?;
+        secret_file::create(&hash, &hashed).map_err(|error| write_error(&hash, &error))?;
+    }
+    let quote = |file: &Path| toml::Value::from(file.display().to_string());
+    let (certificate, key) = (quote(&certificate), quote(&key));
+    let user = user_section(&parse_user_name(USER)?, UserRole::Admin);
+    Ok(write!(
+        io::stdout().lock(),
+        "\n[api]\nlisten = \"0.0.0.0:8080\"\ntls = {{ certificates = {{ certificate_file = {certificate}, key_file = \
+            {key} }} }}\n\n# The password is in {}.\n{user}password_hash_file = {}\n",
+        quote(&password),
+        quote(&hash)
+    )?)
+}
+
+/// Returns a new certificate for these names and its key, in PEM.
+fn self_signed_certificate(names: &[String]) -> Result<(String, Zeroizing<String>), rcgen::Error> {
+    let now = jiff::Timestamp::try_from(sys::wall_now()).unwrap_or_default();
+    let year = i32::from(now.to_zoned(jiff::tz::TimeZone::UTC).year());
+    let mut parameters = CertificateParams::new(names)?;
+    parameters.distinguished_name.push(DnType::CommonName, "Evenkeel");
+    (parameters.not_before, parameters.not_after) =
+        (date_time_ymd(year - 1, 12, 31), date_time_ymd(year + VALID_YEARS, 12, 31));
+    let key = KeyPair::generate()?;
+    Ok((parameters.self_signed(&key)?.pem(), Zeroizing::new(key.serialize_pem())))
+}
+
+fn write_error(path: &Path, error: &io::Error) -> CliError {
+    let hint = secret_file::hint(error, "Remove it, or choose another folder.");
+    CliError::new(format_args!("Cannot write {}: {error}", path.display()), hint)
+}

@@ -1,0 +1,405 @@
+//! Comparison of two catalog documents, by resource and by key, with the changes by operators and the cluster that
+//! remain in effect on top.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::json::{JsonObject, encode_canonical};
+use super::managed::ManagedState;
+use super::resource::{ResourceKind, ResourceName, list_resources};
+use super::secret::is_secret;
+use crate::model::Route;
+use crate::settings::NOT_SHOWN;
+
+/// Difference between two catalog documents.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
+pub struct CatalogDiff {
+    /// Changed resources, pools first.
+    pub changes: Vec<ResourceDiff>,
+    /// Changed keys of the document that are not lists of resources, and a changed order of the routes.
+    pub other: Vec<KeyDiff>,
+    /// Nodes whose settings remain overridden by an operator or by a move.
+    pub overridden: Vec<NodeOverride>,
+    /// True if only the order of lists changes, which has no effect.
+    pub reordered: bool,
+}
+
+/// Kind of change to a resource of the catalog, such as a pool.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DiffOperation {
+    /// The resource is new.
+    Add,
+    /// Keys of the resource change.
+    Change,
+    /// The resource is removed.
+    Remove,
+}
+
+/// A resource of the catalog, such as a pool, that differs between two documents.
+#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+pub struct ResourceDiff {
+    /// Kind of change to the resource: added, changed or removed.
+    pub operation: DiffOperation,
+    /// Kind and name of the resource.
+    #[serde(flatten)]
+    pub name: ResourceName,
+    /// Pool of the node. `None` for other resources.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pool: Option<String>,
+    /// Changed keys. Empty for a resource that is removed.
+    pub keys: Vec<KeyDiff>,
+}
+
+/// A key of the catalog whose value differs between two documents. Values that may be secrets are not shown.
+#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+pub struct KeyDiff {
+    /// Name of the key. For a key of a nested table, its path: `health.path`.
+    pub key: String,
+    /// Value of the key before the change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub before: Option<Value>,
+    /// Value of the key after the change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub after: Option<Value>,
+}
+
+/// A node that an operator drains, or that was moved. The new document does not change that.
+#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+pub struct NodeOverride {
+    /// ID of the drained or moved node.
+    pub node: String,
+    /// Administrative state that an operator set: `draining`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub admin: Option<String>,
+    /// Address that the node was moved to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moved: Option<String>,
+    /// Operator who set the state. Empty for a node that was only moved.
+    pub by: String,
+}
+
+/// Key for the health checks of a pool: a table, or a list of tables.
+const CHECKS: &str = "health";
+
+/// Compares two catalog documents.
+pub fn compare_documents(before: &JsonObject, after: &JsonObject, managed: &ManagedState) -> CatalogDiff {
+    let mut changes = Vec::new();
+    for kind in ResourceKind::ALL {
+        let index = |document| -> BTreeMap<String, (Option<String>, JsonObject)> {
+            let named = list_resources(document, kind).into_iter();
+            named.map(|(id, pool, resource)| (id.to_owned(), (pool.map(str::to_owned), resource.clone()))).collect()
+        };
+        let (old, new) = (index(before), index(after));
+        let name = |id: &String| ResourceName { kind, id: id.clone() };
+        for (id, (pool, resource)) in &new {
+            let nothing = (None, JsonObject::new());
+            let (was_in, was) = old.get(id).unwrap_or(&nothing);
+            let mut keys = compare_keys(was, resource, Some(kind));
+            let operation = if old.contains_key(id) { DiffOperation::Change } else { DiffOperation::Add };
+            if operation == DiffOperation::Change && was_in != pool {
+                let value = |pool: &Option<String>| pool.clone().map(Value::String);
+                keys.insert(0, KeyDiff { key: "pool".to_owned(), before: value(was_in), after: value(pool) });
+            }
+            if operation == DiffOperation::Add || !keys.is_empty() {
+                changes.push(ResourceDiff { operation, name: name(id), pool: pool.clone(), keys });
+            }
+        }
+        for (id, (pool, _)) in old.iter().filter(|(id, _)| !new.contains_key(*id)) {
+            let (operation, keys) = (DiffOperation::Remove, Vec::new());
+            changes.push(ResourceDiff { operation, name: name(id), pool: pool.clone(), keys });
+        }
+    }
+    let mut other = compare_non_resource_keys(before, after);
+    other.extend(compare_route_order(before, after));
+    let stays: Vec<&str> = list_resources(after, ResourceKind::Node).into_iter().map(|(id, ..)| id).collect();
+    let overridden = managed.nodes.iter().filter(|(id, _)| stays.contains(&id.as_str()));
+    let overridden = overridden.filter_map(|(id, node)| {
+        let moved = node.moved.as_ref().map(|moved| moved.address.clone());
+        let is_said = node.admin.is_some() || moved.is_some();
+        is_said.then(|| NodeOverride { node: id.to_string(), admin: node.admin.clone(), moved, by: node.by.clone() })
+    });
+    let reordered = changes.is_empty() && other.is_empty() && encode_canonical(before) != encode_canonical(after);
+    CatalogDiff { changes, other, overridden: overridden.collect(), reordered }
+}
+
+/// Compares the keys of two catalog documents that are not lists of resources, such as `failover`.
+fn compare_non_resource_keys(before: &JsonObject, after: &JsonObject) -> Vec<KeyDiff> {
+    let without = |document: &JsonObject| -> JsonObject {
+        let is_other = |key: &str| key != "certificate" && ResourceKind::ALL.iter().all(|kind| kind.key() != key);
+        // Certificates have no id. Each is compared with the one that has the same first name.
+        let certificates = document.get("certificate").and_then(Value::as_array).into_iter().flatten();
+        let certificates = certificates.map(|of| (format!("certificate {}", of["names"][0]), of.clone()));
+        let others = document.iter().filter(|(key, _)| is_other(key)).map(|(key, value)| (key.clone(), value.clone()));
+        others.chain(certificates).collect()
+    };
+    compare_keys(&without(before), &without(after), None)
+}
+
+/// Compares the order of the routes that are in both documents: the first matching route decides where a request goes.
+/// Returns the part of the list in which the order differs.
+fn compare_route_order(before: &JsonObject, after: &JsonObject) -> Option<KeyDiff> {
+    let (mut old, mut new) = (route_names_in_order(before), route_names_in_order(after));
+    let old_names: BTreeSet<&str> = old.iter().copied().collect();
+    let new_names: BTreeSet<&str> = new.iter().copied().collect();
+    old.retain(|name| new_names.contains(name));
+    new.retain(|name| old_names.contains(name));
+    let start = old.iter().zip(&new).position(|(old, new)| old != new)?;
+    let same_at_end = old[start..].iter().rev().zip(new[start..].iter().rev()).take_while(|(old, new)| old == new);
+    let same_at_end = same_at_end.count();
+    let part = |names: &[&str]| Some(Value::from(&names[start..names.len() - same_at_end]));
+    Some(KeyDiff { key: "order of routes".to_owned(), before: part(&old), after: part(&new) })
+}
+
+/// Returns the names of all routes in the order in which requests are compared with them.
+fn route_names_in_order(document: &JsonObject) -> Vec<&str> {
+    let mut routes = list_resources(document, ResourceKind::Route);
+    routes.sort_by_key(|(_, _, route)| {
+        route.get("priority").and_then(Value::as_u64).unwrap_or(Route::PRIORITY_DEFAULT.into())
+    });
+    routes.into_iter().map(|(name, ..)| name).collect()
+}
+
+fn compare_keys(before: &JsonObject, after: &JsonObject, kind: Option<ResourceKind>) -> Vec<KeyDiff> {
+    let (mut old, mut new) = (BTreeMap::new(), BTreeMap::new());
+    collect_key_paths(before, "", kind, &mut old);
+    collect_key_paths(after, "", kind, &mut new);
+    let mut keys: Vec<&String> = old.keys().chain(new.keys()).collect();
+    keys.sort_unstable();
+    keys.dedup();
+    let shown = |key: &str, value: Option<&&Value>| {
+        value.map(|value| if is_secret(key) { Value::from(NOT_SHOWN) } else { (*value).clone() })
+    };
+    keys.into_iter()
+        .filter(|key| old.get(*key) != new.get(*key))
+        .map(|key| KeyDiff { key: key.clone(), before: shown(key, old.get(key)), after: shown(key, new.get(key)) })
+        .collect()
+}
+
+/// Collects the keys of a resource with their paths, including those of nested tables. The name of the resource and
+/// the nodes of a pool are left out.
+fn collect_key_paths<'d>(
+    object: &'d JsonObject,
+    path_prefix: &str,
+    kind: Option<ResourceKind>,
+    out: &mut BTreeMap<String, &'d Value>,
+) {
+    for (key, value) in object {
+        let path = if path_prefix.is_empty() { key.clone() } else { format!("{path_prefix}.{key}") };
+        let is_name = path_prefix.is_empty() && kind.is_some_and(|kind| key == kind.id_key());
+        let is_nodes = path_prefix.is_empty() && kind == Some(ResourceKind::Pool) && key == ResourceKind::Node.key();
+        if is_name || is_nodes {
+            continue;
+        }
+        match value {
+            Value::Object(inner) if !inner.is_empty() => collect_key_paths(inner, &path, kind, out),
+            // Flatten each check separately. Otherwise a secret in one of them would be shown with the rest of the
+            // list.
+            Value::Array(checks) if path == CHECKS => {
+                for (at, check) in checks.iter().enumerate() {
+                    let path = format!("{path}[{}]", at + 1);
+                    match check {
+                        Value::Object(inner) if !inner.is_empty() => collect_key_paths(inner, &path, kind, out),
+                        _ => {
+                            out.insert(path, check);
+                        }
+                    }
+                }
+            }
+            _ => {
+                out.insert(path, value);
+            }
+        }
+    }
+}
+
+impl CatalogDiff {
+    /// Returns true if the two documents are the same.
+    pub fn is_empty(&self) -> bool {
+        self.changes.is_empty() && self.other.is_empty() && !self.reordered
+    }
+
+    /// Returns the number of resources that are added, changed and removed. Other changed keys count as changes.
+    pub fn count_added_changed_removed(&self) -> (usize, usize, usize) {
+        let count = |operation| self.changes.iter().filter(|change| change.operation == operation).count();
+        (count(DiffOperation::Add), count(DiffOperation::Change) + self.other.len(), count(DiffOperation::Remove))
+    }
+}
+
+impl fmt::Display for KeyDiff {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { key, before, after } = self;
+        let [before, after] = [before, after].map(|value| value.as_ref().map(escape_control_characters));
+        match (before, after) {
+            (Some(before), Some(after)) => write!(f, "{key}: {before} -> {after}"),
+            (None, Some(after)) => write!(f, "{key}: {after}"),
+            (Some(before), None) => write!(f, "{key}: {before} -> (not set)"),
+            (None, None) => f.write_str(key),
+        }
+    }
+}
+
+/// Formats a value as JSON, and also escapes the control characters that JSON allows. In a terminal, they could hide
+/// parts of a difference.
+fn escape_control_characters(value: &Value) -> String {
+    let mut text = String::new();
+    for c in value.to_string().chars() {
+        match c {
+            c if c.is_control() => text += &format!("\\u{:04x}", u32::from(c)),
+            c => text.push(c),
+        }
+    }
+    text
+}
+
+/// Prints one line for each resource and each key.
+impl fmt::Display for CatalogDiff {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for change in &self.changes {
+            let sign = match change.operation {
+                DiffOperation::Add => '+',
+                DiffOperation::Change => '~',
+                DiffOperation::Remove => '-',
+            };
+            write!(f, "{sign} {}", change.name)?;
+            match &change.pool {
+                Some(pool) => writeln!(f, " of pool {pool:?}")?,
+                None => writeln!(f)?,
+            }
+            change.keys.iter().try_for_each(|key| writeln!(f, "    {key}"))?;
+        }
+        self.other.iter().try_for_each(|key| writeln!(f, "~ {key}"))?;
+        if self.reordered {
+            writeln!(f, "~ only the order of lists, which has no effect")?;
+        }
+        for NodeOverride { node, admin, moved, by } in &self.overridden {
+            let by = if by.is_empty() { "an operator" } else { by };
+            if let Some(admin) = admin {
+                writeln!(f, "! node {node:?} is {admin}, set by {by}; this does not change")?;
+            }
+            if let Some(moved) = moved {
+                writeln!(
+                    f,
+                    "! node {node:?} was moved to {moved}; this does not change until its server or address is edited"
+                )?;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::json::parse_object;
+    use super::super::managed::ManagedNode;
+    use super::*;
+
+    fn object(text: &str) -> JsonObject {
+        parse_object(text.as_bytes()).unwrap()
+    }
+
+    const BEFORE: &str = r#"{"pool":[{"name":"web","health":{"type":"tcp","send":"secret"},"node":[
+        {"id":"web-1","address":"a:1","weight":3},{"id":"web-2","address":"b:1"}]},{"name":"db"}]}"#;
+
+    #[test]
+    fn only_changed_resources_and_keys_are_listed() {
+        let after = r#"{"pool":[{"name":"web","health":{"type":"tcp","send":"other"},"strategy":"p2c","node":[
+            {"id":"web-1","address":"a:1"},{"id":"web-3","address":"c:1"}]},{"name":"db","node":[
+            {"id":"web-2","address":"b:1"}]}]}"#;
+        let difference = compare_documents(&object(BEFORE), &object(after), &ManagedState::default());
+        assert_eq!(
+            difference.to_string(),
+            r#"~ pool "web"
+    health.send: "(not shown)" -> "(not shown)"
+    strategy: "p2c"
+~ node "web-1" of pool "web"
+    weight: 3 -> (not set)
+~ node "web-2" of pool "db"
+    pool: "web" -> "db"
++ node "web-3" of pool "web"
+    address: "c:1"
+"#
+        );
+        assert_eq!(difference.count_added_changed_removed(), (1, 3, 0));
+    }
+
+    #[test]
+    fn passwords_in_a_list_of_checks_are_not_shown() {
+        let catalog = |password: &str| {
+            let checks =
+                format!(r#"[{{"type":"tcp"}},{{"type":"mqtt","password":"{password}","user":"{password}-u"}}]"#);
+            object(&format!(r#"{{"pool":[{{"name":"web","health":{checks}}}]}}"#))
+        };
+        let text = compare_documents(&catalog("a"), &catalog("b"), &ManagedState::default()).to_string();
+        let expected = "~ pool \"web\"\n    health[2].password: \"(not shown)\" -> \"(not shown)\"\n    \
+                        health[2].user: \"a-u\" -> \"b-u\"\n";
+        assert_eq!(text, expected);
+    }
+
+    #[test]
+    fn control_characters_cannot_hide_a_part_of_a_difference() {
+        let after = object(r#"{"route":[{"name":"x","then":{"body":"a\u009b8m\u001bb\u007f"}}]}"#);
+        let text = compare_documents(&object("{}"), &after, &ManagedState::default()).to_string();
+        assert_eq!(text, "+ route \"x\"\n    then.body: \"a\\u009b8m\\u001bb\\u007f\"\n");
+    }
+
+    #[test]
+    fn a_removed_pool_is_listed_with_its_nodes() {
+        let text = compare_documents(&object(BEFORE), &object(r#"{"pool":[{"name":"db"}]}"#), &ManagedState::default())
+            .to_string();
+        assert_eq!(text, "- pool \"web\"\n- node \"web-1\" of pool \"web\"\n- node \"web-2\" of pool \"web\"\n");
+    }
+
+    #[test]
+    fn states_set_by_operators_are_listed() {
+        let mut managed = ManagedState::default();
+        let drain =
+            ManagedNode { admin: Some("draining".to_owned()), by: "alice".to_owned(), ..ManagedNode::default() };
+        managed.nodes.insert("web-1".parse().unwrap(), drain);
+        let before = object(BEFORE);
+        let difference = compare_documents(&before, &before, &managed);
+        assert!(difference.is_empty());
+        assert_eq!(difference.to_string(), "! node \"web-1\" is draining, set by alice; this does not change\n");
+    }
+
+    #[test]
+    fn changed_policies_count_as_changes() {
+        let (before, after) = (r#"{"failover":{"enabled":true}}"#, r#"{"failover":{"enabled":false}}"#);
+        let difference = compare_documents(&object(before), &object(after), &ManagedState::default());
+        assert_eq!(difference.to_string(), "~ failover.enabled: true -> false\n");
+        assert_eq!(difference.count_added_changed_removed(), (0, 1, 0));
+    }
+
+    #[test]
+    fn a_changed_order_of_routes_is_shown() {
+        let catalog = |names: &[&str]| {
+            let routes: Vec<String> = names.iter().map(|name| format!(r#"{{"name":"{name}"}}"#)).collect();
+            object(&format!(r#"{{"route":[{}]}}"#, routes.join(",")))
+        };
+        let compare = |before: &[&str], after: &[&str]| {
+            compare_documents(&catalog(before), &catalog(after), &ManagedState::default())
+        };
+        let difference = compare(&["admin", "app", "login", "site"], &["admin", "login", "app", "site"]);
+        assert!(!difference.is_empty() && !difference.reordered);
+        assert_eq!(difference.to_string(), "~ order of routes: [\"app\",\"login\"] -> [\"login\",\"app\"]\n");
+        // Routes that are added or removed do not change the order of the others, and `priority` comes first.
+        let difference = compare(&["app", "old", "site"], &["new", "app", "site"]);
+        assert_eq!(difference.to_string(), "+ route \"new\"\n- route \"old\"\n");
+        let before = object(r#"{"route":[{"name":"app"},{"name":"login","priority":1}]}"#);
+        let after = object(r#"{"route":[{"name":"login","priority":1},{"name":"app"}]}"#);
+        assert!(compare_documents(&before, &after, &ManagedState::default()).reordered);
+    }
+
+    #[test]
+    fn a_different_order_changes_no_resource() {
+        let after = r#"{"pool":[{"name":"db"},{"name":"web","health":{"send":"secret","type":"tcp"},"node":[
+            {"id":"web-2","address":"b:1"},{"weight":3,"id":"web-1","address":"a:1"}]}]}"#;
+        let difference = compare_documents(&object(BEFORE), &object(after), &ManagedState::default());
+        assert!(difference.reordered && difference.changes.is_empty());
+        let same = compare_documents(&object(BEFORE), &object(BEFORE), &ManagedState::default());
+        assert!(same.is_empty() && same.to_string().is_empty());
+    }
+}

@@ -1,0 +1,33 @@
+//! The parts that sources add to the catalog. They are in no revision: each peer derives them from the reports of all
+//! peers.
+
+use super::managed::ManagedState;
+use crate::model::{Catalog, Node, Pool, PoolName, Route, Server};
+
+/// Nodes and servers that sources have found, with the pools and routes of the hosts that containers claim.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Discovered {
+    /// Pools without nodes. A pool of the catalog with the same name replaces one of them.
+    pub pools: Vec<Pool>,
+    /// Nodes with the names of their pools.
+    pub nodes: Vec<(PoolName, Node)>,
+    /// Routes for hosts.
+    pub routes: Vec<Route>,
+    /// Servers to which nodes can move.
+    pub servers: Vec<Server>,
+}
+
+impl Discovered {
+    /// Returns a catalog with the discovered parts, to which the drains and moves in `managed` apply; `None`: nothing
+    /// was discovered.
+    pub fn add_to(&self, catalog: &Catalog, managed: Option<&ManagedState>) -> Option<Catalog> {
+        if *self == Self::default() {
+            return None;
+        }
+        let mut nodes = self.nodes.clone();
+        if let Some(managed) = managed {
+            nodes.iter_mut().for_each(|(_, node)| managed.apply_to_node(node));
+        }
+        Some(catalog.with_parts(&self.pools, &nodes, &self.routes, &self.servers))
+    }
+}

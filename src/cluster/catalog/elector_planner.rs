@@ -1,0 +1,244 @@
+//! Decides which electors the leader adds and removes by itself, one at a time:
+//!
+//! - If the only elector founded the cluster and no user has ever changed the electors, it adds two peers. It
+//!   does not if the settings name the electors, or if a release that does not record the founder created the cluster.
+//! - If several electors lost their votes, they wait for each other, because each needs the status of all others. It
+//!   removes them until the last one can vote again, and then adds them again.
+//!
+//! The list that it aims at is in the catalog ([`ManagedState::target_electors`](super::ManagedState)), so that the
+//! next leader continues. A change of the electors by a user removes it.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use crate::gossip::PeerRow;
+use crate::model::{Electors, PeerId, PeerState};
+use crate::wire::{BallotMemory, ElectorsChange};
+
+/// Time for which a peer must have run before the leader makes it an elector.
+const TENURE_MIN: Duration = Duration::from_secs(3_600);
+/// Time after which electors without votes are waiting for each other. A single one votes again sooner.
+const MUTUAL_WAIT_MIN: Duration = Duration::from_secs(5);
+
+/// The next step of the leader.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(super) enum ElectorStep {
+    /// Write this list to the catalog as the one to establish; `None`: there is nothing left to do.
+    Aim(Option<Electors>),
+    /// Add or remove an elector.
+    Change(ElectorsChange),
+}
+
+/// Decides about the electors, and remembers for how long the other peers have been running.
+#[derive(Debug, Default)]
+pub(super) struct ElectorPlanner {
+    running: BTreeMap<PeerId, RunningPeer>,
+}
+
+/// A living peer.
+#[derive(Debug)]
+struct RunningPeer {
+    incarnation: u64,
+    memory: BallotMemory,
+    /// Time since which the incarnation and the completeness of the ballot are the same.
+    since: Instant,
+    /// False if no path to the leader works. Such a peer cannot become an elector.
+    knows_leader: bool,
+}
+
+impl ElectorPlanner {
+    /// Records the state of the other peers.
+    pub(super) fn observe(&mut self, rows: &[PeerRow], now: Instant) {
+        let living = rows.iter().filter(|row| row.state != PeerState::Dead && !row.leaving);
+        let running = living.filter_map(|row| {
+            let (incarnation, report) = (row.incarnation, row.election.as_ref()?);
+            let is_same = |peer: &&RunningPeer| (peer.incarnation, peer.memory) == (incarnation, report.memory);
+            let since = self.running.get(&row.id).filter(is_same).map_or(now, |before| before.since);
+            let knows_leader = report.leader.is_some();
+            Some((row.id.clone(), RunningPeer { incarnation, memory: report.memory, since, knows_leader }))
+        });
+        self.running = running.collect();
+    }
+
+    /// Returns the next step of the leader `own`. `target` is the list in the catalog.
+    pub(super) fn next_step(
+        &self,
+        own: &PeerId,
+        electors: &Electors,
+        target: Option<&Electors>,
+        now: Instant,
+    ) -> Option<ElectorStep> {
+        let has_run = |id: &PeerId, memory: BallotMemory, least: Duration| {
+            let peer = self.running.get(id).filter(|peer| peer.memory == memory);
+            peer.is_some_and(|peer| now.saturating_duration_since(peer.since) >= least)
+        };
+        let is_ready = |id: &PeerId, least: Duration| {
+            has_run(id, BallotMemory::Whole, least) && self.running.get(id).is_some_and(|peer| peer.knows_leader)
+        };
+        let lost = || electors.others(own).filter(|id| has_run(id, BallotMemory::Lost, MUTUAL_WAIT_MIN));
+        let Some(target) = target else {
+            let all_run = electors.others(own).all(|id| self.running.contains_key(id));
+            return (all_run && lost().count() > 1).then(|| ElectorStep::Aim(Some(electors.clone())));
+        };
+        if electors.iter().any(|id| !target.contains(id)) {
+            // A leader of an earlier release has made a change for a user.
+            return Some(ElectorStep::Aim(None));
+        }
+        if electors.len() == 1 {
+            let mut tenured = self.running.keys().filter(|id| is_ready(id, TENURE_MIN)).cloned();
+            let (first, second) = (tenured.next()?, tenured.next()?);
+            let three = Electors::new([own.clone(), first.clone(), second]).ok()?;
+            let is_written = *target == three;
+            return Some(if is_written { add(&first) } else { ElectorStep::Aim(Some(three)) });
+        }
+        if lost().count() > 1 {
+            return lost().last().map(remove);
+        }
+        match target.iter().find(|id| !electors.contains(id)) {
+            None => lost().next().is_none().then_some(ElectorStep::Aim(None)),
+            Some(missing) if is_ready(missing, Duration::ZERO) => Some(add(missing)),
+            // Two electors are worse than one: the loss of either would stop the cluster.
+            Some(_) if electors.len() == 2 => electors.others(own).next().map(remove),
+            Some(_) => None,
+        }
+    }
+}
+
+fn add(peer: &PeerId) -> ElectorStep {
+    ElectorStep::Change(ElectorsChange::Add(peer.clone()))
+}
+
+fn remove(peer: &PeerId) -> ElectorStep {
+    ElectorStep::Change(ElectorsChange::Remove(peer.clone()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::gossip::ElectionReport;
+    use crate::sys;
+
+    /// A cluster whose leader is `a` and executes each step at once.
+    struct Cluster {
+        planner: ElectorPlanner,
+        electors: Electors,
+        target: Option<Electors>,
+        rows: Vec<PeerRow>,
+        now: Instant,
+    }
+
+    fn electors(ids: &str) -> Electors {
+        Electors::new(ids.split(',').map(|id| id.parse().unwrap())).unwrap()
+    }
+
+    impl Cluster {
+        fn new(ids: &str, target: Option<&str>, others: &str) -> Self {
+            let now = sys::now();
+            let row = |id: &str| {
+                let election = Some(ElectionReport { memory: BallotMemory::Whole, leader: Some("a".parse().unwrap()) });
+                PeerRow { election, ..PeerRow::new(id.parse().unwrap(), "192.0.2.1:7940".parse().unwrap(), now) }
+            };
+            let rows = others.split(',').map(row).collect();
+            let (planner, target) = (ElectorPlanner::default(), target.map(electors));
+            Self { planner, electors: electors(ids), target, rows, now }
+        }
+
+        fn set(&mut self, id: &str, state: PeerState, memory: BallotMemory) {
+            let row = self.rows.iter_mut().find(|row| row.id.as_str() == id).unwrap();
+            let leader = Some("a".parse().unwrap());
+            (row.state, row.election) = (state, Some(ElectionReport { memory, leader }));
+        }
+
+        /// Lets time pass, and returns the electors after each change.
+        fn run(&mut self, seconds: u64) -> Vec<String> {
+            let mut changes = Vec::new();
+            for _ in 0..seconds {
+                self.now += Duration::from_secs(1);
+                self.planner.observe(&self.rows, self.now);
+                match self.planner.next_step(&"a".parse().unwrap(), &self.electors, self.target.as_ref(), self.now) {
+                    None => continue,
+                    Some(ElectorStep::Aim(target)) => self.target = target,
+                    Some(ElectorStep::Change(change)) => {
+                        self.electors = match change {
+                            ElectorsChange::Add(id) => self.electors.with(id),
+                            ElectorsChange::Remove(id) => self.electors.without(&id),
+                        }
+                        .unwrap();
+                        changes.push(self.electors.to_string());
+                    }
+                }
+                // An elector without votes recovers if all others have theirs.
+                let lost = |row: &PeerRow| row.election.as_ref().unwrap().memory == BallotMemory::Lost;
+                for at in 0..self.rows.len() {
+                    let own = self.rows[at].id.clone();
+                    let others = self.rows.iter().filter(|row| row.id != own && self.electors.contains(&row.id));
+                    if !others.into_iter().any(lost) {
+                        self.rows[at].election.as_mut().unwrap().memory = BallotMemory::Whole;
+                    }
+                }
+            }
+            changes
+        }
+    }
+
+    #[test]
+    fn a_founder_gets_two_more_electors_after_an_hour() {
+        let mut cluster = Cluster::new("a", Some("a"), "b,c,d");
+        assert_eq!(cluster.run(1_800), [""; 0]);
+        // A restart begins the hour again.
+        cluster.rows[0].incarnation += 1;
+        assert_eq!(cluster.run(1_801), [""; 0]);
+        assert_eq!(cluster.run(10), ["a,c", "a,c,d"]);
+        assert_eq!((cluster.run(7_200), cluster.target), (vec![], None));
+    }
+
+    #[test]
+    fn two_peers_keep_one_elector() {
+        assert_eq!(Cluster::new("a", Some("a"), "b").run(7_200), [""; 0]);
+        // The third peer dies after the second one was added.
+        let mut cluster = Cluster::new("a,b", Some("a,b,c"), "b,c");
+        cluster.set("c", PeerState::Dead, BallotMemory::Whole);
+        assert_eq!(cluster.run(7_200), ["a"]);
+        cluster.set("c", PeerState::Alive, BallotMemory::Whole);
+        assert_eq!((cluster.run(3_590), cluster.run(20)), (vec![], vec!["a,b".to_owned(), "a,b,c".to_owned()]));
+    }
+
+    #[test]
+    fn a_peer_without_a_path_to_the_leader_does_not_become_an_elector() {
+        for (electors, changes) in [("a", &["a,c", "a,c,d"][..]), ("a,c", &["a"])] {
+            let mut cluster = Cluster::new(electors, Some(if electors == "a" { "a" } else { "a,b,c" }), "b,c,d");
+            cluster.rows[0].election = Some(ElectionReport { memory: BallotMemory::Whole, leader: None });
+            assert_eq!(cluster.run(if electors == "a" { 3_610 } else { 10 }), changes, "{electors}");
+        }
+    }
+
+    #[test]
+    fn electors_that_a_user_chose_stay() {
+        // A user's change through a leader of an earlier release leaves the target in the catalog.
+        for (chosen, target) in [("a", None), ("a,b", None), ("a,b", Some("a")), ("a,b,c,d", None)] {
+            assert_eq!(Cluster::new(chosen, target, "b,c,d").run(7_200), [""; 0], "{chosen}, {target:?}");
+        }
+    }
+
+    #[test]
+    fn electors_that_wait_for_each_other_are_removed_and_added_again() {
+        for (all, lost, changes) in [
+            ("a,b,c,d,e", "d,e", &["a,b,c,d", "a,b,c,d,e"][..]),
+            ("a,b,c,d,e,f,g", "b,d,g", &["a,b,c,d,e,f", "a,b,c,e,f", "a,b,c,d,e,f", "a,b,c,d,e,f,g"]),
+            ("a,b,c,d,e", "c", &[]),
+        ] {
+            let mut cluster = Cluster::new(all, None, &all[2..]);
+            lost.split(',').for_each(|id| cluster.set(id, PeerState::Alive, BallotMemory::Lost));
+            assert_eq!(cluster.run(4), [""; 0], "they may still recover");
+            assert_eq!((cluster.run(20), cluster.target), (changes.iter().map(ToString::to_string).collect(), None));
+        }
+    }
+
+    #[test]
+    fn nothing_is_removed_while_an_elector_is_dead() {
+        let mut cluster = Cluster::new("a,b,c,d,e,f,g", None, "b,c,d,e,f,g");
+        cluster.set("b", PeerState::Dead, BallotMemory::Whole);
+        ["f", "g"].into_iter().for_each(|id| cluster.set(id, PeerState::Alive, BallotMemory::Lost));
+        assert_eq!((cluster.run(60), cluster.target), (vec![], None));
+    }
+}

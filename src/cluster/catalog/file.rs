@@ -1,0 +1,185 @@
+//! Keeps the catalog from a peer's settings file, and applies it to the cluster if the peer follows its file.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use super::handle::CatalogHandle;
+use super::json::JsonObject;
+use super::write::{Author, CatalogChange, CatalogWrite, CatalogWriteError, WriteReceipt};
+use crate::model::Revision;
+use crate::supervise::{ChildSpec, next_change};
+
+/// Pause before a peer sends its settings file to the leader again.
+const FOLLOW_AGAIN_AFTER: Duration = Duration::from_secs(1);
+/// Longest time that a user's write waits for a leader, and then for this peer's settings file to be applied.
+const FILE_WAIT: Duration = Duration::from_secs(2);
+
+/// The catalog from a peer's settings file. All clones share it.
+#[derive(Clone, Debug)]
+pub struct CatalogFile {
+    catalog: CatalogHandle,
+    /// True if the file is applied at every start, and each time that it is read again.
+    pub is_followed: bool,
+    state: watch::Sender<FileState>,
+}
+
+#[derive(Clone, Debug)]
+struct FileState {
+    last_read: Arc<JsonObject>,
+    to_apply: Arc<JsonObject>,
+    /// The revision that contains `to_apply`, or `Some(None)` if the leader rejected it; `None`: there is no result
+    /// yet.
+    result: Option<Option<u64>>,
+}
+
+impl CatalogFile {
+    /// Keeps this catalog from the settings file.
+    pub fn new(catalog: CatalogHandle, desired: &Arc<JsonObject>, is_followed: bool) -> Self {
+        let state = FileState { last_read: Arc::clone(desired), to_apply: Arc::clone(desired), result: None };
+        Self { catalog, is_followed, state: watch::Sender::new(state) }
+    }
+
+    /// Returns the catalog from the settings file as it was last read.
+    pub fn last_read(&self) -> Arc<JsonObject> {
+        Arc::clone(&self.state.borrow().last_read)
+    }
+
+    /// Records that the file was read again. With `applies`, it replaces the catalog of the cluster.
+    pub fn set_last_read(&self, desired: &Arc<JsonObject>, applies: bool) {
+        self.state.send_modify(|state| {
+            state.last_read = Arc::clone(desired);
+            if applies && !Arc::ptr_eq(&state.to_apply, desired) {
+                (state.to_apply, state.result) = (Arc::clone(desired), None);
+            }
+        });
+    }
+
+    /// Returns the catalog from the newest settings file if it is still to be applied; `None`: this peer already serves
+    /// it, or the leader rejected it.
+    pub fn pending(&self) -> Option<Arc<JsonObject>> {
+        let FileState { to_apply, result, .. } = self.state.borrow().clone();
+        let applied = self.catalog.applied().revision().map(Revision::get);
+        result.is_none_or(|revision| applied < revision).then_some(to_apply)
+    }
+
+    /// Waits until this peer serves the settings file that is to be applied. If a newer file arrives meanwhile, waits
+    /// for that one. If the leader rejects the file, waits until another one replaces it.
+    pub async fn wait_served(self) {
+        let result = self.wait_for_result(|result| result.flatten().is_some()).await;
+        // The leader has committed it. This peer applies it a moment later, or much later if it lags behind.
+        self.catalog.wait_applied(result.flatten().unwrap_or_default()).await;
+        self.catalog.context().wait_until_view_has_catalog().await;
+    }
+
+    /// Sends a user's change of the catalog to the leader. If this peer follows its settings file, and has just started
+    /// or read the file again, the file is applied first. Applied after the change, the file would undo it, although it
+    /// was already confirmed to the user.
+    pub async fn write_after_file(&self, write: CatalogWrite) -> Result<WriteReceipt, CatalogWriteError> {
+        // The file may also be applied through another peer that knows the leader.
+        if self.is_followed && timeout(FILE_WAIT, self.wait_for_result(|result| result.is_some())).await.is_err() {
+            let message = "the settings file of this peer is not applied yet; see the log of the peer for the reason";
+            return Err(match self.catalog.known_leader(Duration::ZERO).await {
+                Some(_) => CatalogWriteError::Unavailable { message: message.to_owned() },
+                None => CatalogWriteError::no_leader(),
+            });
+        }
+        self.catalog.write(write).await
+    }
+
+    async fn wait_for_result(&self, is_awaited: fn(Option<Option<u64>>) -> bool) -> Option<Option<u64>> {
+        let mut states = self.state.subscribe();
+        // This cannot fail, because `self` has the sender.
+        states.wait_for(|state| is_awaited(state.result)).await.ok()?.result
+    }
+
+    /// Returns the child that applies the file as soon as there is a leader; `None`: the file is not followed.
+    pub fn child(&self) -> Option<ChildSpec> {
+        self.is_followed.then(|| ChildSpec::task("follow-file", self.clone(), Self::follow))
+    }
+
+    async fn follow(self) {
+        let mut states = self.state.subscribe();
+        loop {
+            // A restarted child does not apply a finished file again, because users may have changed the catalog since.
+            let FileState { to_apply, result: None, .. } = states.borrow_and_update().clone() else {
+                next_change(&mut states).await;
+                continue;
+            };
+            let change = CatalogChange::Apply { desired: (*to_apply).clone() };
+            let write = self.catalog.new_write(change, Author::new("settings file"));
+            let is_newest = |state: &FileState| Arc::ptr_eq(&state.to_apply, &to_apply);
+            // A newer file replaces this one only between two attempts, so that an older write is never in progress
+            // beside a newer one.
+            while is_newest(&self.state.borrow()) {
+                if let Some(revision) = try_apply_file(&self.catalog, &write).await {
+                    self.state.send_modify(|state| state.result = is_newest(state).then_some(revision));
+                    break;
+                }
+                if self.catalog.known_leader(Duration::ZERO).await.is_some() {
+                    sleep(FOLLOW_AGAIN_AFTER).await;
+                } else {
+                    self.catalog.known_leader(FOLLOW_AGAIN_AFTER).await;
+                }
+            }
+        }
+    }
+}
+
+/// Sends the catalog from a settings file to the leader. Returns the revision that contains it, or `Some(None)` if it
+/// was rejected permanently; `None`: it must be sent again.
+async fn try_apply_file(handle: &CatalogHandle, write: &CatalogWrite) -> Option<Option<u64>> {
+    match handle.write(write.clone()).await {
+        Ok(written) if written.changed => {
+            tracing::info!(revision = written.revision, "Catalog updated from the settings file of this peer");
+            Some(Some(written.revision))
+        }
+        Ok(written) => Some(Some(written.revision)),
+        Err(refused) if refused.is_retryable() => {
+            tracing::debug!(%refused, "Cannot update the catalog from the settings file of this peer yet; trying \
+                again");
+            None
+        }
+        Err(CatalogWriteError::Invalid { faults }) => {
+            tracing::error!(
+                ?faults,
+                "Cannot update the catalog from the settings file of this peer: the leader found errors in it"
+            );
+            Some(None)
+        }
+        Err(refused) => {
+            tracing::error!(%refused, "Cannot update the catalog from the settings file of this peer");
+            Some(None)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::mpsc;
+
+    use super::*;
+    use crate::catalog::{AppliedCatalog, CatalogSetup};
+    use crate::context::PeerContext;
+    use crate::model::{Member, RegionName};
+
+    #[tokio::test]
+    async fn waiting_ends_when_the_latest_file_is_applied_or_rejected() {
+        let folder = tempfile::tempdir().unwrap();
+        let own = Member { id: "ams".parse().unwrap(), region: RegionName::default() };
+        let (context, _) = PeerContext::new(own, AppliedCatalog::default());
+        let (catalog, _) = CatalogHandle::new(&context, CatalogSetup::in_folder(folder.path(), mpsc::channel(1).0));
+        let file = CatalogFile::new(catalog, &Arc::default(), true);
+        let settle = |revision| file.state.send_modify(|state| state.result = Some(revision));
+        let is_decided = async || timeout(Duration::ZERO, file.wait_for_result(|of| of.is_some())).await.is_ok();
+        assert!(!is_decided().await);
+        settle(Some(1));
+        assert!(is_decided().await && file.pending().is_some(), "this peer has not applied revision 1");
+        file.set_last_read(&Arc::default(), true);
+        assert!(!is_decided().await, "the second file is not applied yet");
+        settle(None);
+        assert!(is_decided().await && file.pending().is_none(), "the leader rejected the second file");
+    }
+}

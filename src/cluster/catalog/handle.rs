@@ -1,0 +1,232 @@
+//! Access to the catalog for the other parts of a peer: the catalog that is applied, and writes, which are forwarded
+//! to the leader.
+
+mod electors;
+mod leader_calls;
+mod versions;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+
+use super::applied::AppliedCatalog;
+use super::part::{CatalogEvent, CatalogPart, CatalogSetup, WriteRequest};
+use super::write::{Author, CatalogChange, CatalogWrite, CatalogWriteError, KeyedWrite, WriteOutcome, WriteReceipt};
+use crate::context::PeerContext;
+use crate::election::{ElectionRequest, IdempotencyId};
+use crate::link::CallError;
+use crate::model::bounds::WRITES_WAITING_MAX;
+use crate::model::{PeerId, Revision, Term, ValueHash};
+use crate::part::Inbox;
+use crate::supervise::ChildSpec;
+use crate::sys::{self, Rng};
+use crate::wire::WireError;
+
+/// Timeout of a write to the catalog, including all retries.
+const WRITE_LIMIT: Duration = Duration::from_secs(5);
+/// Maximum time that a write to the catalog waits for a leader. An election takes less.
+const LEADER_WAIT: Duration = Duration::from_millis(1_500);
+/// Time without a leader after which a request for it goes through another peer. Perhaps only the path between this
+/// peer and the leader is broken.
+const DIRECT_WAIT: Duration = Duration::from_millis(500);
+/// Maximum time that a successful write to the catalog waits until this peer applies it.
+const APPLY_WAIT: Duration = Duration::from_secs(1);
+/// Delay before a write to the catalog or a change of electors is retried, at the same leader or a new one.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// Longest time that a leader waits at shutdown until the other peers know that it has resigned.
+const RESIGN_LIMIT: Duration = Duration::from_millis(200);
+
+/// Handle to a peer's catalog, for reading it and for writes.
+#[derive(Clone, Debug)]
+pub struct CatalogHandle {
+    context: PeerContext,
+    setup: CatalogSetup,
+    requests: mpsc::Sender<WriteRequest>,
+}
+
+impl CatalogHandle {
+    /// Creates the catalog of a peer: its handle, and the child that runs it.
+    pub fn new(context: &PeerContext, setup: CatalogSetup) -> (Self, ChildSpec) {
+        let inbox = Inbox::default();
+        let requests = inbox.add_queue(WRITES_WAITING_MAX, CatalogEvent::Write);
+        let child = ChildSpec::part::<CatalogPart>(context, setup.clone(), inbox);
+        (Self { context: context.clone(), setup, requests }, child)
+    }
+
+    /// Returns the context of this peer.
+    pub fn context(&self) -> &PeerContext {
+        &self.context
+    }
+
+    /// Returns the catalog that this peer applies.
+    pub fn applied(&self) -> Arc<AppliedCatalog> {
+        Arc::clone(&self.context.state.load().applied)
+    }
+
+    /// Creates a write with a new idempotency id, which is sent through this peer.
+    pub fn new_write(&self, change: CatalogChange, by: Author) -> CatalogWrite {
+        let (id, via) = (IdempotencyId::random(&mut Rng::new()), self.context.own.id.clone());
+        CatalogWrite { change, if_match: None, id, by, via, at_ms: sys::wall_now_ms() }
+    }
+
+    /// Sends a write to the leader and retries it if necessary. The write takes effect only once, however often it is
+    /// sent under its idempotency ID.
+    pub async fn write(&self, write: CatalogWrite) -> Result<WriteReceipt, CatalogWriteError> {
+        let deadline = sys::now() + WRITE_LIMIT;
+        let id = write.id.clone();
+        let mut perhaps_done = false;
+        let mut last = CatalogWriteError::no_leader();
+        let mut leader_deadline = sys::now() + LEADER_WAIT;
+        let written = loop {
+            if sys::now() >= deadline.min(leader_deadline) {
+                return Err(if perhaps_done { CatalogWriteError::OutcomeUnknown { id } } else { last });
+            }
+            let left = deadline.saturating_duration_since(sys::now());
+            let leader = self.known_leader(DIRECT_WAIT.min(left)).await;
+            // If another peer becomes the leader, do not wait until the link to the previous one is reported as lost.
+            let another =
+                self.context.state.wait_for(|now| now.leader().is_some_and(|now| Some(now) != leader.as_ref()));
+            let left = deadline.saturating_duration_since(sys::now());
+            let answer = tokio::select! {
+                answer = timeout(left, self.send_write(leader.as_ref(), &write)) => answer.ok(),
+                _ = another => None,
+            };
+            let answer = answer.unwrap_or(Err(CatalogWriteError::OutcomeUnknown { id: id.clone() }));
+            if leader.is_some() || answer != Err(CatalogWriteError::NotLeading) {
+                leader_deadline = sys::now() + LEADER_WAIT;
+            }
+            match answer {
+                Ok(written) => break written,
+                Err(CatalogWriteError::OutcomeUnknown { .. }) => perhaps_done = true,
+                Err(CatalogWriteError::NotLeading) => {}
+                Err(error) if error.is_retryable() => last = error,
+                Err(error) => return Err(error),
+            }
+            sleep(RETRY_DELAY).await;
+        };
+        let applied = self.wait_applied_with_timeout(written.revision).await;
+        Ok(WriteReceipt { applied, ..written })
+    }
+
+    /// Makes a change to the catalog as the leader of this term. Fails if this peer is no longer that leader; no other
+    /// peer makes the change instead.
+    pub async fn write_as_leader(&self, change: CatalogChange, term: Term) -> Result<WriteReceipt, CatalogWriteError> {
+        let write = self.new_write(change, Author::new(""));
+        let keyed = spawn_blocking(move || KeyedWrite::new(write)).await.map_err(|error| {
+            CatalogWriteError::Unavailable { message: format!("the change could not be checked: {error}") }
+        })?;
+        let written = self.submit_write(keyed, Some(term)).await?;
+        let applied = self.wait_applied_with_timeout(written.revision).await;
+        Ok(WriteReceipt { applied, ..written })
+    }
+
+    /// Returns the encoded value with this hash, if this peer's elector has stored it.
+    pub async fn read_value(&self, hash: ValueHash) -> Option<Vec<u8>> {
+        let store = Arc::clone(&self.setup.store);
+        spawn_blocking(move || store.bytes(hash)).await.ok()?.ok()?
+    }
+
+    /// Handles a write that another peer forwarded to this peer as the leader. Returns the outcome as JSON.
+    pub async fn handle_forwarded_write(&self, write: Vec<u8>) -> Option<Vec<u8>> {
+        let read = move || serde_json::from_slice::<CatalogWrite>(&write).map(KeyedWrite::new);
+        let outcome = match spawn_blocking(read).await {
+            Ok(Ok(write)) => self.submit_user_write(write).await,
+            Ok(Err(error)) => Err(CatalogWriteError::Unavailable {
+                message: format!("the leader cannot read the change: {error}; check whether it runs an older version"),
+            }),
+            Err(error) => {
+                tracing::error!(%error, "Internal error while checking a change from another peer");
+                return None;
+            }
+        };
+        Some(WriteOutcome::from(outcome).encode())
+    }
+
+    /// Returns the leader. If there is none, waits for one up to `wait`.
+    pub async fn known_leader(&self, wait: Duration) -> Option<PeerId> {
+        timeout(wait, self.context.state.wait_for(|state| state.leader().is_some())).await.ok()?.leader().cloned()
+    }
+
+    /// Returns true if this peer is the leader of this term at this moment. A majority of electors confirms it.
+    pub async fn confirm_leadership(&self, term: Term, limit: Duration) -> bool {
+        let (reply, lease) = oneshot::channel();
+        let confirmed = async {
+            self.setup.elector.send(ElectionRequest::Authority(reply)).await.ok()?;
+            lease.await.ok()?
+        };
+        timeout(limit, confirmed).await.ok().flatten().is_some_and(|lease| lease.term == term)
+    }
+
+    /// Resigns if this peer is the leader, so that the other peers need not wait for an election timeout.
+    pub async fn resign(&self) {
+        let (reply, done) = oneshot::channel();
+        if self.setup.elector.try_send(ElectionRequest::Stop(reply)).is_ok() {
+            let _ = timeout(RESIGN_LIMIT, done).await;
+        }
+    }
+
+    async fn send_write(
+        &self,
+        leader: Option<&PeerId>,
+        write: &CatalogWrite,
+    ) -> Result<WriteReceipt, CatalogWriteError> {
+        if leader == Some(&self.context.own.id) {
+            return self.write_locally(write.clone()).await;
+        }
+        match self.call_remote_leader(leader, write, WRITE_LIMIT).await {
+            Ok(outcome) => outcome.into(),
+            Err(CallError::Request(WireError::TooLong { length, .. })) => Err(CatalogWriteError::TooLarge { length }),
+            Err(error) if error.had_no_effect() => Err(CatalogWriteError::NotLeading),
+            Err(_) => Err(CatalogWriteError::OutcomeUnknown { id: write.id.clone() }),
+        }
+    }
+
+    async fn write_locally(&self, write: CatalogWrite) -> Result<WriteReceipt, CatalogWriteError> {
+        match spawn_blocking(move || KeyedWrite::new(write)).await {
+            Ok(write) => self.submit_user_write(write).await,
+            Err(error) => {
+                tracing::error!(%error, "Internal error while checking a change of the catalog");
+                Err(CatalogWriteError::Unavailable {
+                    message: "the change could not be checked because of an internal error; see the log of the leader"
+                        .to_owned(),
+                })
+            }
+        }
+    }
+
+    async fn submit_user_write(&self, write: KeyedWrite) -> Result<WriteReceipt, CatalogWriteError> {
+        if write.write().change.is_of_leader() {
+            // The change comes from a peer that is no longer the leader.
+            return Err(CatalogWriteError::Unavailable {
+                message: "only the leader itself can make this change".to_owned(),
+            });
+        }
+        self.submit_write(write, None).await
+    }
+
+    async fn submit_write(&self, write: KeyedWrite, term: Option<Term>) -> Result<WriteReceipt, CatalogWriteError> {
+        let id = write.key().id.clone();
+        let (reply, outcome) = oneshot::channel();
+        let sent = timeout(WRITE_LIMIT, self.requests.send(WriteRequest { write, term, reply })).await;
+        sent.ok().and_then(Result::ok).ok_or(CatalogWriteError::NotLeading)?;
+        // Without a response the outcome is unknown: the part may have proposed the write before it ended.
+        timeout(WRITE_LIMIT, outcome)
+            .await
+            .ok()
+            .and_then(Result::ok)
+            .unwrap_or(Err(CatalogWriteError::OutcomeUnknown { id }))
+    }
+
+    /// Returns true if this peer applies this revision of the catalog or a later one within [`APPLY_WAIT`].
+    async fn wait_applied_with_timeout(&self, revision: u64) -> bool {
+        timeout(APPLY_WAIT, self.wait_applied(revision)).await.is_ok()
+    }
+
+    /// Waits until this peer applies this revision of the catalog or a later one.
+    pub async fn wait_applied(&self, revision: u64) {
+        self.context.state.wait_for(|state| state.applied.revision().map(Revision::get) >= Some(revision)).await;
+    }
+}

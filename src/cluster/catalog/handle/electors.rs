@@ -1,0 +1,239 @@
+//! Changes of the electors, the peers that vote in elections.
+
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+
+use super::super::elector_faults::describe_few_electors;
+use super::super::elector_planner::{ElectorPlanner, ElectorStep};
+use super::super::write::{Author, CatalogChange, ChangeElectorsError};
+use super::{CatalogHandle, LEADER_WAIT, RETRY_DELAY};
+use crate::election::{ElectionRequest, ElectionRequestError, ProposalError};
+use crate::model::{Electors, PeerId, Term};
+use crate::state::State;
+use crate::supervise::ChildSpec;
+use crate::sys;
+use crate::wire::ElectorsChange;
+
+/// Timeout of a change of electors at the leader.
+const ELECTORS_LIMIT: Duration = Duration::from_secs(6);
+/// Maximum time for retries of a change of electors that is declined because another write is undecided, or because
+/// the new elector has not received the last value yet.
+const ELECTORS_READY_WAIT: Duration = Duration::from_secs(3);
+/// Timeout for the history entry of a change of electors.
+const NOTE_LIMIT: Duration = Duration::from_secs(1);
+
+/// Interval at which the leader checks the electors.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+type ChangeElectorsResult = Result<Electors, ChangeElectorsError>;
+
+impl CatalogHandle {
+    /// Adds or removes an elector through the leader, and records the change in the history with `by` as its author.
+    pub async fn change_electors(&self, change: ElectorsChange, by: Author) -> ChangeElectorsResult {
+        let electors = match self.send_electors_change(&change).await {
+            // A leader that removes itself steps down before it can respond.
+            Err(ChangeElectorsError::OutcomeUnknown) => self.wait_for_electors_change(&change).await?,
+            decided => decided?,
+        };
+        self.record_electors_change(change, by).await;
+        Ok(electors)
+    }
+
+    /// Adds a change of electors that was made to the history, with `by` as its author.
+    async fn record_electors_change(&self, change: ElectorsChange, by: Author) {
+        let note = self.new_write(CatalogChange::Electors { change }, by);
+        // The change is made already, so a missing history entry is only logged.
+        match timeout(NOTE_LIMIT, self.write(note)).await {
+            Ok(Ok(_)) => {}
+            Ok(Err(refused)) => {
+                tracing::warn!(%refused, "The electors were changed, but the history of the catalog does not show it");
+            }
+            Err(_) => tracing::warn!(
+                "The electors were changed, but the history of the catalog may not show it, because the entry timed out"
+            ),
+        }
+    }
+
+    /// Returns the child that checks the electors while this peer is the leader, and changes them if necessary.
+    pub fn electors_child(&self) -> ChildSpec {
+        ChildSpec::task("electors", self.clone(), |catalog| async move {
+            let (mut planner, mut reported, own) = (ElectorPlanner::default(), None, &catalog.context.own.id);
+            loop {
+                sleep(CHECK_INTERVAL).await;
+                let (state, now) = (catalog.context.state.load(), sys::now());
+                planner.observe(&state.peers, now);
+                let (Some(term), Some(electors)) = (state.election.leads(), &state.election.electors) else { continue };
+                let warning = describe_few_electors(own, electors, &state.peers);
+                if warning != reported {
+                    warning.iter().for_each(|warning| tracing::warn!("{warning}"));
+                    reported = warning;
+                }
+                let target = state.applied.managed().and_then(|managed| managed.target_electors.as_ref());
+                if let Some(step) = planner.next_step(own, electors, target, now) {
+                    catalog.execute_elector_step(step, term).await;
+                }
+            }
+        })
+    }
+
+    /// Executes a step that the leader `term` makes by itself.
+    async fn execute_elector_step(&self, step: ElectorStep, term: Term) {
+        let change = match step {
+            ElectorStep::Aim(target) => {
+                if let Err(error) = self.write_as_leader(CatalogChange::TargetElectors(target), term).await {
+                    tracing::warn!(%error, "Cannot prepare a change of the electors; trying again");
+                }
+                return;
+            }
+            ElectorStep::Change(change) => change,
+        };
+        match self.propose_electors_change(&change).await {
+            Ok(electors) => {
+                tracing::info!(?change, %electors, "The leader has changed the electors by itself");
+                self.record_electors_change(change, Author::new("leader")).await;
+            }
+            Err(error) => tracing::warn!(?change, %error, "Cannot change the electors; trying again"),
+        }
+    }
+
+    /// Returns the electors once this change is in effect and there is a leader. If that takes too long, the outcome
+    /// is unknown.
+    async fn wait_for_electors_change(&self, change: &ElectorsChange) -> ChangeElectorsResult {
+        let is_done = |state: &State| {
+            let has = |peer: &PeerId| state.election.electors.as_ref().is_some_and(|electors| electors.contains(peer));
+            let leader = state.leader().filter(|leader| has(leader));
+            leader.is_some()
+                && match change {
+                    ElectorsChange::Add(peer) => has(peer),
+                    ElectorsChange::Remove(peer) => !has(peer),
+                }
+        };
+        let seen = timeout(LEADER_WAIT, self.context.state.wait_for(is_done)).await;
+        let electors = seen.ok().and_then(|state| state.election.electors.clone());
+        electors.ok_or(ChangeElectorsError::OutcomeUnknown)
+    }
+
+    /// Sends a change of electors to the leader. During an election, waits up to [`LEADER_WAIT`] for the next leader.
+    async fn send_electors_change(&self, change: &ElectorsChange) -> ChangeElectorsResult {
+        let deadline = sys::now() + LEADER_WAIT;
+        loop {
+            let here = async { Some(self.change_electors_as_leader(change.clone()).await) };
+            // Longer than the timeout at the leader, so that the leader's response arrives first.
+            let limit = ELECTORS_LIMIT + Duration::from_secs(1);
+            let changed = match self.call_leader_until(deadline, change, limit, here).await {
+                Ok(outcome) => outcome,
+                Err(error) if error.had_no_effect() => Err(ChangeElectorsError::NoLeader),
+                Err(_) => Err(ChangeElectorsError::OutcomeUnknown),
+            };
+            match changed {
+                // The leader is changing, and nothing was done.
+                Err(ChangeElectorsError::NoLeader) if sys::now() < deadline => sleep(RETRY_DELAY).await,
+                changed => return changed,
+            }
+        }
+    }
+
+    /// Removes an elector that is permanently lost, on this peer only.
+    pub async fn forget_elector(&self, peer: PeerId, by: Author) -> Result<(), ChangeElectorsError> {
+        let (forgotten, by) = (peer.clone(), by.as_str().to_owned());
+        let (reply, answer) = oneshot::channel();
+        let sent = self.setup.elector.send(ElectionRequest::Forget { peer, reply }).await;
+        sent.map_err(|_| ChangeElectorsError::NoLeader)?;
+        match timeout(ELECTORS_LIMIT, answer).await {
+            Ok(Ok(Ok(()))) => {
+                tracing::warn!(%forgotten, %by, "Removed a lost elector on this peer only");
+                Ok(())
+            }
+            Ok(Ok(Err(refused))) => Err(ChangeElectorsError::Declined(describe_refusal(&refused, &forgotten))),
+            Ok(Err(_)) | Err(_) => Err(ChangeElectorsError::OutcomeUnknown),
+        }
+    }
+
+    /// Adds or removes an elector for a user, if this peer is the leader. From then on, only users choose the electors.
+    pub async fn change_electors_as_leader(&self, change: ElectorsChange) -> ChangeElectorsResult {
+        if self.applied().managed().is_some_and(|managed| managed.target_electors.is_some()) {
+            let term = self.context.state.load().election.leads().ok_or(ChangeElectorsError::NoLeader)?;
+            let written = self.write_as_leader(CatalogChange::TargetElectors(None), term).await;
+            written.map_err(|error| ChangeElectorsError::Declined(error.to_string()))?;
+        }
+        self.propose_electors_change(&change).await
+    }
+
+    async fn propose_electors_change(&self, change: &ElectorsChange) -> ChangeElectorsResult {
+        let began = sys::now();
+        loop {
+            let (reply, answer) = oneshot::channel();
+            let sent = self.setup.elector.send(ElectionRequest::Change { change: change.clone(), reply }).await;
+            sent.map_err(|_| ChangeElectorsError::NoLeader)?;
+            let left = ELECTORS_LIMIT.saturating_sub(began.elapsed());
+            let Ok(Ok(answered)) = timeout(left, answer).await else { return Err(ChangeElectorsError::OutcomeUnknown) };
+            match answered {
+                Ok(electors) => return Ok(electors),
+                Err(ElectionRequestError::Unknown) => return Err(ChangeElectorsError::OutcomeUnknown),
+                Err(ElectionRequestError::Declined(ProposalError::NotLeading)) => {
+                    return Err(ChangeElectorsError::NoLeader);
+                }
+                Err(ElectionRequestError::Declined(ProposalError::Undecided | ProposalError::NotReady))
+                    if began.elapsed() < ELECTORS_READY_WAIT =>
+                {
+                    sleep(RETRY_DELAY).await;
+                }
+                Err(refused) => {
+                    let (ElectorsChange::Add(peer) | ElectorsChange::Remove(peer)) = change;
+                    return Err(ChangeElectorsError::Declined(describe_refusal(&refused, peer)));
+                }
+            }
+        }
+    }
+}
+
+/// Returns the reason why `peer` could not be added or removed, with its name.
+fn describe_refusal(refused: &ElectionRequestError, peer: &PeerId) -> String {
+    match refused {
+        ElectionRequestError::Declined(ProposalError::AlreadyElector) => format!("{peer} is already an elector"),
+        ElectionRequestError::Declined(ProposalError::NoElector) => {
+            format!("{peer} is not an elector, so it cannot be removed; name one of the electors")
+        }
+        ElectionRequestError::Declined(ProposalError::NotReady) => format!(
+            "{peer} is not running, or cannot reach all electors; start it, or remove the lost electors, then try again"
+        ),
+        refused => refused.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use tokio::sync::mpsc;
+
+    use super::*;
+    use crate::catalog::{AppliedCatalog, CatalogSetup};
+    use crate::context::PeerContext;
+    use crate::election::Leadership;
+    use crate::model::{Member, RegionName};
+
+    #[tokio::test(start_paused = true)]
+    async fn electors_cannot_be_changed_without_a_leader() {
+        let folder = tempfile::tempdir().unwrap();
+        let own = Member { id: "ams".parse().unwrap(), region: RegionName::default() };
+        let (context, _) = PeerContext::new(own, AppliedCatalog::default());
+        let leadership = Leadership::Own { term: Term::new(3).unwrap(), first: false };
+        context.state.update(|state| Arc::make_mut(&mut state.election).leadership = leadership);
+        let (elector, mut requests) = mpsc::channel(1);
+        let (handle, _) = CatalogHandle::new(&context, CatalogSetup::in_folder(folder.path(), elector));
+        // The elector has lost its majority, and the status does not show it yet.
+        let declining = tokio::spawn(async move {
+            while let Some(ElectionRequest::Change { reply, .. }) = requests.recv().await {
+                reply.send(Err(ProposalError::NotLeading.into())).unwrap();
+            }
+        });
+        let began = sys::now();
+        let changed = handle.change_electors(ElectorsChange::Remove("fra".parse().unwrap()), Author::new("ada")).await;
+        assert_eq!(changed, Err(ChangeElectorsError::NoLeader));
+        assert!(sys::now() - began >= LEADER_WAIT, "it waits for the next leader");
+        declining.abort();
+    }
+}

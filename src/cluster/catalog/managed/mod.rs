@@ -1,0 +1,202 @@
+//! Changes that operators and the cluster made on top of the desired state that users write. `apply` never modifies
+//! them. The files `*_changes.rs` apply writes to the records that the other files define.
+
+mod alert;
+mod alert_changes;
+mod container;
+mod drill;
+mod earlier_plans;
+mod node;
+mod node_changes;
+mod plan;
+mod plan_changes;
+mod region_changes;
+mod server;
+mod shift;
+mod silence;
+mod strategy_switch;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+pub use alert::{AlertChange, ManagedAlert, ManagedAlerts};
+pub use container::NodeContainer;
+pub use drill::{DrillChange, DrillEnd, ManagedDrill};
+pub use earlier_plans::{EarlierPlans, FailedMove, ScalingResults, ServerFailures};
+pub use node::{ContainerAddressChange, ManagedNode, NodeLoad, NodeMove, StartedNode};
+pub use plan::{Intent, PlanAttempt, PlanChange, ServerSnapshot};
+pub use server::ManagedServer;
+pub use shift::{ManagedShift, ShiftChange};
+pub use silence::{ManagedSilence, SilenceChange};
+pub use strategy_switch::StrategySwitch;
+
+use super::json::JsonObject;
+use crate::model::{Catalog, Electors, Node, NodeId, PlanId, PlanKind, PlanStep, RegionName, RunState, ServerId};
+
+/// Maximum number of drains, and of entries of the blacklist, whose discovered node or server is missing.
+const MISSING_MAX: usize = 256;
+
+/// The changes to a catalog that operators and the cluster made on top of the desired state. Keys that a later version
+/// wrote are kept.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
+pub struct ManagedState {
+    /// Nodes that an operator drains or that were moved, by ID.
+    #[serde(default)]
+    pub nodes: BTreeMap<NodeId, ManagedNode>,
+    /// Nodes that the cluster started, by ID.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub started: BTreeMap<NodeId, StartedNode>,
+    /// Average load of the other nodes that made a started node necessary, by the ID of the started node. It is not in
+    /// [`StartedNode`], because a leader of release 712bda5 keeps unknown keys only here.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub started_loads: BTreeMap<NodeId, NodeLoad>,
+    /// Servers that an operator put on the blacklist, by ID.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub servers: BTreeMap<ServerId, ManagedServer>,
+    /// Regions whose traffic is shifted.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub shifts: BTreeMap<RegionName, ManagedShift>,
+    /// Last drill of each region.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub drills: BTreeMap<RegionName, ManagedDrill>,
+    /// Plans that are running or abandoned.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub intents: BTreeMap<PlanId, Intent>,
+    /// Last plans that have ended, the newest last.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub attempts: Vec<PlanAttempt>,
+    /// Results of the plans before them.
+    #[serde(default, skip_serializing_if = "EarlierPlans::is_empty")]
+    pub earlier: EarlierPlans,
+    /// Alerts that are active, or whose end is not yet known to every receiver.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub alerts: ManagedAlerts,
+    /// Alerts whose remedy switched the strategy of their pool, and that have ended a short time ago or have returned,
+    /// by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub strategy_switches: BTreeMap<String, StrategySwitch>,
+    /// Silences of alerts by ID. Expired ones may be among them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub silences: BTreeMap<String, ManagedSilence>,
+    /// Containers of nodes, by the ID of the node.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub containers: BTreeMap<NodeId, NodeContainer>,
+    /// The electors that the leader establishes by itself; `None`: only users change them. If it names only the founder
+    /// of the cluster, two peers are to join it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub target_electors: Option<Electors>,
+    /// Keys that this version does not know.
+    #[serde(flatten)]
+    pub other: JsonObject,
+}
+
+impl ManagedState {
+    /// Returns true if both states have the same effect, regardless of who changed nodes and when.
+    pub fn says_the_same(&self, other: &Self) -> bool {
+        let content = |of: &Self| {
+            let nodes = of.nodes.iter();
+            let nodes = nodes
+                .map(|(id, node)| (id.clone(), ManagedNode { at_ms: 0, by: String::new(), ..node.clone() }))
+                .collect();
+            Self { nodes, ..of.clone() }
+        };
+        content(self) == content(other)
+    }
+
+    /// Removes entries for nodes, servers and regions that no longer exist in the catalog. Plans are kept, because a
+    /// plan that has begun must be brought to an end.
+    pub fn prune(&mut self, catalog: &Catalog) {
+        let written: BTreeSet<&NodeId> = catalog.nodes().map(|(_, node)| &node.id).collect();
+        let Self { nodes, started, started_loads, containers, .. } = self;
+        started_loads.retain(|id, _| started.contains_key(id));
+        let exists = |id: &NodeId| written.contains(id) || started.contains_key(id);
+        retain_existing(nodes, exists, |node| node.discovered.then_some(node.at_ms));
+        containers.retain(|id, _| written.contains(id) || started.contains_key(id));
+        // A later edit of a node by a user overrides its move, and stays in effect even if the user restores the old
+        // text.
+        let written_servers: BTreeMap<_, _> = catalog.servers().iter().map(|server| (&server.id, server)).collect();
+        for (_, node) in catalog.nodes() {
+            if let Some(managed) = nodes.get_mut(&node.id)
+                && let Some(moved) = &mut managed.moved
+                && (!moved.applies_to(node) || !moved.follow_server(node, &written_servers))
+            {
+                managed.moved = None;
+            }
+        }
+        let exists = |id: &ServerId| written_servers.contains_key(id);
+        retain_existing(&mut self.servers, exists, |server| server.discovered.then_some(server.at_ms));
+        self.earlier.prune(catalog);
+        let shifts = &self.shifts;
+        self.drills.retain(|region, _| catalog.has_region(region) || shifts.contains_key(region));
+    }
+
+    /// Adds the nodes that the cluster started to a catalog.
+    pub fn add_started_nodes(&self, catalog: &mut Catalog) {
+        for (id, started) in &self.started {
+            let Ok(address) = started.address.parse() else { continue };
+            let (region, server) = (Some(started.region.clone()), started.server.clone());
+            let node = Node { region, server, ..Node::new(id.clone(), address) };
+            // Has no effect if users have added a node with the same ID since.
+            catalog.add_node(&started.pool, node);
+        }
+    }
+
+    /// Applies the drain, the move and the running plan of a node.
+    pub(super) fn apply_to_node(&self, node: &mut Node) {
+        if let Some(managed) = self.nodes.get(&node.id) {
+            managed.apply_to(node);
+        }
+        if let Some((id, intent)) = self.intents.iter().rfind(|(_, intent)| intent.node == node.id) {
+            intent.apply_to(*id, node);
+        }
+    }
+
+    /// Applies all changes by operators and the cluster to a catalog that users wrote.
+    pub fn apply_to(&self, catalog: &mut Catalog) {
+        self.add_started_nodes(catalog);
+        for intent in self.intents.values().filter(|intent| intent.plan == PlanKind::Start) {
+            let Some(address) = intent.address.as_ref().and_then(|address| address.parse().ok()) else { continue };
+            if !matches!(intent.step, PlanStep::Verify | PlanStep::Finish) {
+                continue;
+            }
+            let (region, server, run) = (Some(intent.region.clone()), intent.to.clone(), RunState::Starting);
+            let node = Node { region, server, run, ..Node::new(intent.node.clone(), address) };
+            catalog.add_node(&intent.pool, node);
+        }
+        self.apply_traffic_shifts(catalog);
+        self.apply_switched_strategies(catalog);
+        if self.nodes.is_empty() && self.intents.is_empty() && self.started.is_empty() {
+            return;
+        }
+        let server_regions: BTreeMap<ServerId, RegionName> =
+            catalog.servers().iter().map(|server| (server.id.clone(), server.region.clone())).collect();
+        catalog.change_nodes(|node| {
+            let written_server = node.server.clone();
+            self.apply_to_node(node);
+            // Users may have put the server in another region since the cluster chose it for the node. The requests of
+            // the node leave from there, so it counts for that region. Nobody has written the region of a started node.
+            let is_started = node.run == RunState::Starting || self.started.contains_key(&node.id);
+            let chosen_server = node.server.as_ref().filter(|_| is_started || node.server != written_server);
+            if let Some(region) = chosen_server.and_then(|server| server_regions.get(server))
+                && node.region.as_ref().is_some_and(|before| before != region)
+            {
+                node.wanted_region = node.region.replace(region.clone()).filter(|_| !is_started);
+            }
+        });
+    }
+}
+
+/// Removes the entries whose subject does not exist, except the newest of those for which `discovered_ms` has a time.
+fn retain_existing<K: Clone + Ord, T>(
+    entries: &mut BTreeMap<K, T>,
+    exists: impl Fn(&K) -> bool,
+    discovered_ms: impl Fn(&T) -> Option<u64>,
+) {
+    let missing = entries.iter().filter(|(id, _)| !exists(id));
+    let by_time: BTreeSet<(u64, K)> = missing.filter_map(|(id, of)| Some((discovered_ms(of)?, id.clone()))).collect();
+    let kept: BTreeSet<K> = by_time.into_iter().rev().take(MISSING_MAX).map(|(_, id)| id).collect();
+    entries.retain(|id, _| exists(id) || kept.contains(id));
+}

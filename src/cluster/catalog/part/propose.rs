@@ -1,0 +1,200 @@
+//! Turns a write into the next value of the catalog, and proposes it to the elector.
+
+use std::sync::Arc;
+
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::spawn_blocking;
+
+use super::super::discovered::Discovered;
+use super::super::json::{Etag, JsonObject};
+use super::super::read::{CatalogContent, CommittedCatalog};
+use super::super::replicated_value::{CatalogBody, WriteEffect};
+use super::super::write::{CatalogWriteError, KeyedWrite, WriteReceipt};
+use crate::election::{
+    ClusterValue, CompletedWrite, ElectionRequest, ElectionRequestError, IdempotencyId, LeaderLease, ProposalError,
+};
+use crate::model::{Electors, PeerId, Revision, ValueHash};
+use crate::settings::Warning;
+use crate::sys;
+
+/// A new version of the catalog that was proposed to the elector.
+pub(in crate::catalog) struct ProposedValue {
+    pub(super) hash: ValueHash,
+    /// The write that the value was created for. `None` for the first catalog of a cluster.
+    pub(super) write: Option<Arc<KeyedWrite>>,
+    /// True if the write creates a resource.
+    pub(super) created: bool,
+    /// ETag of the resource that the write puts.
+    pub(super) resource_etag: Option<Etag>,
+    /// Warnings about the catalog that the write creates.
+    pub(super) warnings: Vec<Warning>,
+}
+
+impl ProposedValue {
+    /// Returns the result of `write`, for which the value was created, once the value is committed as `newest`. `None`
+    /// if the committed value cannot be read.
+    pub(super) fn committed_receipt(&self, write: &KeyedWrite, newest: &CommittedCatalog) -> Option<WriteReceipt> {
+        let etag = newest.content.as_ref().ok()?.etag;
+        let revision = match newest.value.outcomes.get(write.key()) {
+            Some(CompletedWrite::Done(revision)) => revision,
+            _ => newest.slot.revision,
+        };
+        let warnings = format_warnings(&self.warnings);
+        let written = new_receipt(newest, revision, Some(etag), write.key().id.clone());
+        Some(WriteReceipt { created: self.created, resource_etag: self.resource_etag, warnings, ..written })
+    }
+}
+
+/// Result of creating and proposing a new version of the catalog.
+pub(in crate::catalog) enum ProposalOutcome {
+    Proposed(ProposedValue),
+    /// The write is done, now or earlier, or changes nothing.
+    Done(WriteReceipt),
+    Refused(CatalogWriteError),
+    Again,
+    NotLeading,
+}
+
+/// Creates the next version of the catalog from a write, and proposes it to the elector.
+pub(super) async fn propose_write(
+    newest: CommittedCatalog,
+    write: Arc<KeyedWrite>,
+    discovered: Arc<Discovered>,
+    elector: mpsc::Sender<ElectionRequest>,
+) -> ProposalOutcome {
+    let CatalogContent { body, etag } = match newest.content() {
+        Ok(content) => content,
+        Err(error) => return ProposalOutcome::Refused(error),
+    };
+    let id = write.key().id.clone();
+    match newest.value.outcomes.get(write.key()) {
+        // The write was proposed before, but its result never arrived.
+        Some(CompletedWrite::Done(revision)) => return ProposalOutcome::Done(new_receipt(&newest, revision, None, id)),
+        Some(CompletedWrite::Other) => return ProposalOutcome::Refused(CatalogWriteError::OtherWrite { id }),
+        None => {}
+    }
+    let on = newest.slot.revision;
+    let Some(revision) = on.next() else {
+        return ProposalOutcome::Refused(CatalogWriteError::Unavailable {
+            message: "the maximum revision number is reached".to_owned(),
+        });
+    };
+    let making = {
+        let (body, write) = (Arc::clone(&body), Arc::clone(&write));
+        spawn_blocking(move || body.apply_write_with(write.write(), revision.get(), &discovered)).await
+    };
+    let made = match making {
+        Ok(Ok(WriteEffect::Changed { bytes, created, resource: resource_etag, warnings, .. })) => {
+            let mut outcomes = newest.value.outcomes.clone();
+            outcomes.push(write.key().clone(), revision);
+            let proposed = |hash| ProposedValue { hash, write: Some(write), created, resource_etag, warnings };
+            return propose_value(&elector, on, ClusterValue { outcomes, body: bytes }, proposed).await;
+        }
+        Ok(Ok(WriteEffect::Same { resource: resource_etag, warnings })) => {
+            let warnings = format_warnings(&warnings);
+            ProposalOutcome::Done(WriteReceipt {
+                changed: false,
+                resource_etag,
+                warnings,
+                ..new_receipt(&newest, on, Some(etag), id)
+            })
+        }
+        Ok(Err(error)) => ProposalOutcome::Refused(error),
+        Err(error) => {
+            tracing::error!(%error, "Internal error while checking a change of the catalog");
+            ProposalOutcome::Refused(CatalogWriteError::Unavailable {
+                message: "the change could not be checked because of an internal error; see the log of the leader"
+                    .to_owned(),
+            })
+        }
+    };
+    // This result is based on the newest value that this peer has read. It is only valid if that is the newest value
+    // of all: a new leader has accepted everything that its predecessor committed, but may not have read it yet.
+    match query_leader_lease(&elector).await {
+        Some(authority) if authority.accepted == on => made,
+        Some(_) => ProposalOutcome::Again,
+        None => ProposalOutcome::NotLeading,
+    }
+}
+
+/// Creates the first catalog of a cluster from the settings file of its first leader, and proposes it to the elector.
+/// `founder`: the only elector, if no user has chosen it.
+pub(super) async fn propose_first_catalog(
+    desired: Arc<JsonObject>,
+    own: PeerId,
+    founder: Option<Electors>,
+    elector: mpsc::Sender<ElectionRequest>,
+) -> ProposalOutcome {
+    let first = move || {
+        let mut first = CatalogBody::first((*desired).clone(), &own, sys::wall_now_ms());
+        first.managed.target_electors = founder;
+        first.encode()
+    };
+    let body = match spawn_blocking(first).await {
+        Ok(body) => body,
+        Err(error) => return ProposalOutcome::Refused(CatalogWriteError::Unavailable { message: error.to_string() }),
+    };
+    let value = ClusterValue { body, ..ClusterValue::default() };
+    let proposed =
+        |hash| ProposedValue { hash, write: None, created: false, resource_etag: None, warnings: Vec::new() };
+    propose_value(&elector, Revision::ZERO, value, proposed).await
+}
+
+async fn query_leader_lease(elector: &mpsc::Sender<ElectionRequest>) -> Option<LeaderLease> {
+    let (reply, authority) = oneshot::channel();
+    elector.send(ElectionRequest::Authority(reply)).await.ok()?;
+    authority.await.ok()?
+}
+
+async fn propose_value(
+    elector: &mpsc::Sender<ElectionRequest>,
+    base_revision: Revision,
+    value: ClusterValue,
+    proposed: impl FnOnce(ValueHash) -> ProposedValue,
+) -> ProposalOutcome {
+    let encoded = spawn_blocking(move || value.encode()).await;
+    let bytes = match encoded {
+        Ok(Ok(bytes)) => bytes,
+        Ok(Err(error)) => {
+            return ProposalOutcome::Refused(CatalogWriteError::Unavailable { message: error.to_string() });
+        }
+        Err(error) => return ProposalOutcome::Refused(CatalogWriteError::Unavailable { message: error.to_string() }),
+    };
+    let (reply, accepted) = oneshot::channel();
+    if elector.send(ElectionRequest::Propose { on: base_revision, bytes, reply }).await.is_err() {
+        return ProposalOutcome::Again;
+    }
+    match accepted.await {
+        Ok(Ok(hash)) => ProposalOutcome::Proposed(proposed(hash)),
+        Ok(Err(ElectionRequestError::Declined(ProposalError::NotLeading))) => ProposalOutcome::NotLeading,
+        Ok(Err(ElectionRequestError::Disk(error))) => ProposalOutcome::Refused(CatalogWriteError::Unavailable {
+            message: format!("the leader cannot write to its disk: {error}"),
+        }),
+        Ok(Err(_)) | Err(_) => ProposalOutcome::Again,
+    }
+}
+
+/// Creates the result of a write that changed the catalog, whose newest version is `newest`. The other fields have
+/// default values.
+pub(super) fn new_receipt(
+    newest: &CommittedCatalog,
+    revision: Revision,
+    etag: Option<Etag>,
+    id: IdempotencyId,
+) -> WriteReceipt {
+    WriteReceipt {
+        revision: revision.get(),
+        change_number: newest.content.as_ref().ok().map(|content| content.body.change_number_at(revision.get())),
+        etag,
+        changed: true,
+        created: false,
+        resource_etag: None,
+        applied: false,
+        id,
+        warnings: Vec::new(),
+    }
+}
+
+fn format_warnings(warnings: &[Warning]) -> Vec<String> {
+    warnings.iter().map(ToString::to_string).collect()
+}

@@ -1,0 +1,278 @@
+//! The catalog as the cluster agrees on it: the desired state that users write, the changes that operators and the
+//! cluster made on top of it, and the history.
+//!
+//! Pure code: a body and a write result in the next body, or in an error.
+
+mod request;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::discovered::Discovered;
+use super::json::{self, Etag, JsonError, JsonObject};
+use super::managed::ManagedState;
+use super::resource::{self, ResourceName};
+use super::schema::{self, ParsedCatalog, UnknownKeys};
+use super::write::{Author, CatalogChange, CatalogWrite, CatalogWriteError};
+use crate::model::bounds::{HISTORY_MAX, VALUE_BODY_BYTES_MAX};
+use crate::model::{Catalog, PeerId};
+use crate::settings::{DocumentError, ValueOrigin, Warning};
+
+/// Size of a catalog from which on users are warned, in bytes. Drains, plans and alerts need the rest.
+const NEARLY_FULL_BYTES: usize = VALUE_BODY_BYTES_MAX / 8 * 7;
+
+/// Number of the latest changes that the history keeps in any case.
+const LATEST_CHANGES_KEPT: usize = 10;
+
+/// The catalog of a cluster at one revision. Keys that a later version wrote are kept.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
+pub struct CatalogBody {
+    /// Desired state that users write, with the keys of a settings file.
+    #[serde(default)]
+    pub desired: JsonObject,
+    /// Changes that operators and the cluster made on top of the desired state.
+    #[serde(default)]
+    pub managed: ManagedState,
+    /// The last changes of the catalog, the newest last.
+    #[serde(default)]
+    pub history: Vec<CatalogHistoryEntry>,
+    /// Keys that this version does not know.
+    #[serde(flatten)]
+    pub other: JsonObject,
+}
+
+/// An entry in the history of the catalog: one change.
+#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+pub struct CatalogHistoryEntry {
+    /// Revision that the change created.
+    pub revision: u64,
+    /// Number of the change. Changes are numbered without gaps, while alerts and plans of the leader take revisions
+    /// too. Peers of release 712bda5 write no number; then the revision is the number.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub number: Option<u64>,
+    /// Time of the change, in milliseconds since 1970, by the clock of the peer that received the request.
+    pub at_ms: u64,
+    /// Author of the change, as given in the request. Not verified.
+    pub by: Author,
+    /// Peer that received the request for the change.
+    pub via: PeerId,
+    /// Short description of the change.
+    pub what: String,
+    /// ETag of the desired state after the change.
+    pub etag: Etag,
+    /// Keys that this version does not know.
+    #[serde(flatten)]
+    pub other: JsonObject,
+}
+
+/// Effect of a write on the catalog.
+#[derive(Clone, Debug, PartialEq)]
+pub enum WriteEffect {
+    /// Nothing changes: the catalog is already as requested.
+    Same {
+        /// ETag of the resource that the write puts.
+        resource: Option<Etag>,
+        /// Warnings about the unchanged catalog.
+        warnings: Vec<Warning>,
+    },
+    /// The write changes the catalog.
+    Changed {
+        /// The next version of the catalog.
+        body: Box<CatalogBody>,
+        /// The next version of the catalog, encoded.
+        bytes: Vec<u8>,
+        /// True if the write creates a resource.
+        created: bool,
+        /// ETag of the resource that the write puts.
+        resource: Option<Etag>,
+        /// Warnings about the next version of the catalog.
+        warnings: Vec<Warning>,
+    },
+}
+
+/// The catalog with all changes by operators and the cluster, for a peer that applies it.
+#[derive(Clone, Debug)]
+pub struct ResolvedCatalog {
+    /// The catalog, including changes by operators and the cluster.
+    pub catalog: Catalog,
+    /// Warnings about the catalog.
+    pub warnings: Vec<Warning>,
+}
+
+impl CatalogHistoryEntry {
+    /// Returns the number of the change, as users see it.
+    pub fn change_number(&self) -> u64 {
+        self.number.unwrap_or(self.revision)
+    }
+}
+
+impl CatalogBody {
+    /// Creates the first catalog of a cluster from the settings file of its first leader.
+    pub fn first(desired: JsonObject, own: &PeerId, at_ms: u64) -> Self {
+        let etag = Etag::of(&desired);
+        let by = Author::new("settings file");
+        let what = "first catalog".to_owned();
+        let number = Some(1);
+        let first = CatalogHistoryEntry {
+            revision: 1,
+            number,
+            at_ms,
+            by,
+            via: own.clone(),
+            what,
+            etag,
+            other: JsonObject::new(),
+        };
+        Self { desired, history: vec![first], ..Self::default() }
+    }
+
+    /// Decodes a catalog that the cluster replicates.
+    pub fn parse(bytes: &[u8]) -> Result<Self, JsonError> {
+        let object = json::parse_object(bytes)?;
+        serde_json::from_value(Value::Object(object)).map_err(|error| JsonError::Unreadable(error.to_string()))
+    }
+
+    /// Returns the number of the last change that a user made up to and including `revision`.
+    pub fn change_number_at(&self, revision: u64) -> u64 {
+        let last = self.history.iter().rev().find(|record| record.revision <= revision);
+        let number = match last {
+            Some(last) => last.number,
+            // The history does not reach back that far, so use the number before its first entry.
+            None => self.history.first().and_then(|first| first.number).map(|number| number.saturating_sub(1)),
+        };
+        number.filter(|number| *number > 0).unwrap_or(revision)
+    }
+
+    /// Encodes the catalog in canonical form.
+    pub fn encode(&self) -> Vec<u8> {
+        match serde_json::to_value(self) {
+            Ok(Value::Object(object)) => json::encode_canonical(&object),
+            // Cannot happen: a body is an object, and its keys are strings.
+            _ => Vec::new(),
+        }
+    }
+
+    /// Returns the ETag of the desired state.
+    pub fn etag(&self) -> Etag {
+        Etag::of(&self.desired)
+    }
+
+    /// Returns the catalog with all changes by operators and the cluster. Keys that this version does not know are not
+    /// errors, because the cluster has already committed them.
+    pub fn resolve(&self) -> Result<ResolvedCatalog, DocumentError> {
+        let read = schema::read_catalog(&self.desired, UnknownKeys::Kept)?;
+        let mut catalog = read.catalog;
+        self.managed.apply_to(&mut catalog);
+        Ok(ResolvedCatalog { catalog, warnings: read.warnings })
+    }
+
+    /// Applies a write to the catalog and returns the result. `revision` is the revision that the next version will
+    /// have.
+    pub fn apply_write(&self, write: &CatalogWrite, revision: u64) -> Result<WriteEffect, CatalogWriteError> {
+        self.apply_write_with(write, revision, &Discovered::default())
+    }
+
+    /// Applies a write like [`Self::apply_write`], which may also concern discovered nodes and servers.
+    pub fn apply_write_with(
+        &self,
+        write: &CatalogWrite,
+        revision: u64,
+        discovered: &Discovered,
+    ) -> Result<WriteEffect, CatalogWriteError> {
+        self.check_etag(write)?;
+        let (desired, mut managed) = self.apply_request(write, revision, discovered)?;
+        let ParsedCatalog { catalog, mut warnings, .. } = self.check(&desired)?;
+        if write.change.is_of_desired() {
+            self.check_names_of_new_nodes(&managed, &catalog)?;
+        }
+        let mut catalog = discovered.add_to(&catalog, None).unwrap_or(catalog);
+        warnings.retain(|warning| !schema::is_about_filled_pool(warning, &catalog));
+        managed.prune(&catalog);
+        managed.add_started_nodes(&mut catalog);
+        match &write.change {
+            CatalogChange::Plan(progress) => managed.apply_plan_change(progress, revision, write, &catalog)?,
+            CatalogChange::Shift(shifting) => {
+                managed.apply_traffic_shift_change(shifting, revision, write, &catalog)?;
+            }
+            CatalogChange::Drill(drilling) => managed.apply_drill_change(drilling, revision, write, &catalog)?,
+            CatalogChange::Alert(alerting) => managed.apply_alert_changes(alerting, revision, write)?,
+            CatalogChange::Relocate(relocated) => managed.update_container_addresses(relocated, revision, &catalog),
+            CatalogChange::Containers(containers) => managed.record_containers(containers, &catalog),
+            CatalogChange::Silence(silencing) => managed.apply_silence_change(silencing, revision, write)?,
+            _ => {}
+        }
+        let resource = match &write.change {
+            CatalogChange::Put { name, .. } => {
+                resource::find_resource(&desired, name).map(|(_, resource)| Etag::of(resource))
+            }
+            _ => None,
+        };
+        let is_record = matches!(write.change, CatalogChange::Electors { .. });
+        if !is_record
+            && managed.says_the_same(&self.managed)
+            && json::encode_canonical(&desired) == json::encode_canonical(&self.desired)
+        {
+            return Ok(WriteEffect::Same { resource, warnings });
+        }
+        let record = CatalogHistoryEntry {
+            revision,
+            number: Some(self.history.last().and_then(|last| last.number).map_or(revision, |number| number + 1)),
+            at_ms: write.at_ms,
+            by: write.by.clone(),
+            via: write.via.clone(),
+            what: write.change.summary(),
+            etag: Etag::of(&desired),
+            other: JsonObject::new(),
+        };
+        let record = (!write.change.is_of_leader()).then_some(record);
+        let history = shorten_history(self.history.iter().cloned().chain(record).collect());
+        let body = Self { desired, managed, history, other: self.other.clone() };
+        let bytes = body.encode();
+        if bytes.len() > VALUE_BODY_BYTES_MAX {
+            return Err(CatalogWriteError::TooLarge { length: bytes.len() });
+        }
+        warnings.extend(warn_if_nearly_full(bytes.len()));
+        let is_missing = |name: &ResourceName| resource::find_resource(&self.desired, name).is_none();
+        let created = matches!(&write.change, CatalogChange::Put { name, .. } if is_missing(name));
+        Ok(WriteEffect::Changed { body: Box::new(body), bytes, created, resource, warnings })
+    }
+
+    /// Checks a document that would replace the desired state. Unknown keys are errors, except those that the current
+    /// desired state already has.
+    pub fn check(&self, desired: &JsonObject) -> Result<ParsedCatalog, CatalogWriteError> {
+        let read = match schema::read_catalog(desired, UnknownKeys::Refused) {
+            Ok(read) => return Ok(read),
+            Err(faults) => match schema::read_catalog(&self.desired, UnknownKeys::Kept) {
+                Ok(before) if !before.unknown.is_empty() => {
+                    schema::read_catalog(desired, UnknownKeys::KeptOf(before.unknown))
+                }
+                _ => Err(faults),
+            },
+        };
+        read.map_err(CatalogWriteError::invalid)
+    }
+}
+
+/// Removes changes from a history that is too long. Drains and other changes that left the desired state as it was go
+/// first, so that the catalog can still be rolled back after the maintenance of many nodes.
+fn shorten_history(mut history: Vec<CatalogHistoryEntry>) -> Vec<CatalogHistoryEntry> {
+    while history.len() > HISTORY_MAX {
+        let mut older = 1..history.len() - LATEST_CHANGES_KEPT;
+        let unchanged = older.find(|&at| history[at].etag == history[at - 1].etag);
+        history.remove(unchanged.unwrap_or(0));
+    }
+    history
+}
+
+/// Returns a warning if a catalog of this size, in bytes, leaves little room for later changes.
+fn warn_if_nearly_full(length: usize) -> Option<Warning> {
+    let percent = length * 100 / VALUE_BODY_BYTES_MAX;
+    let message = format!(
+        "it has {percent} % of its maximum size. When it is full, no node can be drained, moved or started, and no \
+         alert is sent. Remove what you do not need"
+    );
+    (length > NEARLY_FULL_BYTES).then(|| Warning { origin: ValueOrigin::Catalog, key: String::new(), message })
+}
+
+#[cfg(test)]
+mod tests;

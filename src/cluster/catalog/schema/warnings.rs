@@ -1,0 +1,99 @@
+//! Warnings about parts of a catalog that do not fit each other.
+
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::model::{Catalog, CatalogParts, Pool, PoolName, RegionName, Scaling, Sticky};
+use crate::route::Table;
+use crate::settings::{DocumentReader, Warning};
+
+const NO_NODES: &str = "it has no nodes, so requests to it get 503 or a closed connection";
+
+/// Warns of pools without nodes that need some. `is_covered` returns whether the routes in the table handle everything
+/// that the listeners of a pool accept. The pools `with_source` get their nodes by discovery or registration.
+pub fn warn_of_missing_nodes(
+    reader: &mut DocumentReader,
+    parts: &CatalogParts,
+    with_source: &[&PoolName],
+    is_covered: impl Fn(&Table, &PoolName) -> bool,
+) {
+    let of_routes: BTreeSet<&PoolName> = parts.routes.iter().flat_map(|route| route.then.pools()).collect();
+    let table = LazyCell::new(|| Table::of(&parts.routes));
+    // A region that is named in `scaling` needs no nodes, because scaling starts the first one.
+    let is_started = |scaling: &Scaling| scaling.enabled && scaling.regions.is_some();
+    let gets_nodes = |pool: &Pool| pool.scaling.as_ref().is_some_and(is_started) || with_source.contains(&&pool.name);
+    for pool in parts.pools.iter().filter(|pool| pool.nodes.is_empty() && !gets_nodes(pool)) {
+        if of_routes.contains(&pool.name) || !is_covered(&table, &pool.name) {
+            reader.warn(&format!("pool \"{}\"", pool.name), NO_NODES);
+        }
+    }
+}
+
+/// Returns true if a warning says that a pool has no nodes, although it has some in this catalog.
+pub fn is_about_filled_pool(warning: &Warning, catalog: &Catalog) -> bool {
+    let mut filled = catalog.pools().iter().filter(|pool| !pool.nodes.is_empty());
+    warning.message == NO_NODES && filled.any(|pool| warning.key == format!("pool \"{}\"", pool.name))
+}
+
+/// Warns of cookies and places that two parts claim, and of one region under two names.
+pub fn warn_of_shared_values(reader: &mut DocumentReader, parts: &CatalogParts) {
+    let mut cookies: BTreeMap<&str, &PoolName> = BTreeMap::new();
+    for pool in &parts.pools {
+        let Some(Sticky::Cookie(cookie)) = pool.sticky_by() else { continue };
+        let first = *cookies.entry(&cookie.name).or_insert(&pool.name);
+        if *first != pool.name {
+            let message = format!(
+                "pool \"{first}\" has a cookie of the same name: in a browser that uses both pools, each overwrites \
+                 the cookie of the other; set another name"
+            );
+            reader.warn(&format!("pool \"{}\" sticky.name", pool.name), message);
+        }
+    }
+    let mut places: BTreeMap<(&str, String), &RegionName> = BTreeMap::new();
+    for region in &parts.regions {
+        let countries = region.countries.iter().map(|code| ("countries", code.to_string()));
+        for (key, code) in countries.chain(region.continents.iter().map(|code| ("continents", code.to_string()))) {
+            let first = *places.entry((key, code.clone())).or_insert(&region.name);
+            if *first != region.name {
+                let message = format!(
+                    "region \"{first}\" comes first and lists {code} too, so it gets these clients; remove {code} from \
+                     one of the two regions"
+                );
+                reader.warn(&format!("region \"{}\" {key}", region.name), message);
+            }
+        }
+    }
+    warn_of_misspelled_regions(reader, parts);
+}
+
+/// Warns of nodes in a region without a `[[region]]` whose name is almost that of a `[[region]]` without nodes.
+fn warn_of_misspelled_regions(reader: &mut DocumentReader, parts: &CatalogParts) {
+    let nodes = parts.pools.iter().flat_map(|pool| pool.nodes.iter().map(move |node| (pool, node)));
+    let used: BTreeMap<_, _> =
+        nodes.rev().filter_map(|(pool, node)| Some((node.region.as_ref()?, (pool, node)))).collect();
+    let scaled: BTreeSet<_> =
+        parts.pools.iter().filter_map(|pool| pool.scaling.as_ref()?.regions.as_ref()).flatten().collect();
+    let declared: BTreeSet<&RegionName> = parts.regions.iter().map(|region| &region.name).collect();
+    let unused: Vec<_> = declared.iter().filter(|name| !used.contains_key(*name) && !scaled.contains(*name)).collect();
+    for (region, (pool, node)) in used.iter().filter(|(region, _)| !declared.contains(*region)) {
+        let Some(meant) = unused.iter().find(|meant| is_misspelling(region.as_str(), meant.as_str())) else { continue };
+        let message =
+            format!("no [[region]] is named \"{region}\", and \"{meant}\" has no nodes; is it the same region?");
+        reader.warn(&format!("pool \"{}\" node \"{}\" region", pool.name, node.id), message);
+    }
+}
+
+/// Returns true if two names differ only in the order of their letters, or in one letter that one of them lacks.
+/// Regions such as `us-east` and `us-west`, or `eu-1` and `eu-2`, differ in another way.
+fn is_misspelling(name: &str, other: &str) -> bool {
+    let sort = |text: &str| {
+        let mut bytes = text.as_bytes().to_vec();
+        bytes.sort_unstable();
+        bytes
+    };
+    let (longer, shorter) = if name.len() > other.len() { (name, other) } else { (other, name) };
+    let lacks_letter = |(at, letter): (usize, char)| {
+        letter.is_ascii_alphabetic() && longer[..at] == shorter[..at] && longer[at + 1..] == shorter[at..]
+    };
+    sort(name) == sort(other) || (longer.len() == shorter.len() + 1 && longer.char_indices().any(lacks_letter))
+}

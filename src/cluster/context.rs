@@ -1,0 +1,160 @@
+//! The context that all parts of a peer share, with requests to several peers at the same time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+
+use crate::catalog::AppliedCatalog;
+use crate::gossip::PeerRow;
+use crate::link::{Link, PeerCall};
+use crate::model::bounds::VIEW_EVENTS_MAX;
+use crate::model::{Member, Members, PeerId, PeerState};
+use crate::readiness::Readiness;
+use crate::state::StateCell;
+use crate::supervise::next_change;
+use crate::sys;
+use crate::telemetry::events::EventLog;
+use crate::tls::SharedTls;
+use crate::view::{self, TrafficCounter, ViewCell};
+
+/// The responses of the peers that received a request, and the peers that did not respond. Both are sorted by peer.
+pub type Responses<T> = (Vec<(PeerId, T)>, Vec<PeerId>);
+
+/// The context that all parts of a peer share. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct PeerContext {
+    /// Id and region of this peer.
+    pub own: Member,
+    /// The state of the cluster.
+    pub state: StateCell,
+    /// The state of all nodes.
+    pub view: ViewCell,
+    /// Queue of the part that writes the view.
+    pub view_events: mpsc::Sender<view::Event>,
+    /// The link to the other peers; `None`: a cluster of one.
+    pub link: Option<Arc<dyn Link>>,
+    /// The recent events of this peer.
+    pub events: EventLog,
+    /// Counter of this peer's traffic.
+    pub traffic: TrafficCounter,
+    /// Readiness for traffic.
+    pub readiness: Readiness,
+    /// Ordered certificates, answers to challenges, and keys for session tickets.
+    pub tls: SharedTls,
+}
+
+impl PeerContext {
+    /// Creates the context of a peer without a link. Also returns the other end of [`Self::view_events`].
+    pub fn new(own: Member, applied: AppliedCatalog) -> (Self, mpsc::Receiver<view::Event>) {
+        let view = view::first_view(&applied.catalog, Arc::new(Members::alone(own.clone())), sys::now());
+        let (view_events, view_queue) = mpsc::channel(VIEW_EVENTS_MAX);
+        let context = Self {
+            state: StateCell::new(own.clone(), applied),
+            own,
+            view: ViewCell::new(view),
+            view_events,
+            link: None,
+            events: EventLog::default(),
+            traffic: TrafficCounter::default(),
+            readiness: Readiness::default(),
+            tls: SharedTls::default(),
+        };
+        (context, view_queue)
+    }
+
+    /// Waits until the view has the catalog that this peer applies.
+    pub async fn wait_until_view_has_catalog(&self) {
+        let mut catalogs = self.view.catalogs();
+        while !self.view.load().is_of(&self.state.load().applied.catalog) {
+            next_change(&mut catalogs).await;
+        }
+    }
+
+    /// Sends a request to another peer; `None`: it does not respond in time.
+    pub fn call<C: PeerCall + Send + Sync + 'static>(
+        &self,
+        peer: &PeerId,
+        request: C,
+        limit: Duration,
+    ) -> impl Future<Output = Option<C::Response>> + Send + use<C> {
+        let (link, peer) = (self.link.clone(), peer.clone());
+        async move { link?.call(&peer, &request, limit).await.ok() }
+    }
+
+    /// Adds the peers that are gone without a shutdown to those that did not respond to a request.
+    pub fn with_lost_peers(&self, missing: Vec<PeerId>) -> Vec<PeerId> {
+        let mut lost = self.state.load().lost_peers(sys::now());
+        lost.extend(missing);
+        lost.into_iter().collect()
+    }
+
+    /// Sends a request to each of `peers`. The returned set yields `None` for a peer that does not respond in time.
+    pub fn call_each<'p, C: PeerCall + Clone + Send + Sync + 'static>(
+        &self,
+        request: &C,
+        peers: impl Iterator<Item = &'p PeerId>,
+        limit: Duration,
+    ) -> JoinSet<(PeerId, Option<C::Response>)> {
+        let calls = peers.map(|peer| (peer.clone(), self.call(peer, request.clone(), limit)));
+        calls.map(|(peer, call)| async move { (peer, call.await) }).collect()
+    }
+
+    /// Sends a request to all peers for which the function `is_asked` returns true. The future `own_response` responds
+    /// for this one. Peers that were shut down are left out, except while they restart, because they still serve their
+    /// clients. Dead ones cost no time.
+    pub async fn call_all<C: PeerCall + Clone + Send + Sync + 'static>(
+        &self,
+        request: &C,
+        is_asked: impl Fn(&PeerId) -> bool,
+        limit: Duration,
+        own_response: impl Future<Output = Option<C::Response>>,
+    ) -> Responses<C::Response> {
+        let rows = Arc::clone(&self.state.load().peers);
+        let mut calls = self.call_each(request, living_peers(&rows).filter(|peer| is_asked(peer)), limit);
+        let mut all: Vec<_> = missing_peers(&rows).filter(|peer| is_asked(peer)).map(|id| (id.clone(), None)).collect();
+        if is_asked(&self.own.id) {
+            all.push((self.own.id.clone(), own_response.await));
+        }
+        while let Some(called) = calls.join_next().await {
+            all.extend(called);
+        }
+        all.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
+        let missing = all.iter().filter(|(_, response)| response.is_none()).map(|(peer, _)| peer.clone()).collect();
+        (all.into_iter().filter_map(|(peer, response)| Some((peer, response?))).collect(), missing)
+    }
+}
+
+/// Returns the peers that are alive or only suspected to be dead, and so can respond to a request.
+pub fn living_peers(rows: &[PeerRow]) -> impl Iterator<Item = &PeerId> {
+    rows.iter().filter(|row| matches!(row.state, PeerState::Alive | PeerState::Suspect)).map(|row| &row.id)
+}
+
+/// Returns the peers that cannot respond to a request, and may still serve clients.
+fn missing_peers(rows: &[PeerRow]) -> impl Iterator<Item = &PeerId> {
+    let is_missing = |row: &&PeerRow| row.state == PeerState::Dead && (row.restarting || !row.leaving);
+    rows.iter().filter(is_missing).map(|row| &row.id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restarting_peer_is_missing_and_one_that_was_shut_down_is_not() {
+        let row = |id: &str, state: PeerState, [leaving, restarting]: [bool; 2]| PeerRow {
+            state,
+            leaving,
+            restarting,
+            ..PeerRow::new(id.parse().unwrap(), "192.0.2.1:7940".parse().unwrap(), sys::now())
+        };
+        let rows = [
+            row("alive", PeerState::Alive, [false, false]),
+            row("crashed", PeerState::Dead, [false, false]),
+            row("restarting", PeerState::Dead, [true, true]),
+            row("stopped", PeerState::Dead, [true, false]),
+        ];
+        assert_eq!(missing_peers(&rows).map(PeerId::as_str).collect::<Vec<_>>(), ["crashed", "restarting"]);
+    }
+}

@@ -1,0 +1,249 @@
+//! The campaign of a candidate: first a pre-vote, then the vote.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use crate::election::ballot::Vote;
+use crate::election::clock::ClockReading;
+use crate::election::machine::{Election, ElectionRole};
+use crate::election::quorum::{self, QuorumSize, VoteOutcome};
+use crate::election::settings::ElectionTiming;
+use crate::model::bounds::ELECTORS_MAX;
+use crate::model::{ElectorsHash, EntryId, MinElectionTimeout, PeerId, Term};
+use crate::sys::Rng;
+use crate::wire::{Message, VotePhase, VoteResult};
+
+/// A candidate, and the responses to its current round.
+#[derive(Clone, Debug, Eq, Hash, PartialEq)]
+pub(super) struct CandidateState {
+    pub(super) phase: VotePhase,
+    pub(super) campaign_term: Term,
+    responses: BTreeMap<PeerId, CollectedVote>,
+    /// True if the requests were sent. In the vote, they wait until the candidate's own vote is on disk.
+    is_sent: bool,
+    /// True if a voter already has the term of this campaign or a later one.
+    is_behind: bool,
+    pub(super) give_up_at: Instant,
+}
+
+/// The response of a voter, with the voter's term.
+#[derive(Clone, Copy)]
+pub(super) struct VoteResponse {
+    pub(super) term: Term,
+    pub(super) phase: VotePhase,
+    pub(super) campaign_term: Term,
+    pub(super) result: VoteResult,
+}
+
+/// Number of times that the waiting times are doubled after elections without a winner.
+const DOUBLED_MAX: u64 = 3;
+
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+enum CollectedVote {
+    Yes,
+    No,
+    /// The voter grants no vote before this time.
+    Later(Instant),
+}
+
+impl Election {
+    /// Begins a pre-vote, because there was no heartbeat for too long.
+    pub(super) fn start_pre_vote(&mut self, now: ClockReading, rng: &mut Rng) {
+        let silent = self.silent_until.max(self.held_until);
+        let term = self.term().next();
+        let (true, Some(campaign_term)) = (self.may_campaign(), term) else {
+            let timeout = ElectionTiming::random_election_timeout(self.settings.timing.min_timeout.get(), rng);
+            return self.forget_leader_and_schedule_campaign(now.at + timeout);
+        };
+        if silent > now.at {
+            // This peer would not even vote for itself.
+            return self.forget_leader_and_schedule_campaign(silent);
+        }
+        self.become_candidate(VotePhase::PreVote, campaign_term, now);
+        self.send_vote_requests(now, rng);
+    }
+
+    fn become_candidate(&mut self, phase: VotePhase, campaign_term: Term, now: ClockReading) {
+        let give_up_at = now.at + self.patience();
+        let responses = BTreeMap::new();
+        self.role = ElectionRole::Candidate(CandidateState {
+            phase,
+            campaign_term,
+            responses,
+            is_sent: false,
+            is_behind: false,
+            give_up_at,
+        });
+    }
+
+    fn forget_leader_and_schedule_campaign(&mut self, at: Instant) {
+        let ElectionRole::Follower(follower) = &mut self.role else { return };
+        follower.campaign_at = at;
+        // The last leader has been silent for longer than any follower waits.
+        follower.leader = None;
+    }
+
+    /// Sends the vote requests, once the candidate's own vote is on disk if the round needs it.
+    pub(super) fn send_vote_requests(&mut self, now: ClockReading, rng: &mut Rng) {
+        let durable = self.ballots.durable();
+        let own_vote = Vote::For(self.settings.own.clone());
+        let ElectionRole::Candidate(candidate) = &mut self.role else { return };
+        let may_request_votes = match candidate.phase {
+            VotePhase::PreVote => true,
+            VotePhase::Vote => (durable.term, &durable.vote) == (candidate.campaign_term, &own_vote),
+        };
+        if candidate.is_sent || !may_request_votes {
+            return;
+        }
+        candidate.is_sent = true;
+        candidate.responses.insert(self.settings.own.clone(), CollectedVote::Yes);
+        let (phase, campaign_term) = (candidate.phase, candidate.campaign_term);
+        let content = Message::VoteRequest {
+            run_id: self.run_id,
+            phase,
+            campaign_term,
+            newest: self.ballots.durable().accepted_entry_id(),
+        };
+        for to in self.other_electors() {
+            self.send(to, content.clone());
+        }
+        self.count_votes(now, rng);
+    }
+
+    pub(super) fn on_vote_response(&mut self, from: &PeerId, response: VoteResponse, now: ClockReading, rng: &mut Rng) {
+        let VoteResponse { term, phase, campaign_term, result } = response;
+        let ElectionRole::Candidate(candidate) = &mut self.role else { return };
+        if (candidate.phase, candidate.campaign_term) != (phase, campaign_term)
+            || candidate.responses.len() > ELECTORS_MAX
+        {
+            return;
+        }
+        if term > self.ballots.latest.term {
+            // This candidate is too late. It adopts the term and soon campaigns again.
+            self.adopt_term(term, now, rng);
+            let delay = self.random_retry_delay(rng);
+            return self.forget_leader_and_schedule_campaign(now.at + delay);
+        }
+        candidate.is_behind |= term >= campaign_term && result == VoteResult::Refused;
+        let vote = match result {
+            VoteResult::Granted => CollectedVote::Yes,
+            VoteResult::Refused | VoteResult::Forgotten => CollectedVote::No,
+            VoteResult::Held { for_ms } => {
+                let delay = Duration::from_millis(u64::from(for_ms)).min(MinElectionTimeout::MAX);
+                CollectedVote::Later(now.at + delay)
+            }
+        };
+        if let (CollectedVote::Later(at), VotePhase::PreVote) = (vote, phase) {
+            // The missing votes may be those of dead peers. So begin again as soon as this voter grants its vote.
+            candidate.give_up_at = candidate.give_up_at.min(at);
+        }
+        // A granted vote stays granted, even if an older response arrives later.
+        let collected = candidate.responses.entry(from.clone()).or_insert(vote);
+        if *collected != CollectedVote::Yes {
+            *collected = vote;
+        }
+        self.count_votes(now, rng);
+    }
+
+    fn count_votes(&mut self, now: ClockReading, rng: &mut Rng) {
+        let need = self.required_quorum();
+        let Some(electors) = self.ballots.latest.electors().cloned() else { return };
+        let ElectionRole::Candidate(candidate) = &self.role else { return };
+        let outcome = quorum::count_votes(&electors, need, |id| match candidate.responses.get(id) {
+            Some(CollectedVote::Yes) => quorum::ElectorVote::Yes,
+            Some(CollectedVote::No | CollectedVote::Later(_)) => quorum::ElectorVote::No,
+            None => quorum::ElectorVote::Silent,
+        });
+        let (phase, campaign_term) = (candidate.phase, candidate.campaign_term);
+        match (outcome, phase) {
+            (VoteOutcome::Pending, _) => {}
+            (VoteOutcome::Won, VotePhase::PreVote) => {
+                self.vote_for_itself(campaign_term);
+                self.become_candidate(VotePhase::Vote, campaign_term, now);
+                // The own vote may be on disk already, or the rules do not require it.
+                self.send_vote_requests(now, rng);
+            }
+            (VoteOutcome::Won, VotePhase::Vote) => self.become_leader(now, rng),
+            (VoteOutcome::Lost, _) => {
+                // Compute the earliest time at which enough voters could grant their vote, including those that have
+                // already granted it.
+                let could_be =
+                    quorum::moment_reached_by_quorum(&electors, need, |id| match candidate.responses.get(id) {
+                        Some(CollectedVote::Yes) | None => Some(Reverse(now.at)),
+                        Some(CollectedVote::Later(at)) => Some(Reverse(*at)),
+                        Some(CollectedVote::No) => None,
+                    });
+                let is_soon = phase == VotePhase::Vote || candidate.is_behind;
+                let at = match could_be {
+                    Some(Reverse(at)) => at,
+                    None if is_soon => now.at + self.random_retry_delay(rng),
+                    None => now.at + self.random_election_timeout(rng),
+                };
+                self.become_follower(now, rng);
+                self.forget_leader_and_schedule_campaign(at);
+            }
+        }
+    }
+
+    /// Ends a campaign without enough responses, and soon begins another one.
+    pub(super) fn end_campaign(&mut self, now: ClockReading, rng: &mut Rng) {
+        let ElectionRole::Candidate(candidate) = &self.role else { return };
+        let may_grant = |vote: &CollectedVote| matches!(vote, CollectedVote::Later(at) if *at <= now.at);
+        let is_at_once = candidate.phase == VotePhase::PreVote && candidate.responses.values().any(may_grant);
+        self.become_follower(now, rng);
+        if is_at_once {
+            return self.start_pre_vote(now, rng);
+        }
+        let delay = self.random_retry_delay(rng);
+        self.forget_leader_and_schedule_campaign(now.at + delay);
+    }
+
+    /// Returns the factor by which this peer waits longer than usual. It doubles with each election in a row that had
+    /// no winner, because the machines may be too busy for a faster one.
+    fn slowdown(&self) -> u32 {
+        let ballot = &self.ballots.latest;
+        // Each leader proposes its value in its own term.
+        let terms_without_leader = ballot.term.get().saturating_sub(ballot.accepted_entry_id().stamp.get());
+        1 << terms_without_leader.saturating_sub(1).min(DOUBLED_MAX)
+    }
+
+    /// Returns the time for which a candidate waits for votes, and others at least for a candidate.
+    fn patience(&self) -> Duration {
+        self.ballots.latest.min_timeout.get() * self.slowdown()
+    }
+
+    fn random_retry_delay(&self, rng: &mut Rng) -> Duration {
+        self.settings.timing.random_retry_delay(rng) * self.slowdown()
+    }
+
+    /// Returns a random time until this peer campaigns.
+    pub(super) fn random_election_timeout(&self, rng: &mut Rng) -> Duration {
+        let is_first = self.ballots.latest.is_founding() && self.electors().is_some_and(|electors| electors.len() > 1);
+        let founding_delay = if is_first { self.settings.timing.founding_delay } else { Duration::ZERO };
+        ElectionTiming::random_election_timeout(self.patience(), rng) + founding_delay
+    }
+
+    /// Returns the number of electors that must agree: all of them, until this peer knows that a value was committed.
+    pub(super) fn required_quorum(&self) -> QuorumSize {
+        let ballot = &self.ballots.latest;
+        // A leader proposes the second revision only after it has committed the first one.
+        let is_later_revision = ballot.accepted.as_ref().is_some_and(|entry| entry.revision.get() > 1);
+        if ballot.committed.is_some() || is_later_revision { QuorumSize::Majority } else { QuorumSize::All }
+    }
+
+    pub(super) fn other_electors(&self) -> Vec<PeerId> {
+        let electors = self.ballots.latest.electors();
+        electors.map(|electors| electors.others(&self.settings.own).cloned().collect()).unwrap_or_default()
+    }
+}
+
+/// A vote request.
+pub(super) struct VoteRequest<'a> {
+    pub(super) from: &'a PeerId,
+    pub(super) run_id: u64,
+    pub(super) phase: VotePhase,
+    pub(super) campaign_term: Term,
+    pub(super) newest: EntryId,
+    pub(super) electors: Option<ElectorsHash>,
+}

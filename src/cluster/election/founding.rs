@@ -1,0 +1,60 @@
+//! Determines the first electors of a new cluster, and updates the elector until the cluster has committed a value.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use super::founders::Founders;
+use crate::context::PeerContext;
+use crate::gossip::Seed;
+use crate::model::PeerState;
+use crate::supervise::ChildSpec;
+use crate::sys::NameResolver;
+
+/// Interval at which a new cluster looks again for its first electors, among the known peers and the addresses of the
+/// seeds.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Time limit for resolving the name of a seed.
+const NAME_LIMIT: Duration = Duration::from_secs(2);
+
+/// Returns the child that determines the first electors. Other peers reach this one at `advertise`.
+pub fn founding_child(context: &PeerContext, founders: &Founders, seeds: &[Seed], advertise: SocketAddr) -> ChildSpec {
+    let seeds: Arc<[Seed]> = if *founders == Founders::Seeds { seeds.into() } else { Arc::default() };
+    let state = (context.clone(), founders.clone(), seeds, advertise);
+    ChildSpec::task("founding", state, |(context, founders, seeds, advertise)| async move {
+        let (names, own) = (NameResolver::from_system_files(), &context.own.id);
+        while context.state.load().election.committed.is_none() {
+            let seeds = resolve_seeds(&seeds, &names).await;
+            let state = context.state.load();
+            let others = state.peers.iter().filter(|peer| peer.state == PeerState::Alive && peer.id != *own);
+            let others: Vec<_> = others.map(|peer| (&peer.id, peer.address)).collect();
+            let found = founders.electors((own, advertise), &seeds, &others);
+            context.state.update_and_wake_if(|state| {
+                state.founding = found.as_ref().err().map(ToString::to_string);
+                // A list that was found once is not withdrawn.
+                found.is_ok_and(|electors| state.founders.replace(electors.clone()) != Some(electors))
+            });
+            let _ = timeout(CHECK_INTERVAL, context.state.wait_for(|now| !Arc::ptr_eq(&now.peers, &state.peers))).await;
+        }
+        context.state.update(|state| state.founding = None);
+        // There is nothing left to do, but a child that ends would be restarted.
+        std::future::pending::<()>().await;
+    })
+}
+
+/// Returns the current addresses of each seed.
+async fn resolve_seeds(seeds: &[Seed], names: &NameResolver) -> Vec<Vec<SocketAddr>> {
+    let mut addresses = Vec::with_capacity(seeds.len());
+    for seed in seeds {
+        addresses.push(match seed {
+            Seed::Address(address) => vec![*address],
+            Seed::Name(name, port) => match timeout(NAME_LIMIT, names.resolve(name)).await {
+                Ok(Ok(resolved)) => resolved.addresses.iter().map(|ip| SocketAddr::new(*ip, *port)).collect(),
+                Ok(Err(_)) | Err(_) => Vec::new(),
+            },
+        });
+    }
+    addresses
+}

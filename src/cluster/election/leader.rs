@@ -1,0 +1,266 @@
+//! The leader: heartbeats, commits, and resignation if no majority responds.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Instant;
+
+use crate::election::clock::{BootTime, ClockReading};
+use crate::election::event::{Output, ProposalError};
+use crate::election::machine::{Election, ElectionRole};
+use crate::election::quorum::{self, VoteOutcome};
+use crate::election::safety_rules::SafetyRule;
+use crate::election::settings::ANNOUNCED_EVERY;
+use crate::model::bounds::PEERS_MAX;
+use crate::model::{ClusterId, Electors, EntryHeader, EntryId, PeerId, Revision, Term, ValueHash};
+use crate::sys::Rng;
+use crate::wire::{BallotMemory, Message};
+
+/// A leader, and its knowledge of the other peers.
+#[derive(Clone, Debug, Eq, Hash, PartialEq)]
+pub(super) struct LeaderState {
+    /// Number of the last heartbeat.
+    pub(super) number: u64,
+    /// Send times of the last heartbeats, with their numbers.
+    sent: VecDeque<(u64, BootTime)>,
+    pub(super) followers: BTreeMap<PeerId, FollowerProgress>,
+    /// The value that is proposed but not committed.
+    pub(super) undecided: Option<EntryHeader>,
+    /// True if something was committed in this term. From then on, this leader may act and accept changes.
+    pub(super) has_committed: bool,
+    /// Time of the election. No majority needs to have responded before.
+    since: BootTime,
+    pub(super) heartbeat_at: Instant,
+    /// Position of the newest committed value that was announced to peers that are not electors.
+    announced: Option<EntryId>,
+}
+
+/// The response of a peer to a heartbeat, with the peer's term.
+#[derive(Clone, Copy)]
+pub(super) struct HeartbeatResponse {
+    pub(super) term: Term,
+    pub(super) number: u64,
+    pub(super) memory: BallotMemory,
+    pub(super) accepted: EntryId,
+}
+
+/// The leader's knowledge of another peer.
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+pub(super) struct FollowerProgress {
+    /// Send time of the newest heartbeat to which the peer responded.
+    pub(super) answered: BootTime,
+    pub(super) accepted: EntryId,
+    pub(super) memory: BallotMemory,
+}
+
+/// Number of heartbeats whose send time is remembered. A response to an older one says nothing about the present.
+const SENT_MAX: usize = 32;
+
+impl LeaderState {
+    /// Repeats the announcement of the committed value at the next heartbeat, because a new peer may not have it.
+    pub(super) fn repeat_announcement(&mut self) {
+        self.announced = None;
+    }
+}
+
+impl Election {
+    /// Makes this peer the leader of its term.
+    pub(super) fn become_leader(&mut self, now: ClockReading, rng: &mut Rng) {
+        let term = self.term();
+        let mut leader = LeaderState {
+            number: 0,
+            sent: VecDeque::new(),
+            followers: BTreeMap::new(),
+            undecided: None,
+            has_committed: false,
+            since: now.boot_time(),
+            heartbeat_at: now.at,
+            announced: None,
+        };
+        // The accepted value may be committed already, so it is proposed again in the new term before anything else.
+        if let Some(accepted) = &mut self.ballots.latest.accepted {
+            accepted.stamp = term;
+            leader.undecided = Some(accepted.clone());
+        }
+        self.role = ElectionRole::Leader(leader);
+        self.send_heartbeat_or_step_down(now, rng);
+    }
+
+    /// Sends a heartbeat, or steps down if no quorum has responded recently. Before the first commit, that is all
+    /// electors: without one of them, this leader can commit nothing, and an operator can forget a lost elector only
+    /// while there is no leader.
+    pub(super) fn send_heartbeat_or_step_down(&mut self, now: ClockReading, rng: &mut Rng) {
+        let silence = self.ballots.latest.min_timeout.get();
+        let ElectionRole::Leader(leader) = &self.role else { return };
+        let since = leader.since;
+        let last_response =
+            self.acknowledged_heartbeat_sent_at(now.boot_time()).map_or(since, |answered| answered.max(since));
+        if now.boot_time() > last_response.after(silence) {
+            return self.become_follower(now, rng);
+        }
+        self.send_heartbeat(now);
+    }
+
+    /// Sends a heartbeat with the proposed and the committed value, as far as they are on the disk of this peer.
+    pub(super) fn send_heartbeat(&mut self, now: ClockReading) {
+        let durable = self.ballots.durable();
+        let term = self.ballots.latest.term;
+        let proposed = durable.accepted.clone().filter(|entry| entry.stamp == term);
+        let committed = durable.committed.clone();
+        let electors = self.other_electors();
+        let timing = self.settings.timing;
+        let ElectionRole::Leader(leader) = &mut self.role else { return };
+        leader.number += 1;
+        leader.sent.push_back((leader.number, now.boot_time()));
+        if leader.sent.len() > SENT_MAX {
+            leader.sent.pop_front();
+        }
+        leader.heartbeat_at = now.at + timing.heartbeat;
+        let newest = committed.as_ref().map(EntryHeader::newness);
+        let announces = leader.announced != newest || leader.number % u64::from(ANNOUNCED_EVERY) == 1;
+        if announces {
+            leader.announced = newest;
+        }
+        let number = leader.number;
+        let content =
+            Message::Heartbeat { run_id: self.run_id, number, min_timeout: timing.min_timeout, proposed, committed };
+        // Like the followers, the leader grants no votes after its heartbeat.
+        self.held_until = now.at + self.ballots.latest.min_timeout.get();
+        let listeners = self.linked.iter().filter(|peer| announces && !electors.contains(peer));
+        let listeners: Vec<PeerId> = listeners.cloned().collect();
+        for to in electors.into_iter().chain(listeners) {
+            self.send(to, content.clone());
+        }
+    }
+
+    pub(super) fn on_heartbeat_response(
+        &mut self,
+        from: &PeerId,
+        response: HeartbeatResponse,
+        now: ClockReading,
+        rng: &mut Rng,
+    ) {
+        let HeartbeatResponse { term, number, memory, accepted } = response;
+        let ElectionRole::Leader(leader) = &mut self.role else { return };
+        if term > self.ballots.latest.term {
+            // The peer has a later term and cannot follow this leader. After an election in a later term, it can follow
+            // the new one.
+            if memory == BallotMemory::Whole {
+                self.adopt_term(term, now, rng);
+            }
+            return;
+        }
+        if term < self.ballots.latest.term {
+            return;
+        }
+        let Some(&(_, answered)) = leader.sent.iter().find(|(sent, _)| *sent == number) else { return };
+        if !leader.followers.contains_key(from) && leader.followers.len() >= PEERS_MAX {
+            return;
+        }
+        let progress = leader.followers.entry(from.clone()).or_insert(FollowerProgress { answered, accepted, memory });
+        progress.answered = progress.answered.max(answered);
+        // A peer that lost its disk has lost its accepted value. Otherwise, responses may arrive in any order.
+        progress.accepted =
+            if memory == BallotMemory::Lost { EntryId::default() } else { progress.accepted.max(accepted) };
+        progress.memory = memory;
+    }
+
+    /// Commits the proposed value if enough electors have it on disk.
+    pub(super) fn commit_if_accepted(&mut self) {
+        let need = self.required_quorum();
+        let durable = self.ballots.durable().accepted_entry_id();
+        let ElectionRole::Leader(leader) = &mut self.role else { return };
+        let Some(undecided) = &leader.undecided else { return };
+        let newness = undecided.newness();
+        let outcome = quorum::count_votes(&undecided.electors, need, |id| {
+            let accepted = match leader.followers.get(id) {
+                _ if *id == self.settings.own => durable,
+                Some(FollowerProgress { memory: BallotMemory::Whole, accepted, .. }) => *accepted,
+                _ => EntryId::default(),
+            };
+            // Only this leader proposes in this term, so an equal position means the same value.
+            if accepted >= newness { quorum::ElectorVote::Yes } else { quorum::ElectorVote::Silent }
+        });
+        let is_enough = !self.rules.is_enabled(SafetyRule::AcceptedMayBeLost) && durable >= newness;
+        if outcome == VoteOutcome::Won || is_enough {
+            leader.has_committed = true;
+            self.ballots.latest.committed = leader.undecided.take();
+        }
+    }
+
+    pub(super) fn propose(&mut self, on: Revision, value: ValueHash, rng: &mut Rng) {
+        match self.next_entry(on) {
+            Ok(Some(entry)) => self.start_proposal(EntryHeader { hash: value, ..entry }),
+            Ok(None) => self.propose_first_value(value, rng),
+            Err(why) => self.push_output(Output::Declined(why)),
+        }
+        self.fetched = Some(value);
+    }
+
+    /// Proposes the first value of a cluster, with a new cluster id.
+    fn propose_first_value(&mut self, value: ValueHash, rng: &mut Rng) {
+        let (stamp, electors) = (self.term(), self.ballots.latest.electors().cloned());
+        let (Some(electors), Some(revision)) = (electors, Revision::ZERO.next()) else { return };
+        let mut id = [0; 16];
+        id[..8].copy_from_slice(&rng.bits().to_be_bytes());
+        id[8..].copy_from_slice(&rng.bits().to_be_bytes());
+        self.start_proposal(EntryHeader { stamp, revision, hash: value, electors, cluster: ClusterId(id) });
+    }
+
+    /// Returns the header of the entry after the committed one with revision `on`, with the same value and electors;
+    /// `None` before the first value.
+    pub(super) fn next_entry(&self, on: Revision) -> Result<Option<EntryHeader>, ProposalError> {
+        let ElectionRole::Leader(leader) = &self.role else { return Err(ProposalError::NotLeading) };
+        if leader.undecided.is_some() {
+            return Err(ProposalError::Undecided);
+        }
+        let Some(accepted) = &self.ballots.latest.accepted else {
+            return if on == Revision::ZERO { Ok(None) } else { Err(ProposalError::Outdated) };
+        };
+        if !leader.has_committed {
+            return Err(ProposalError::NotLeading);
+        }
+        let revision = accepted.revision.next().filter(|_| accepted.revision == on).ok_or(ProposalError::Outdated)?;
+        Ok(Some(EntryHeader { revision, ..accepted.clone() }))
+    }
+
+    /// Proposes an entry to the followers, and accepts it on this peer.
+    pub(super) fn start_proposal(&mut self, entry: EntryHeader) {
+        let ElectionRole::Leader(leader) = &mut self.role else { return };
+        leader.undecided = Some(entry.clone());
+        self.ballots.latest.accepted = Some(entry);
+    }
+
+    /// Steps down and notifies the electors, so that no time is lost waiting for this peer.
+    pub(super) fn resign(&mut self, now: ClockReading, rng: &mut Rng) {
+        let ElectionRole::Leader(_) = &self.role else { return };
+        let electors = self.other_electors();
+        for to in electors {
+            self.send(to, Message::Resign);
+        }
+        self.become_follower(now, rng);
+        self.held_until = now.at;
+    }
+
+    /// Returns the send time of the last heartbeat.
+    pub(super) fn last_heartbeat_sent_at(&self) -> Option<BootTime> {
+        let ElectionRole::Leader(leader) = &self.role else { return None };
+        leader.sent.back().map(|(_, at)| *at)
+    }
+
+    /// Returns the send time of the newest heartbeat to which a quorum has responded. The leader's own response
+    /// counts as `own`.
+    pub(super) fn acknowledged_heartbeat_sent_at(&self, own: BootTime) -> Option<BootTime> {
+        self.heartbeat_sent_at_acknowledged_by(self.ballots.latest.electors()?, own)
+    }
+
+    /// Returns the send time of the newest heartbeat to which a quorum of `electors` has responded.
+    pub(super) fn heartbeat_sent_at_acknowledged_by(&self, electors: &Electors, own: BootTime) -> Option<BootTime> {
+        let ElectionRole::Leader(leader) = &self.role else { return None };
+        quorum::moment_reached_by_quorum(electors, self.required_quorum(), |id| {
+            if *id == self.settings.own {
+                return Some(own);
+            }
+            let progress = leader.followers.get(id)?;
+            (progress.memory == BallotMemory::Whole).then_some(progress.answered)
+        })
+    }
+}

@@ -1,0 +1,240 @@
+//! The elector as a part: it feeds events to the state machine, and `part/outputs.rs` turns its outputs into effects.
+//!
+//! `part/request.rs` handles the requests of the rest of the peer, `part/peers.rs` the messages of other peers, and
+//! `part/tasks.rs` the results of effects. `part/values.rs` fetches, reads and removes values, and
+//! `part/published_status.rs` publishes the status. The decisions are in `machine.rs` and the files beside it, and the
+//! files on disk in `store.rs`.
+
+mod outputs;
+mod peers;
+mod published_status;
+mod request;
+mod tasks;
+mod values;
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::{spawn_blocking, yield_now};
+
+pub use request::{ElectionRequest, ElectionRequestError};
+use tasks::ElectionTaskResult;
+use values::ValueFetch;
+
+use crate::context::PeerContext;
+use crate::election::clock::ClockReading;
+use crate::election::event::{ElectorsChange, Event};
+use crate::election::machine::Election;
+use crate::election::settings::{ElectionTiming, Settings};
+use crate::election::status::ElectionStatus;
+use crate::election::store::{ElectionStore, ValuePin};
+use crate::link::{LinkEvent, LinkEvents, ReceivedMessage};
+use crate::model::{Electors, EntryHeader, PeerId, Term, ValueHash};
+use crate::part::{Inbox, Part, Step};
+use crate::supervise::ChildSpec;
+use crate::sys::{self, Rng};
+
+/// Capacity of the queue for requests to the elector.
+const REQUESTS_MAX: usize = 64;
+/// Interval at which a peer without a leader asks another one for its committed value.
+const CATCH_UP_INTERVAL: Duration = Duration::from_millis(500);
+/// Delay of a deadline that shows that this peer was paused.
+const PAUSE_MIN: Duration = Duration::from_millis(5);
+/// Number of times that all other tasks may run after a pause. A message passes several tasks of the link.
+const LINK_STEPS: usize = 8;
+
+/// Creates the elector of a peer: the queue for its requests, and its child. `messages` are those of other peers.
+pub fn election_child(
+    context: &PeerContext,
+    timing: ElectionTiming,
+    store: Arc<ElectionStore>,
+    messages: mpsc::Receiver<ReceivedMessage>,
+) -> (mpsc::Sender<ElectionRequest>, ChildSpec) {
+    if context.link.is_none() {
+        // A peer without a cluster is the only elector.
+        context.state.update(|state| state.founders = Some(Electors::alone(context.own.id.clone())));
+    }
+    let inbox = Inbox::default().with(messages, ElectorEvent::Message);
+    let requests = inbox.add_queue(REQUESTS_MAX, ElectorEvent::Request);
+    (requests, ChildSpec::part::<Elector>(context, (timing, store), inbox))
+}
+
+struct Elector {
+    context: PeerContext,
+    machine: Election,
+    store: Arc<ElectionStore>,
+    rng: Rng,
+    /// The status in the state of the cluster.
+    published: Arc<ElectionStatus>,
+    /// The first electors that the machine has got.
+    founders: Option<Electors>,
+    is_first_step: bool,
+    /// True while the messages from the time of a pause are on their way to this part.
+    is_resuming: bool,
+    /// True in the step in which they have arrived.
+    has_resumed: bool,
+    /// The committed value that is being read.
+    reading: Option<EntryHeader>,
+    /// True if the last read failed.
+    is_unreadable: bool,
+    changing: Option<(ElectorsChange, oneshot::Sender<Result<Electors, ElectionRequestError>>)>,
+    /// The removal of a lost elector, with the number of the ballot that contains it.
+    forgetting: Option<(u64, oneshot::Sender<Result<(), ElectionRequestError>>)>,
+    /// Number of the last ballot on disk.
+    written: u64,
+    fetch: ValueFetch,
+    kept_values: BTreeSet<ValueHash>,
+    /// Pins of new values. Each stays until a cleanup that can see whether the machine names the value.
+    new_pins: Vec<ValuePin>,
+    /// True while a cleanup is running. There is only one at a time: a late one must not remove values that are newer
+    /// than it.
+    is_cleaning: bool,
+    /// Start of the active write of the ballot, and of a value; `None`: there is none, or it was reported as too slow.
+    ballot_write_began: Option<Instant>,
+    value_write_began: Option<Instant>,
+    /// The last error while writing a value or the ballot; `None`: the last write succeeded.
+    disk_error: Option<String>,
+    /// Sender and term of the last rejected heartbeat of an earlier term.
+    last_rejected: Option<(PeerId, Term)>,
+    damage: Arc<[String]>,
+    /// Path of the previous ballot, which could not be read.
+    put_aside: Option<PathBuf>,
+    catch_up_at: Instant,
+}
+
+enum ElectorEvent {
+    Message(ReceivedMessage),
+    Link(LinkEvent, LinkEvents),
+    Request(ElectionRequest),
+    Task(ElectionTaskResult),
+    Resumed,
+}
+
+type ElectorStep = Step<ElectorEvent>;
+
+impl Part for Elector {
+    const NAME: &'static str = "election";
+    type Setup = (ElectionTiming, Arc<ElectionStore>);
+    type Event = ElectorEvent;
+
+    async fn start(context: PeerContext, (timing, store): Self::Setup) -> Result<Self, String> {
+        let files = Arc::clone(&store);
+        let mut stored = spawn_blocking(move || files.begin()).await.map_err(|error| error.to_string())?;
+        if context.link.is_none() {
+            stored.ballot.rename_only_elector(&context.own.id);
+        }
+        for damage in &stored.damage {
+            tracing::error!(
+                damage,
+                "An election file of this peer is damaged. The peer does not vote until it has heard from all other \
+                    electors."
+            );
+        }
+        let mut rng = Rng::new();
+        Ok(Self {
+            machine: Election::new(Settings { own: context.own.id.clone(), timing }, stored.ballot, now(), &mut rng),
+            published: Arc::clone(&context.state.load().election),
+            context,
+            store,
+            rng,
+            founders: None,
+            is_first_step: true,
+            is_resuming: false,
+            has_resumed: false,
+            reading: None,
+            is_unreadable: false,
+            changing: None,
+            forgetting: None,
+            written: 0,
+            fetch: ValueFetch::default(),
+            kept_values: BTreeSet::new(),
+            new_pins: Vec::new(),
+            is_cleaning: false,
+            ballot_write_began: None,
+            value_write_began: None,
+            disk_error: None,
+            last_rejected: None,
+            damage: stored.damage.into(),
+            put_aside: stored.put_aside,
+            catch_up_at: sys::now(),
+        })
+    }
+
+    fn on_wake(&mut self, step: &mut ElectorStep) {
+        let is_first_step = std::mem::take(&mut self.is_first_step);
+        if is_first_step && let Some(entry) = self.machine.committed().cloned() {
+            self.start_read(entry, step);
+        }
+        if is_first_step || self.founders != step.state.founders {
+            self.founders.clone_from(&step.state.founders);
+            self.handle_event(Event::FirstElectors(self.founders.clone()), step);
+        }
+        if is_first_step && let Some(link) = &self.context.link {
+            step.spawn(link.events().into_next(ElectorEvent::Link));
+            self.refresh_links(step);
+        }
+    }
+
+    fn on_event(&mut self, event: ElectorEvent, step: &mut ElectorStep) {
+        match event {
+            ElectorEvent::Message(received) => self.on_message(&received, step),
+            ElectorEvent::Link(event, events) => {
+                self.on_link_event(event, step);
+                step.spawn(events.into_next(ElectorEvent::Link));
+            }
+            ElectorEvent::Request(request) => self.on_request(request, step),
+            ElectorEvent::Task(done) => self.on_task_result(done, step),
+            ElectorEvent::Resumed => (self.is_resuming, self.has_resumed) = (false, true),
+        }
+    }
+
+    /// Runs after all waiting messages, so that a late heartbeat still counts.
+    fn advance(&mut self, step: &mut ElectorStep) -> Option<Instant> {
+        let has_resumed = std::mem::take(&mut self.has_resumed);
+        match self.machine.next_deadline().filter(|at| *at <= sys::now() && !self.is_resuming) {
+            // This peer was paused, and messages may have reached its machine but not this part. Without them, a
+            // follower would campaign although its leader is alive.
+            Some(at) if at + PAUSE_MIN <= sys::now() && !has_resumed => {
+                self.is_resuming = true;
+                step.spawn(async {
+                    for _ in 0..LINK_STEPS {
+                        yield_now().await;
+                    }
+                    ElectorEvent::Resumed
+                });
+            }
+            Some(_) => self.handle_event(Event::DeadlineReached, step),
+            None => {}
+        }
+        if self.catch_up_at <= step.now && !self.is_resuming {
+            self.catch_up_at = step.now + CATCH_UP_INTERVAL;
+            self.handle_event(Event::CatchUp, step);
+        }
+        self.resign_if_disk_hangs(step);
+        self.publish_status();
+        // The change is on disk, and its status is published.
+        let written = self.written;
+        if let Some((_, reply)) = self.forgetting.take_if(|(number, _)| *number <= written) {
+            send_reply(reply, Ok(()));
+        }
+        let next = self.machine.next_deadline().map_or(self.catch_up_at, |at| at.min(self.catch_up_at));
+        (!self.is_resuming).then_some(next)
+    }
+}
+
+fn now() -> ClockReading {
+    ClockReading { at: sys::now(), asleep: sys::suspended_time() }
+}
+
+impl Elector {}
+
+/// Sends a reply. If the receiver is gone, nothing needs it.
+fn send_reply<T>(sender: oneshot::Sender<T>, reply: T) {
+    let _ = sender.send(reply);
+}
+
+#[cfg(test)]
+mod tests;

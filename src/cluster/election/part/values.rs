@@ -1,0 +1,173 @@
+//! The values of the cluster on the disk of this peer: the part fetches them from other peers, reads the committed
+//! one, and removes old ones.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
+
+use super::tasks::ElectionTaskResult;
+use super::{Elector, ElectorEvent, ElectorStep, send_reply};
+use crate::election::completed_writes::ClusterValue;
+use crate::election::event::ElectorsChange;
+use crate::election::status::CommittedValue;
+use crate::link::PeerCall;
+use crate::model::{Electors, EntryHeader, PeerId, ValueHash};
+use crate::wire::{Query, QueryResponse};
+
+/// Timeout for receiving a value from another peer. After it, the value is requested from the current leader at its
+/// next heartbeat. A lost link and a new leader end the request earlier.
+const FETCH_LIMIT: Duration = Duration::from_secs(30);
+/// Time until a failed read of the committed value is repeated.
+const READ_AGAIN_AFTER: Duration = Duration::from_secs(2);
+
+/// A request for the encoded value with this hash. The response is `None` if the peer does not have it.
+struct ValueRequest(ValueHash);
+
+impl PeerCall for ValueRequest {
+    type Response = Option<Vec<u8>>;
+
+    fn query(&self) -> serde_json::Result<Query> {
+        Ok(Query::Value(self.0))
+    }
+
+    fn read_response(response: QueryResponse) -> Option<Self::Response> {
+        if let QueryResponse::Bytes(bytes) = response { Some(bytes) } else { None }
+    }
+}
+
+/// The last fetch that was started.
+#[derive(Default)]
+pub(super) struct ValueFetch {
+    pub(super) number: u64,
+    /// Cancels the fetch when it is dropped.
+    canceler: Option<oneshot::Sender<()>>,
+}
+
+/// The reason why a value was not fetched.
+pub(super) enum ValueFetchError {
+    /// The other peer did not send the value.
+    Elsewhere(String),
+    /// The value arrived but could not be written to this disk.
+    Disk(String),
+}
+
+impl Elector {
+    pub(super) fn start_fetch(&mut self, value: ValueHash, from: PeerId, step: &mut ElectorStep) {
+        self.fetch.number += 1;
+        let number = self.fetch.number;
+        let store = Arc::clone(&self.store);
+        let (link, (canceler, canceled)) = (self.context.link.clone(), oneshot::channel());
+        self.fetch.canceler = Some(canceler);
+        step.spawn(async move {
+            let fetched = async {
+                let elsewhere = |error: &dyn std::fmt::Display| ValueFetchError::Elsewhere(error.to_string());
+                let link = link.ok_or_else(|| elsewhere(&"this peer has no connections to other peers"))?;
+                let bytes = link.call(&from, &ValueRequest(value), FETCH_LIMIT).await;
+                let bytes = bytes.map_err(|error| elsewhere(&error))?;
+                let bytes = bytes.ok_or_else(|| elsewhere(&"it does not have this catalog"))?;
+                if ValueHash::of(&bytes) != value {
+                    return Err(elsewhere(&"the catalog that it sent has a wrong checksum"));
+                }
+                let written = spawn_blocking(move || store.write(value, &bytes)).await;
+                written.map_err(|error| elsewhere(&error))?.map_err(ValueFetchError::Disk)
+            };
+            tokio::select! {
+                fetched = fetched => Some(ElectorEvent::Task(ElectionTaskResult::Fetched { number, value, fetched })),
+                _ = canceled => None,
+            }
+        });
+    }
+
+    pub(super) fn start_read(&mut self, entry: EntryHeader, step: &mut ElectorStep) {
+        self.reading = Some(entry.clone());
+        let store = Arc::clone(&self.store);
+        step.compute(move || {
+            let value = store.read(entry.hash);
+            ElectorEvent::Task(ElectionTaskResult::Read(entry, value))
+        });
+    }
+
+    pub(super) fn on_value_read(
+        &mut self,
+        entry: EntryHeader,
+        value: Result<Arc<ClusterValue>, String>,
+        step: &mut ElectorStep,
+    ) {
+        if self.reading.as_ref() != Some(&entry) {
+            return;
+        }
+        self.reading = None;
+        match value {
+            Ok(value) => {
+                self.is_unreadable = false;
+                if let Some((change, reply)) = self.changing.take_if(|(change, _)| is_applied(change, &entry.electors))
+                {
+                    tracing::info!(?change, electors = ?entry.electors, "The electors have changed");
+                    send_reply(reply, Ok(entry.electors.clone()));
+                }
+                if let Some(link) = &self.context.link {
+                    link.set_cluster_id(entry.cluster);
+                }
+                self.context.state.update(|state| state.committed = Some(CommittedValue { entry, value }));
+            }
+            Err(error) => {
+                if !self.is_unreadable {
+                    tracing::error!(
+                        error,
+                        "Cannot read the committed catalog from the disk. This peer keeps using the previous one, and \
+                            tries again."
+                    );
+                }
+                self.is_unreadable = true;
+                self.reading = Some(entry.clone());
+                let store = Arc::clone(&self.store);
+                step.spawn(async move {
+                    tokio::time::sleep(READ_AGAIN_AFTER).await;
+                    let hash = entry.hash;
+                    let value = spawn_blocking(move || store.read(hash)).await;
+                    ElectorEvent::Task(ElectionTaskResult::Read(
+                        entry,
+                        value.unwrap_or_else(|error| Err(error.to_string())),
+                    ))
+                });
+            }
+        }
+    }
+
+    /// Removes values that are no longer needed, on a blocking thread.
+    pub(super) fn clean_up_values(&mut self, step: &mut ElectorStep) {
+        let values = self.machine.values_to_keep();
+        if !self.is_cleaning && (values != self.kept_values || !self.new_pins.is_empty()) {
+            self.kept_values.clone_from(&values);
+            self.new_pins.clear();
+            self.is_cleaning = true;
+            let store = Arc::clone(&self.store);
+            step.write(move || {
+                store.remove_other_values(&values);
+                ElectorEvent::Task(ElectionTaskResult::Kept)
+            });
+        }
+    }
+}
+
+fn is_applied(change: &ElectorsChange, electors: &Electors) -> bool {
+    match change {
+        ElectorsChange::Add(peer) => electors.contains(peer),
+        ElectorsChange::Remove(peer) => !electors.contains(peer),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::bounds::VALUE_BYTES_MAX;
+
+    #[test]
+    fn the_largest_value_arrives_from_another_continent_in_time() {
+        // Per round trip, a link transfers 128 KiB of a message, and less at its beginning.
+        let round_trips = u32::try_from(VALUE_BYTES_MAX.div_ceil(128 * 1024)).unwrap() + 6;
+        assert!(round_trips * Duration::from_millis(600) < FETCH_LIMIT);
+    }
+}

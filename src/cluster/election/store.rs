@@ -1,0 +1,398 @@
+//! The files of an elector: its ballot, and the values that the ballot names, each in a file that is named after its
+//! hash.
+//!
+//! Every call blocks while the disk is busy, so none is made on a thread that runs timers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use crate::election::ballot::{BALLOT_FILE_BYTES_MAX, Ballot};
+use crate::election::completed_writes::ClusterValue;
+use crate::model::bounds::VALUE_BYTES_MAX;
+use crate::model::{EntryHeader, MinElectionTimeout, ValueHash};
+use crate::sys::{DurableError, DurableFile};
+
+const BALLOT: &str = "ballot";
+/// Name for a ballot that could not be read. Only the last one is kept.
+const DAMAGED: &str = "ballot.damaged";
+const VALUE: &str = "value-";
+/// Maximum number of values in memory: the accepted one, the committed one, and a new one.
+const CACHED_MAX: usize = 3;
+
+/// The files of an elector, in a folder of their own.
+#[derive(Debug)]
+pub struct ElectionStore {
+    folder: PathBuf,
+    ballot: DurableFile,
+    /// The reason why nothing may be written; `None` if writing is allowed.
+    sealed: Option<Arc<str>>,
+    cached: Mutex<Vec<(ValueHash, Arc<ClusterValue>)>>,
+    /// Values that existed when the elector started and found damage. They may be all that is left of a cluster.
+    spared: Mutex<BTreeSet<ValueHash>>,
+    /// Values that were written but that no ballot names yet: [`ElectionStore::keep`] does not remove them. The lock is
+    /// held while the file of a value is written or removed.
+    pins: Mutex<BTreeMap<ValueHash, Weak<()>>>,
+}
+
+/// Keeps a value on disk that no ballot names yet, until all clones of the pin are dropped.
+#[derive(Clone, Debug)]
+pub struct ValuePin {
+    _alive: Arc<()>,
+}
+
+/// The files that were found at a start.
+#[derive(Debug)]
+pub struct StoredState {
+    /// The ballot, without anything that is damaged.
+    pub ballot: Ballot,
+    /// Descriptions of damaged files, for operators. It is empty if nothing is damaged or there are no files yet.
+    pub damage: Vec<String>,
+    /// Path of a ballot that could not be read, if there is no newer one.
+    pub put_aside: Option<PathBuf>,
+}
+
+impl ElectionStore {
+    /// Returns the store for this folder.
+    pub fn new(folder: PathBuf) -> Self {
+        let ballot = DurableFile::new(&folder, BALLOT, BALLOT_FILE_BYTES_MAX);
+        Self {
+            folder,
+            ballot,
+            sealed: None,
+            cached: Mutex::default(),
+            spared: Mutex::default(),
+            pins: Mutex::default(),
+        }
+    }
+
+    /// Returns the store in read-only mode, because another process may be using the folder.
+    pub fn into_read_only(self, why: &str) -> Self {
+        Self { sealed: Some(Arc::from(why)), ..self }
+    }
+
+    fn check_writable(&self) -> Result<(), String> {
+        match &self.sealed {
+            None => Ok(()),
+            Some(why) => Err(format!("the data folder could not be locked when this peer started ({why}): restart it")),
+        }
+    }
+
+    /// Returns the folder with the files of the elector.
+    pub fn folder(&self) -> &Path {
+        &self.folder
+    }
+
+    /// Returns the files as found, for an elector that starts.
+    ///
+    /// A ballot that cannot be read is renamed. If anything is damaged, no existing value is removed: a single elector
+    /// then begins a new cluster, and these files are all that is left of the previous one.
+    pub fn begin(&self) -> StoredState {
+        // With the lock, the start of an earlier elector that still hangs cannot rename the ballot of a later one.
+        let mut spared = lock(&self.spared);
+        let mut stored = self.load();
+        let aside = self.folder.join(DAMAGED);
+        if self.sealed.is_none()
+            && self.read_ballot().is_err()
+            && let Err(error) = fs::rename(self.ballot.path(), &aside)
+        {
+            stored
+                .damage
+                .push(format!("{}: the damaged file cannot be renamed: {error}", self.ballot.path().display()));
+        }
+        // An earlier elector may have renamed it and ended before it wrote a new one.
+        stored.put_aside = (!self.ballot.path().exists() && aside.exists()).then_some(aside);
+        if let (true, Some(aside)) = (stored.damage.is_empty(), &stored.put_aside) {
+            stored.damage.push(format!(
+                "{}: the damaged file was renamed, and no new one has been written since",
+                aside.display()
+            ));
+        }
+        *spared =
+            if stored.damage.is_empty() { BTreeSet::new() } else { self.value_files().map(|(hash, _)| hash).collect() };
+        stored
+    }
+
+    /// Reads the files. An unreadable ballot counts as forgotten, never as a ballot without promises.
+    pub fn load(&self) -> StoredState {
+        let mut damage = Vec::new();
+        let ballot = self.read_ballot().unwrap_or_else(|error| {
+            damage.push(error);
+            None
+        });
+        let ballot = ballot.unwrap_or_else(|| Ballot::lost(MinElectionTimeout::default()));
+        let missing: BTreeSet<ValueHash> = ballot
+            .values()
+            .collect::<BTreeSet<_>>()
+            .into_iter()
+            .filter(|value| match self.read(*value) {
+                Ok(_) => false,
+                Err(error) => {
+                    damage.push(error);
+                    true
+                }
+            })
+            .collect();
+        if missing.is_empty() {
+            return StoredState { ballot, damage, put_aside: None };
+        }
+        let is_there = |entry: &EntryHeader| !missing.contains(&entry.hash);
+        let committed_is_there = ballot.committed.as_ref().is_some_and(is_there);
+        StoredState { ballot: ballot.after_value_loss(committed_is_there), damage, put_aside: None }
+    }
+
+    fn read_ballot(&self) -> Result<Option<Ballot>, String> {
+        let Some(bytes) = self.ballot.read().map_err(|error| error.to_string())? else { return Ok(None) };
+        let ballot = Ballot::decode(&bytes);
+        ballot.map(Some).map_err(|error| format!("{}: {error}", self.ballot.path().display()))
+    }
+
+    /// Writes the ballot. It is on disk when this returns.
+    pub fn write_ballot(&self, ballot: &Ballot) -> Result<(), String> {
+        self.check_writable()?;
+        let bytes = ballot.encode().map_err(|error| error.to_string())?;
+        self.ballot.replace(&bytes).map_err(|error| error.to_string())
+    }
+
+    /// Writes a value. It is on disk when this returns, and stays there while the pin exists.
+    pub fn write(&self, hash: ValueHash, bytes: &[u8]) -> Result<ValuePin, String> {
+        self.check_writable()?;
+        let value = Arc::new(ClusterValue::decode(bytes, hash).map_err(|error| error.to_string())?);
+        let mut pins = lock(&self.pins);
+        let file = self.value_file(hash);
+        let is_there = matches!(file.read(), Ok(Some(existing)) if existing == bytes);
+        if !is_there {
+            file.replace(bytes).map_err(|error| error.to_string())?;
+        }
+        let pinned = pins.get(&hash).and_then(Weak::upgrade);
+        let pin = pinned.unwrap_or_default();
+        pins.insert(hash, Arc::downgrade(&pin));
+        drop(pins);
+        self.cache(hash, &value);
+        Ok(ValuePin { _alive: pin })
+    }
+
+    /// Returns a value from disk, or the reason why it cannot be read.
+    pub fn read(&self, hash: ValueHash) -> Result<Arc<ClusterValue>, String> {
+        let cached = lock(&self.cached);
+        if let Some((_, value)) = cached.iter().find(|(cached_hash, _)| *cached_hash == hash) {
+            return Ok(Arc::clone(value));
+        }
+        drop(cached);
+        let file = self.value_file(hash);
+        let bytes = self.bytes(hash).map_err(|error| error.to_string())?;
+        let bytes = bytes.ok_or_else(|| format!("{}: the file does not exist", file.path().display()))?;
+        let value =
+            ClusterValue::decode(&bytes, hash).map_err(|error| format!("{}: {error}", file.path().display()))?;
+        let value = Arc::new(value);
+        self.cache(hash, &value);
+        Ok(value)
+    }
+
+    /// Returns the bytes of a value for another peer, which verifies the hash itself.
+    pub fn bytes(&self, hash: ValueHash) -> Result<Option<Vec<u8>>, DurableError> {
+        self.value_file(hash).read()
+    }
+
+    /// Removes all values except `values` and pinned ones. A value that cannot be removed is tried again next time.
+    pub fn remove_other_values(&self, values: &BTreeSet<ValueHash>) {
+        lock(&self.cached).retain(|(hash, _)| values.contains(hash));
+        for (hash, path) in self.value_files().filter(|(hash, _)| !values.contains(hash)) {
+            let mut pins = lock(&self.pins);
+            pins.retain(|_, pin| pin.strong_count() > 0);
+            if self.sealed.is_some() {
+                return;
+            }
+            if !pins.contains_key(&hash) && !lock(&self.spared).contains(&hash) {
+                let _ = fs::remove_file(path);
+            }
+        }
+    }
+
+    /// Returns the values that have a file.
+    fn value_files(&self) -> impl Iterator<Item = (ValueHash, PathBuf)> {
+        let entries = fs::read_dir(&self.folder).into_iter().flatten().flatten();
+        entries.filter_map(|entry| {
+            let hash = entry.file_name().to_str()?.strip_prefix(VALUE)?.parse().ok()?;
+            Some((hash, entry.path()))
+        })
+    }
+
+    fn value_file(&self, hash: ValueHash) -> DurableFile {
+        DurableFile::new(&self.folder, &format!("{VALUE}{hash}"), VALUE_BYTES_MAX)
+    }
+
+    fn cache(&self, hash: ValueHash, value: &Arc<ClusterValue>) {
+        let mut cached = lock(&self.cached);
+        cached.retain(|(cached_hash, _)| *cached_hash != hash);
+        if cached.len() == CACHED_MAX {
+            cached.remove(0);
+        }
+        cached.push((hash, Arc::clone(value)));
+    }
+}
+
+/// Locks a mutex, even if a thread panicked while it held the lock: the data is consistent after each statement.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::election::ballot::samples;
+    use crate::wire::BallotMemory;
+
+    fn value(body: &[u8]) -> (ValueHash, Vec<u8>) {
+        let bytes = ClusterValue { body: body.to_vec(), ..ClusterValue::default() }.encode().unwrap();
+        (ValueHash::of(&bytes), bytes)
+    }
+
+    /// Creates a folder with a ballot that has one accepted and another committed value.
+    fn folder_with_ballot() -> (tempfile::TempDir, Ballot) {
+        let folder = tempfile::tempdir().unwrap();
+        let store = ElectionStore::new(folder.path().to_path_buf());
+        let mut ballot = samples::full_ballot();
+        for (entry, body) in [(&mut ballot.accepted, b"new"), (&mut ballot.committed, b"old")] {
+            let (hash, bytes) = value(body);
+            store.write(hash, &bytes).unwrap();
+            entry.as_mut().unwrap().hash = hash;
+        }
+        store.begin();
+        store.write_ballot(&ballot).unwrap();
+        (folder, ballot)
+    }
+
+    fn load(folder: &Path) -> StoredState {
+        ElectionStore::new(folder.to_path_buf()).load()
+    }
+
+    #[test]
+    fn written_state_is_loaded_at_the_next_start() {
+        let (folder, ballot) = folder_with_ballot();
+        let stored = load(folder.path());
+        assert_eq!((stored.ballot, stored.damage), (ballot.clone(), Vec::new()));
+        let store = ElectionStore::new(folder.path().to_path_buf());
+        assert_eq!(store.read(ballot.committed.unwrap().hash).unwrap().body, b"old");
+    }
+
+    #[test]
+    fn an_empty_folder_has_a_lost_ballot_and_no_damage() {
+        let folder = tempfile::tempdir().unwrap();
+        let stored = load(folder.path());
+        assert_eq!((stored.ballot.memory, stored.damage.len()), (BallotMemory::Lost, 0));
+    }
+
+    #[test]
+    fn a_corrupt_ballot_counts_as_lost_and_is_reported() {
+        let (folder, _) = folder_with_ballot();
+        let path = folder.path().join(BALLOT);
+        let whole = fs::read(&path).unwrap();
+        let mut flipped = whole.clone();
+        *flipped.last_mut().unwrap() ^= 1;
+        for bytes in [&whole[..whole.len() - 1], &flipped, b"", b"ekballo9 and more"] {
+            fs::write(&path, bytes).unwrap();
+            let stored = load(folder.path());
+            assert_eq!(stored.ballot, Ballot::lost(MinElectionTimeout::default()));
+            assert!(stored.damage.len() == 1 && stored.damage[0].contains(BALLOT), "{:?}", stored.damage);
+        }
+    }
+
+    #[test]
+    fn a_damaged_accepted_value_keeps_the_committed_one() {
+        let (folder, ballot) = folder_with_ballot();
+        let path = folder.path().join(format!("{VALUE}{}", ballot.accepted.as_ref().unwrap().hash));
+        let mut bytes = fs::read(&path).unwrap();
+        bytes[0] ^= 1;
+        for damage in [Some(bytes), None] {
+            match damage {
+                Some(bytes) => fs::write(&path, bytes).unwrap(),
+                None => fs::remove_file(&path).unwrap(),
+            }
+            let stored = load(folder.path());
+            assert_eq!((stored.ballot.memory, stored.ballot.accepted), (BallotMemory::Lost, None));
+            assert_eq!((stored.ballot.committed, stored.ballot.term), (ballot.committed.clone(), ballot.term));
+            assert_eq!(stored.damage.len(), 1);
+        }
+    }
+
+    #[test]
+    fn only_unused_values_are_removed_from_the_folder() {
+        let (folder, ballot) = folder_with_ballot();
+        fs::write(folder.path().join("value-of-mine"), "").unwrap();
+        let store = ElectionStore::new(folder.path().to_path_buf());
+        let committed = ballot.committed.unwrap().hash;
+        let (fresh, bytes) = value(b"fresh");
+        store.begin();
+        let pin = store.write(fresh, &bytes).unwrap();
+        let again = store.write(fresh, &bytes).unwrap();
+        store.remove_other_values(&[committed].into());
+        assert!(store.read(committed).is_ok());
+        assert!(store.read(fresh).is_ok(), "a pinned value must be kept");
+        drop(pin);
+        store.remove_other_values(&[committed].into());
+        assert!(store.bytes(fresh).unwrap().is_some(), "the second pin must keep the value");
+        drop(again);
+        store.remove_other_values(&[committed].into());
+        let error = store.read(ballot.accepted.unwrap().hash).unwrap_err();
+        assert!(error.contains("does not exist"), "{error}");
+        let mut names: Vec<String> = fs::read_dir(folder.path())
+            .unwrap()
+            .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+            .collect();
+        names.sort();
+        assert_eq!(names, [BALLOT.to_owned(), format!("{VALUE}{committed}"), "value-of-mine".to_owned()]);
+    }
+
+    #[test]
+    fn a_folder_that_cannot_be_locked_is_read_only() {
+        let (folder, ballot) = folder_with_ballot();
+        let store = ElectionStore::new(folder.path().to_path_buf()).into_read_only("Read-only file system");
+        let stored = store.begin();
+        assert_eq!(stored.ballot, ballot);
+        let refused = store.write_ballot(&Ballot::lost(MinElectionTimeout::default())).unwrap_err();
+        assert!(refused.contains("Read-only file system") && refused.contains("restart"), "{refused}");
+        let (fresh, bytes) = value(b"fresh");
+        assert!(store.write(fresh, &bytes).is_err());
+        store.remove_other_values(&BTreeSet::new());
+        assert_eq!(load(folder.path()).ballot, ballot);
+    }
+
+    #[test]
+    fn values_are_kept_until_a_start_without_a_damaged_ballot() {
+        let (folder, ballot) = folder_with_ballot();
+        let path = folder.path().join(BALLOT);
+        fs::write(&path, b"bent").unwrap();
+        let aside = folder.path().join(DAMAGED);
+        for start in ["first start", "start after a kill"] {
+            let store = ElectionStore::new(folder.path().to_path_buf());
+            let stored = store.begin();
+            assert_eq!(stored.put_aside.as_ref(), Some(&aside), "{start}");
+            let (fresh, bytes) = value(b"fresh");
+            drop(store.write(fresh, &bytes).unwrap());
+            store.remove_other_values(&BTreeSet::new());
+            assert_eq!(store.bytes(fresh).unwrap(), None, "newer unused values must be removed");
+            assert!(ballot.values().all(|value| store.read(value).is_ok()), "{start}");
+            assert_eq!(fs::read(&aside).unwrap(), b"bent");
+        }
+        let store = ElectionStore::new(folder.path().to_path_buf());
+        store.begin();
+        store.write_ballot(&Ballot::lost(MinElectionTimeout::default())).unwrap();
+        let stored = store.begin();
+        assert_eq!((stored.put_aside, stored.damage), (None, Vec::new()));
+        store.remove_other_values(&BTreeSet::new());
+        assert!(ballot.values().all(|value| store.bytes(value).unwrap().is_none()));
+        assert!(aside.exists());
+    }
+
+    #[test]
+    fn a_value_with_a_wrong_hash_is_not_written() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = ElectionStore::new(folder.path().to_path_buf());
+        let (hash, mut bytes) = value(b"body");
+        bytes.push(0);
+        assert!(store.write(hash, &bytes).is_err());
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
+    }
+}

@@ -1,0 +1,260 @@
+//! Gossip as a part: runs chitchat, publishes the report of this peer, and passes on what other peers publish.
+//!
+//! The loop of chitchat is one task. When it ends, for whatever reason, the part fails with it and is restarted with a
+//! new generation, which publishes everything again. The known peers outlive both in [`GossipMemory`].
+
+mod chitchat_settings;
+mod links;
+mod state_sync;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use chitchat::{ChitchatHandle, ChitchatId, ListenerHandle, spawn_chitchat};
+use tokio::sync::{Mutex, Notify, OwnedMutexGuard, mpsc};
+
+use chitchat_settings::chitchat_config;
+
+use super::announcer::Announcer;
+use super::membership::{OtherPeerStates, PeerStateChange};
+use super::metrics::GossipCounters;
+use super::peer_info::PeerRow;
+use super::publisher::Publisher;
+use super::reader::GossipReader;
+use super::seeds::HostNameSeeds;
+use super::settings::Settings;
+use super::static_values::static_values;
+use super::transport::LinkTransport;
+use crate::context::PeerContext;
+use crate::link::{Link, LinkEvent, LinkEvents, LinkState, ReceivedMessage};
+use crate::model::PeerState;
+use crate::part::{Inbox, Part, Step};
+use crate::supervise::ChildSpec;
+use crate::sys::{self, Incarnations, NameError, NameResolver, ResolvedName};
+use crate::view;
+
+/// Minimum time between two reads of the gossip state. With many peers, something always changes.
+const READ_PAUSE: Duration = Duration::from_millis(40);
+/// The same in a cluster with more than [`PEERS_FEW`] other peers, where each read takes longer.
+const READ_PAUSE_MANY: Duration = Duration::from_millis(100);
+/// Maximum number of other peers with which each change is read soon.
+const PEERS_FEW: usize = 8;
+/// Number of intervals by which the timer may be late. A longer delay means that this peer itself was stalled.
+const LATE_INTERVALS: u32 = 2;
+
+/// Everything that gossip needs beside the context of its peer.
+pub struct GossipSetup {
+    /// Gossip settings.
+    pub settings: Settings,
+    /// Transport to other peers.
+    pub link: Arc<dyn Link>,
+    /// Gossip messages that the link has received.
+    pub inbox: Arc<Mutex<mpsc::Receiver<ReceivedMessage>>>,
+    /// Gossip metrics.
+    pub counts: Arc<GossipCounters>,
+    /// Source of incarnation numbers, which only increase.
+    pub incarnations: Incarnations,
+}
+
+/// Returns the child that gossips with the other peers.
+pub fn gossip_child(context: &PeerContext, setup: GossipSetup) -> ChildSpec {
+    let membership = OtherPeerStates::new(context.own.id.clone(), setup.settings.timing.detection_time());
+    let memory = GossipMemory { membership, reader: GossipReader::default(), unsent: VecDeque::new() };
+    ChildSpec::part::<Gossip>(context, (Arc::new(setup), Arc::new(Mutex::new(memory))), Inbox::default()).critical()
+}
+
+/// The knowledge about other peers with which a restarted part continues.
+struct GossipMemory {
+    membership: OtherPeerStates,
+    reader: GossipReader,
+    /// Events for which the queue of the view had no room. Nothing more is read until they are sent.
+    unsent: VecDeque<view::Event>,
+}
+
+struct Gossip {
+    context: PeerContext,
+    setup: Arc<GossipSetup>,
+    memory: OwnedMutexGuard<GossipMemory>,
+    announcer: Announcer,
+    publisher: Publisher,
+    own: ChitchatId,
+    chitchat: ChitchatHandle,
+    /// The events of links, until the first step begins to wait for them.
+    link_events: Option<LinkEvents>,
+    /// Notified when a key of any peer changes.
+    changed: Arc<Notify>,
+    /// True while a task waits for `changed`.
+    is_listening: bool,
+    _listener: ListenerHandle,
+    seeds: HostNameSeeds,
+    names: NameResolver,
+    started_at: Instant,
+    tick_at: Instant,
+    /// True if there may be something to write to the gossip state, or to read from it.
+    must_sync: bool,
+    sync_not_before: Instant,
+    /// True if the list of peers is to be published again, whatever changed.
+    is_list_due: bool,
+}
+
+enum Event {
+    Link(LinkEvent, LinkEvents),
+    Changed,
+    Resolved((String, u16), Result<ResolvedName, NameError>),
+    Ended(anyhow::Result<()>),
+}
+
+impl Part for Gossip {
+    const NAME: &'static str = "gossip";
+    type Setup = (Arc<GossipSetup>, Arc<Mutex<GossipMemory>>);
+    type Event = Event;
+
+    async fn start(context: PeerContext, (setup, memory): Self::Setup) -> Result<Self, String> {
+        let (now, settings) = (sys::now(), &setup.settings);
+        let own = ChitchatId::new(settings.id.as_str(), setup.incarnations.next(), settings.advertise);
+        let transport = LinkTransport {
+            link: Arc::clone(&setup.link),
+            inbox: Arc::clone(&setup.inbox),
+            counts: Arc::clone(&setup.counts),
+            own: own.clone(),
+            cluster: settings.cluster.clone(),
+            timing: settings.timing,
+        };
+        let chitchat =
+            spawn_chitchat(chitchat_config(settings, own.clone()), static_values(settings), &transport).await;
+        let chitchat = chitchat.map_err(|error| error.to_string())?;
+        let changed = Arc::new(Notify::new());
+        let notify = Arc::clone(&changed);
+        let listener = chitchat.chitchat().lock().await.subscribe_event("", move |_| notify.notify_one());
+        let mut memory = memory.lock_owned().await;
+        let forgotten = memory.reader.reset();
+        memory.unsent.extend(forgotten);
+        context.state.update(|state| (state.speeds, state.containers) = Default::default());
+        Ok(Self {
+            announcer: Announcer::new(settings.timing.interval, now),
+            publisher: Publisher::default(),
+            link_events: Some(setup.link.events()),
+            seeds: HostNameSeeds::new(&settings.seeds, now),
+            names: NameResolver::from_system_files(),
+            context,
+            setup,
+            memory,
+            own,
+            chitchat,
+            changed,
+            is_listening: false,
+            _listener: listener,
+            started_at: now,
+            tick_at: now,
+            must_sync: true,
+            sync_not_before: now,
+            is_list_due: true,
+        })
+    }
+
+    fn on_wake(&mut self, step: &mut Step<Event>) {
+        if let Some(events) = self.link_events.take() {
+            step.spawn(events.into_next(Event::Link));
+            let ended = self.chitchat.termination_watcher();
+            step.spawn(async { Event::Ended(ended.await) });
+        }
+    }
+
+    fn on_event(&mut self, event: Event, step: &mut Step<Event>) {
+        match event {
+            Event::Link(event, events) => {
+                self.on_link_event(&event, step.now);
+                step.spawn(events.into_next(Event::Link));
+            }
+            Event::Changed => (self.must_sync, self.is_listening) = (true, false),
+            Event::Resolved(name, answer) => self.seeds.record_lookup(&name, &answer, step.now),
+            Event::Ended(Ok(())) => step.fail("the loop of gossip ended".to_owned()),
+            Event::Ended(Err(error)) => step.fail(format!("the loop of gossip ended: {error:#}")),
+        }
+    }
+
+    fn advance(&mut self, step: &mut Step<Event>) -> Option<Instant> {
+        let now = step.now;
+        while let Some(name) = self.seeds.take_due_name(now) {
+            let names = self.names.clone();
+            step.spawn(async move { Event::Resolved(name.clone(), names.resolve(&name.0).await) });
+        }
+        if self.tick_at <= now {
+            self.tick(&step.state.peers, now);
+        }
+        let announced = self.announcer.announce(&step.state, &self.context.view, &mut self.publisher, now);
+        self.must_sync |= announced.has_changes;
+        if announced.has_other_nodes {
+            // Some reports of other peers were about nodes that the view did not have.
+            self.memory.reader.mark_for_reread();
+        }
+        if self.must_sync && self.sync_not_before <= now {
+            self.sync_not_before = now + if step.state.peers.len() > PEERS_FEW { READ_PAUSE_MANY } else { READ_PAUSE };
+            self.must_sync = !self.sync_state(now);
+        }
+        if !self.must_sync && !std::mem::replace(&mut self.is_listening, true) {
+            let changed = Arc::clone(&self.changed);
+            step.spawn(async move {
+                changed.notified().await;
+                Event::Changed
+            });
+        }
+        let next = self.tick_at.min(self.announcer.next_due());
+        Some(if self.must_sync { next.min(self.sync_not_before) } else { next })
+    }
+}
+
+impl Drop for Gossip {
+    fn drop(&mut self) {
+        self.chitchat.abort();
+    }
+}
+
+impl Gossip {
+    /// Runs once per interval, because phi may change its verdict without a changed key.
+    fn tick(&mut self, peers: &[PeerRow], now: Instant) {
+        let interval = self.setup.settings.timing.interval;
+        let late = now.saturating_duration_since(self.tick_at);
+        if late > interval * LATE_INTERVALS {
+            tracing::warn!(
+                late_ms = late.as_millis(),
+                "This peer was paused or got too little CPU time; for a while, it declares no other peer dead"
+            );
+            self.memory.membership.record_late_timer(now);
+        }
+        self.tick_at = now + interval;
+        self.is_list_due = true;
+        let links = self.setup.link.known();
+        let GossipMemory { membership, reader, .. } = &mut *self.memory;
+        if let Some(cluster) = links.cluster_id {
+            self.publisher.set_cluster_id(cluster);
+            reader.set_cluster_id(cluster);
+        }
+        for link in links.peers {
+            membership.update_received_datagrams(&link.id, link.datagrams_received, now);
+            // Neither peer knew its cluster when they connected.
+            if link.state == LinkState::Up && reader.is_foreign_link(&link) {
+                self.setup.link.forget(&link.id);
+            }
+        }
+        self.must_sync = true;
+        let own = self.own.gossip_advertise_addr;
+        let is_met = |address| {
+            address == own || peers.iter().any(|peer| peer.address == address && peer.state != PeerState::Dead)
+        };
+        for address in self.seeds.take_due_addresses(now, is_met) {
+            // If the loop has ended, the event `Ended` follows.
+            let _ = self.chitchat.gossip(address);
+        }
+    }
+}
+
+fn log_changes(changes: &[PeerStateChange]) {
+    for PeerStateChange { id, state, why } in changes {
+        match state {
+            PeerState::Dead => tracing::warn!(peer = %id, why, "A peer is dead"),
+            state => tracing::info!(peer = %id, why, "A peer is {}", state.name()),
+        }
+    }
+}

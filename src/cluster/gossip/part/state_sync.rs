@@ -1,0 +1,115 @@
+//! Exchanges the state of peers with chitchat: publishes the changes of this peer, and forwards those of others.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use chitchat::ChitchatId;
+
+use super::super::peer_info::PeerRow;
+use super::super::reader::GossipUpdate;
+use super::{Gossip, GossipMemory, log_changes};
+use crate::model::{Member, Members, PeerState};
+use crate::view::Event;
+
+/// Time after its start in which a peer learns which other peers are alive.
+const STARTING_TIME: Duration = Duration::from_secs(10);
+
+impl Gossip {
+    /// Publishes the changes of this peer and reads those of other peers. Returns false if that has to be repeated.
+    pub(super) fn sync_state(&mut self, now: Instant) -> bool {
+        let chitchat = self.chitchat.chitchat();
+        // The loop of chitchat runs on this thread, and does not wait while it has the lock.
+        let Ok(mut chitchat) = chitchat.try_lock() else { return false };
+        // They include this peer.
+        let live: BTreeSet<ChitchatId> = chitchat.live_nodes().cloned().collect();
+        // A peer counts as living only after several heartbeats.
+        let is_starting = now.saturating_duration_since(self.started_at) < STARTING_TIME;
+        let known = if is_starting { chitchat.node_states().len() } else { live.len() };
+        self.publisher.write_changes(chitchat.self_node_state(), known.saturating_sub(1), now);
+        if !self.send_to_view() {
+            return false;
+        }
+        let GossipMemory { reader, membership, unsent } = &mut *self.memory;
+        let GossipUpdate { sightings, events, speeds, containers } =
+            reader.read(&self.own, chitchat.node_states(), &live, now);
+        log_changes(&membership.update_sightings(sightings, now));
+        membership.remove_foreign_peers(|sighting| reader.is_foreign(&sighting.id, sighting.incarnation));
+        self.setup.counts.set_ignored_totals(reader.unreadable_values_total(), membership.ignored_peers_total());
+        let forgotten = events.iter().filter_map(|event| match event {
+            Event::Forgotten { observer } => Some(observer),
+            _ => None,
+        });
+        if forgotten.clone().next().is_some() || !speeds.is_empty() || !containers.is_empty() {
+            self.context.state.update(|state| {
+                let (results, reports) = (Arc::make_mut(&mut state.speeds), Arc::make_mut(&mut state.containers));
+                for peer in forgotten {
+                    results.forget(peer);
+                    reports.forget(peer);
+                }
+                speeds.into_iter().for_each(|page| results.set_page(&page.observer, page.page, page.nodes));
+                containers.into_iter().for_each(|(peer, key, nodes)| reports.set_list(&peer, &key, nodes));
+            });
+        }
+        unsent.extend(events);
+        // Most reads find only new heartbeats.
+        let is_changed = membership.take_changed();
+        if std::mem::take(&mut self.is_list_due) || is_changed {
+            self.publish_peers(is_changed);
+        }
+        self.send_to_view()
+    }
+
+    /// Sends the events about other peers to the view. Returns false if its queue is full.
+    fn send_to_view(&mut self) -> bool {
+        let unsent = &mut self.memory.unsent;
+        while let Ok(place) = self.context.view_events.try_reserve() {
+            let Some(event) = unsent.pop_front() else { break };
+            place.send(event);
+        }
+        unsent.is_empty()
+    }
+
+    /// Publishes the list of peers and the living members. `is_changed`: more than heartbeats has changed.
+    fn publish_peers(&self, is_changed: bool) {
+        let rows: Vec<PeerRow> = self
+            .memory
+            .membership
+            .peers()
+            .map(|peer| {
+                let facts = self.memory.reader.peer_facts(&peer.sighting.id);
+                PeerRow {
+                    id: peer.sighting.id.clone(),
+                    region: peer.sighting.region.clone(),
+                    state: peer.state,
+                    address: peer.sighting.address,
+                    api: facts.api.map(str::to_owned),
+                    software: facts.software.map(str::to_owned),
+                    public_addresses: facts.public_addresses.to_vec(),
+                    catalog: facts.catalog,
+                    incarnation: peer.sighting.incarnation,
+                    heard: peer.last_heartbeat,
+                    leaving: peer.sighting.leaving,
+                    restarting: peer.sighting.restarting,
+                    election: peer.sighting.election.clone(),
+                }
+            })
+            .collect();
+        let members = living_members(self.context.own.clone(), &rows);
+        self.context.state.update_and_wake_if(|state| {
+            state.peers = Arc::new(rows);
+            let has_other_members = *state.members != members;
+            if has_other_members {
+                state.members = Arc::new(members);
+            }
+            is_changed || has_other_members
+        });
+    }
+}
+
+/// Returns this peer and all others that are not dead, have published their region and are not shutting down.
+fn living_members(own: Member, rows: &[PeerRow]) -> Members {
+    let living = rows.iter().filter(|row| row.state != PeerState::Dead && !row.leaving);
+    let living = living.filter_map(|row| Some(Member { id: row.id.clone(), region: row.region.clone()? }));
+    Members::new(own, living)
+}

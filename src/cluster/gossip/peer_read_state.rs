@@ -1,0 +1,338 @@
+//! The changes in the published state of one peer, as events.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::Instant;
+
+use chitchat::{ChitchatId, NodeState, VersionedValue};
+
+use super::connection_counts::ConnectionCount;
+use super::exact_values::Figures;
+use super::reader::{GossipUpdate, SpeedPage};
+use super::value_pages::ReceivedPages;
+use super::{keys, load, observation_pages, public_addresses, reported_containers, request_rates, speed_test_pages};
+use crate::model::bounds::GOSSIP_KEYS_PER_PEER_MAX;
+use crate::model::{NodeHealthReport, NodeKey, PeerId, RequestRates, Revision};
+use crate::view::Event;
+
+/// The published state of one peer, as it was last read.
+#[derive(Debug)]
+pub(super) struct PeerReadState {
+    id: ChitchatId,
+    max_version: u64,
+    /// Version up to which chitchat no longer knows which keys were deleted.
+    last_gc_version: u64,
+    /// True if reports about nodes and their load are to be read again although they have not changed.
+    repeats_events: bool,
+    /// The rounded load at its last read, and the version of its key.
+    load: Vec<(NodeKey, u32)>,
+    load_version: u64,
+    /// The load in the last event.
+    reported_load: Option<Vec<(NodeKey, u32)>>,
+    connections: ReceivedPages<ConnectionCount>,
+    figures: ReceivedPages<Figures>,
+    api: Option<String>,
+    software: Option<String>,
+    public_addresses: Vec<IpAddr>,
+    catalog: Option<Revision>,
+}
+
+/// Published facts about a peer, for display.
+#[derive(Debug, Default)]
+pub(super) struct PeerFacts<'r> {
+    pub(super) api: Option<&'r str>,
+    pub(super) software: Option<&'r str>,
+    pub(super) public_addresses: &'r [IpAddr],
+    pub(super) catalog: Option<Revision>,
+}
+
+impl PeerReadState {
+    pub(super) fn new(id: ChitchatId) -> Self {
+        Self {
+            id,
+            max_version: 0,
+            last_gc_version: 0,
+            repeats_events: false,
+            load: Vec::new(),
+            load_version: 0,
+            reported_load: None,
+            connections: ReceivedPages::default(),
+            figures: ReceivedPages::default(),
+            api: None,
+            software: None,
+            public_addresses: Vec::new(),
+            catalog: None,
+        }
+    }
+
+    /// Returns the published facts about the peer.
+    pub(super) fn facts(&self) -> PeerFacts<'_> {
+        PeerFacts {
+            api: self.api.as_deref(),
+            software: self.software.as_deref(),
+            public_addresses: &self.public_addresses,
+            catalog: self.catalog,
+        }
+    }
+
+    /// Marks reports about nodes and their load to be read again.
+    pub(super) fn mark_for_reread(&mut self) {
+        self.repeats_events = true;
+        self.reported_load = None;
+    }
+
+    /// Adds the changes since the last read to `update`. `id` is the current incarnation of the peer. Returns the
+    /// number of values that could not be read.
+    pub(super) fn read_changes(
+        &mut self,
+        peer: &PeerId,
+        id: &ChitchatId,
+        state: &NodeState,
+        update: &mut GossipUpdate,
+        at: Instant,
+    ) -> u64 {
+        // If this peer was paused for minutes, chitchat replaces the whole state. Then the versions do not decrease.
+        let is_replaced = self.max_version > 0 && state.last_gc_version() > self.max_version.max(self.last_gc_version);
+        let is_reset = state.max_version() < self.max_version || is_replaced;
+        if self.id != *id || is_reset {
+            // After a reset, all keys are sent again, and older ones may be gone without a deletion.
+            *self = Self::new(id.clone());
+            update.events.push(Event::Forgotten { observer: peer.clone() });
+        }
+        self.last_gc_version = state.last_gc_version();
+        let repeats_events = std::mem::take(&mut self.repeats_events);
+        let last_version = std::mem::replace(&mut self.max_version, state.max_version());
+        if self.max_version == last_version && !repeats_events {
+            return 0;
+        }
+        let all = || state.key_values_including_deleted().take(GOSSIP_KEYS_PER_PEER_MAX);
+        let changed = || all().filter(|(_, value)| value.version > last_version);
+        let mut unreadable = u64::from(state.key_values_including_deleted().nth(GOSSIP_KEYS_PER_PEER_MAX).is_some());
+        // Read the exact figures first, because they refine the values on the other pages.
+        let mut refined: BTreeSet<NodeKey> = BTreeSet::new();
+        for (page, value) in changed().filter_map(|(key, value)| Some((keys::parse_figures_key(key)?, value))) {
+            unreadable += u64::from(!self.figures.read_page(page, text_of(value), value.version));
+            refined.extend(self.figures.page_nodes(page));
+        }
+        let is_new = |value: &VersionedValue| value.version > last_version || repeats_events;
+        let read = all().filter(|(_, value)| is_new(value) || !refined.is_empty());
+        for (page, value) in read.filter_map(|(key, value)| Some((keys::parse_observation_page_key(key)?, value))) {
+            let nodes = self.decode_page(peer, page, value);
+            unreadable += u64::from(nodes.is_none());
+            // Each event costs a comparison with the view.
+            let nodes = nodes.filter(|nodes| is_new(value) || nodes.iter().any(|(node, _)| refined.contains(node)));
+            update.events.extend(nodes.map(|nodes| Event::Heard { observer: peer.clone(), page, nodes }));
+        }
+        for (key, value) in changed() {
+            unreadable += u64::from(!self.read_value(peer, key, value, update, at));
+        }
+        let loads = load::replace_rounded_counts(&self.load, self.load_version, &self.connections);
+        let had_no_load = self.reported_load.is_none() && !repeats_events;
+        if self.reported_load.as_ref() != Some(&loads) && !(had_no_load && loads.is_empty()) {
+            self.reported_load = Some(loads.clone());
+            update.events.push(Event::Load { observer: peer.clone(), at, in_flight: loads });
+        }
+        unreadable
+    }
+
+    /// Reads a changed value that is not about the health of nodes. Returns false if it is invalid.
+    fn read_value(
+        &mut self,
+        peer: &PeerId,
+        key: &str,
+        value: &VersionedValue,
+        update: &mut GossipUpdate,
+        at: Instant,
+    ) -> bool {
+        let GossipUpdate { events, speeds, containers, .. } = update;
+        let (deleted, text) = (value.is_deleted(), text_of(value));
+        match key {
+            keys::SWEEP => {
+                events.push(Event::Swept { observer: peer.clone(), at });
+                true
+            }
+            keys::LOAD => {
+                self.load_version = value.version;
+                let loads = if deleted { Some(Vec::new()) } else { load::decode(text) };
+                loads.map(|loads| self.load = loads).is_some()
+            }
+            keys::DEMAND => {
+                let demand = if deleted { Some(RequestRates::default()) } else { request_rates::decode(text) };
+                demand.map(|demand| events.push(Event::Demand { observer: peer.clone(), at, demand })).is_some()
+            }
+            keys::API => {
+                self.api = displayable_text(text);
+                true
+            }
+            keys::CATALOG => {
+                let revision = text.parse().ok().and_then(Revision::new);
+                self.catalog = revision.or(self.catalog);
+                revision.is_some()
+            }
+            keys::SOFTWARE => {
+                self.software = displayable_text(text);
+                true
+            }
+            keys::PUBLIC => self.read_public_addresses(text),
+            _ => {
+                if let Some(page) = keys::parse_connections_key(key) {
+                    return self.connections.read_page(page, text, value.version);
+                }
+                if let Some(nodes) = reported_containers::parse_if_container_list(key, text) {
+                    return nodes.map(|nodes| containers.push((peer.clone(), key.to_owned(), nodes))).is_some();
+                }
+                let Some(page) = keys::parse_speed_key(key) else {
+                    // Ignore keys of later versions.
+                    return true;
+                };
+                let results = if deleted { Some(Vec::new()) } else { speed_test_pages::decode_page(text) };
+                results.map(|nodes| speeds.push(SpeedPage { observer: peer.clone(), page, nodes })).is_some()
+            }
+        }
+    }
+
+    /// Reads the addresses at which clients reach the peer; none if the key was deleted. Returns false if they are
+    /// invalid.
+    fn read_public_addresses(&mut self, text: &str) -> bool {
+        let addresses = if text.is_empty() { Some(Vec::new()) } else { public_addresses::decode(text) };
+        addresses.map(|addresses| self.public_addresses = addresses).is_some()
+    }
+
+    /// Decodes a page of observations, and replaces rounded values with exact ones.
+    fn decode_page(
+        &self,
+        peer: &PeerId,
+        page: u16,
+        value: &VersionedValue,
+    ) -> Option<Vec<(NodeKey, NodeHealthReport)>> {
+        if value.is_deleted() {
+            return Some(Vec::new());
+        }
+        match observation_pages::decode_page(&value.value) {
+            Ok(mut nodes) => {
+                for (node, report) in &mut nodes {
+                    if let Some((figures, version)) = self.figures.get(*node) {
+                        figures.replace_rounded_values(report, version > value.version);
+                    }
+                }
+                Some(nodes)
+            }
+            Err(error) => {
+                tracing::debug!(%peer, page, %error, "Cannot decode the health observations of another peer");
+                None
+            }
+        }
+    }
+}
+
+/// Returns the text of a value; empty if it was deleted.
+fn text_of(value: &VersionedValue) -> &str {
+    if value.is_deleted() { "" } else { &value.value }
+}
+
+/// Returns a short text for display; `None` if it is empty, too long or has special characters.
+fn displayable_text(text: &str) -> Option<String> {
+    let plain = !text.is_empty() && text.len() <= 128 && text.bytes().all(|b| b == b' ' || b.is_ascii_graphic());
+    plain.then(|| text.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::super::publisher::Publisher;
+    use super::*;
+    use crate::model::{Health, ResourceUsage};
+    use crate::sys;
+
+    /// A peer that publishes its state, and its state as another peer reads it.
+    struct Peers {
+        publisher: Publisher,
+        state: NodeState,
+        read: PeerReadState,
+        now: Instant,
+    }
+
+    impl Peers {
+        fn new() -> Self {
+            let id = ChitchatId::new("b", 1, ([192, 0, 2, 7], 7_940).into());
+            let (publisher, state) = (Publisher::default(), NodeState::for_test());
+            Self { publisher, state, read: PeerReadState::new(id), now: sys::now() }
+        }
+
+        /// Publishes the changes 100 ms after the last ones, and returns the events of the other peer.
+        fn exchange(&mut self) -> Vec<Event> {
+            self.now += Duration::from_millis(100);
+            self.publisher.write_changes(&mut self.state, 4, self.now);
+            let mut update =
+                GossipUpdate { sightings: Vec::new(), events: Vec::new(), speeds: Vec::new(), containers: Vec::new() };
+            let id = self.read.id.clone();
+            assert_eq!(self.read.read_changes(&"b".parse().unwrap(), &id, &self.state, &mut update, self.now), 0);
+            update.events
+        }
+    }
+
+    #[test]
+    fn other_peers_never_see_a_rounded_measurement() {
+        let mut peers = Peers::new();
+        for (round, memory_mb) in [490.0, 500.0, 700.0, 1_100.0, 512.0].into_iter().enumerate() {
+            for node in 0..20 {
+                let usage = ResourceUsage { cpu_percent: Some(12.3), memory_mb: Some(memory_mb) };
+                let latency = Some(Duration::from_micros(7_777));
+                let report = NodeHealthReport { vote: Some(Health::Up), latency, usage, ..NodeHealthReport::default() };
+                peers.publisher.set_report(NodeKey::from_bytes([node; 6]), Some(&report));
+                let events = peers.exchange();
+                let reports = events.iter().filter_map(|event| match event {
+                    Event::Heard { nodes, .. } => nodes.iter().find(|(key, _)| key.to_bytes()[0] == node),
+                    _ => None,
+                });
+                let reports: Vec<&NodeHealthReport> = reports.map(|(_, report)| report).collect();
+                assert_eq!(reports, [&report], "node {node} in round {round}");
+            }
+        }
+    }
+
+    /// Returns a state as chitchat sends it to a peer that has missed deletions: without the deleted keys.
+    fn without_deleted_keys(state: &NodeState) -> NodeState {
+        let mut json = serde_json::to_value(state).unwrap();
+        json["last_gc_version"] = state.max_version().into();
+        json["key_values"].as_object_mut().unwrap().retain(|_, value| value["status"] == "Set");
+        serde_json::from_value(json).unwrap()
+    }
+
+    #[test]
+    fn values_that_were_deleted_while_this_peer_was_paused_are_forgotten() {
+        let mut peers = Peers::new();
+        let demand = RequestRates { by_region: vec![("eu".parse().unwrap(), 500.0)], guests: 0.0 };
+        peers.publisher.set_demand(demand.clone());
+        let (observer, at) = ("b".parse::<PeerId>().unwrap(), peers.now + Duration::from_millis(100));
+        assert_eq!(peers.exchange(), [Event::Demand { observer: observer.clone(), at, demand }]);
+
+        peers.publisher.set_demand(RequestRates::default());
+        peers.publisher.write_changes(&mut peers.state, 4, peers.now);
+        peers.state = without_deleted_keys(&peers.state);
+        assert_eq!(peers.exchange(), [Event::Forgotten { observer }]);
+        assert_eq!(peers.exchange(), []);
+    }
+
+    #[test]
+    fn other_peers_know_each_number_of_connections_at_the_next_exchange() {
+        let mut peers = Peers::new();
+        // They are counted every 500 ms. The rounded load is published every second time.
+        for round in 0..20 {
+            let counts: Vec<(NodeKey, u32)> =
+                (0..40).map(|node| (NodeKey::from_bytes([node; 6]), u32::from(node) * round % 17)).collect();
+            let counts: Vec<(NodeKey, u32)> = counts.into_iter().filter(|(_, count)| *count > 0).collect();
+            peers.publisher.set_load(counts.clone());
+            let loads = peers.exchange().into_iter().find_map(|event| match event {
+                Event::Load { in_flight: mut loads, .. } => {
+                    loads.sort_unstable();
+                    Some(loads)
+                }
+                _ => None,
+            });
+            assert_eq!(loads.unwrap_or_default(), counts, "round {round}");
+            (0..4).for_each(|_| assert_eq!(peers.exchange(), []));
+        }
+    }
+}

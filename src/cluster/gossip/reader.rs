@@ -1,0 +1,256 @@
+//! The gossip state of other peers as events: only what changed since the last read, and nothing of outdated
+//! incarnations.
+//!
+//! After a restart of a peer, the state of chitchat has two incarnations of it for a while, each with its keys. If
+//! several incarnations have the same id, the one that is alive counts. If several are alive, the one that appeared
+//! last counts: when a clock was set back, the new process has a lower number.
+//!
+//! Peers of another cluster are ignored. Their state arrives through peers that do not know their own cluster yet, and
+//! therefore accept links to both.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::time::Instant;
+
+use chitchat::{ChitchatId, NodeState};
+
+use super::keys;
+use super::membership::Sighting;
+use super::peer_info::ElectionReport;
+use super::peer_read_state::{PeerFacts, PeerReadState};
+use crate::link::PeerLink;
+use crate::model::bounds::PEERS_MAX;
+use crate::model::{ClusterId, NodeKey, NodeSpeed, PeerId};
+use crate::view::Event;
+
+/// The state that was read so far.
+#[derive(Debug, Default)]
+pub(super) struct GossipReader {
+    peers: BTreeMap<PeerId, PeerReadState>,
+    /// Every incarnation in the state, with the order of its appearance and its peer; `None`: this peer, or an invalid
+    /// id.
+    order: BTreeMap<ChitchatId, (u64, Option<PeerId>)>,
+    next: u64,
+    /// Id of this cluster as published, once known.
+    cluster: Option<String>,
+    /// Incarnations in the state that belong to another cluster.
+    foreign: BTreeSet<ChitchatId>,
+    /// Number of values that could not be read.
+    unreadable_values_total: u64,
+}
+
+/// The result of reading the whole gossip state once.
+pub(super) struct GossipUpdate {
+    /// One sighting for each peer.
+    pub(super) sightings: Vec<Sighting>,
+    /// Changes in the state of the peers.
+    pub(super) events: Vec<Event>,
+    /// Changed pages of speed test results.
+    pub(super) speeds: Vec<SpeedPage>,
+    /// New lists of nodes by the state of their containers, each with the peer that publishes it and its key.
+    pub(super) containers: Vec<(PeerId, String, BTreeSet<NodeKey>)>,
+}
+
+/// A complete page of speed test results.
+pub(super) struct SpeedPage {
+    /// Id of the peer that publishes the page.
+    pub(super) observer: PeerId,
+    /// Number of the page among those of the peer.
+    pub(super) page: u8,
+    /// The results; empty: the page was deleted.
+    pub(super) nodes: Vec<(NodeKey, NodeSpeed)>,
+}
+
+impl GossipReader {
+    /// Returns the total number of values that could not be read.
+    pub(super) fn unreadable_values_total(&self) -> u64 {
+        self.unreadable_values_total
+    }
+
+    /// Sets the id of this cluster.
+    pub(super) fn set_cluster_id(&mut self, cluster: ClusterId) {
+        self.cluster = Some(cluster.to_string());
+    }
+
+    /// Ignores the peer at an address until it restarts, because it belongs to another cluster.
+    pub(super) fn ignore_peer_at(&mut self, address: SocketAddr) {
+        let there = self.order.keys().filter(|id| id.gossip_advertise_addr == address);
+        self.foreign.extend(there.cloned());
+    }
+
+    /// Returns whether an incarnation of a peer belongs to another cluster.
+    pub(super) fn is_foreign(&self, peer: &PeerId, incarnation: u64) -> bool {
+        self.foreign.iter().any(|id| *id.node_id == *peer.as_str() && id.generation_id == incarnation)
+    }
+
+    /// Returns whether a link leads to a peer of another cluster.
+    pub(super) fn is_foreign_link(&self, link: &PeerLink) -> bool {
+        // The incarnation of a link is lower than those that the same process publishes, and higher than those of
+        // previous processes.
+        let is_same = |id: &ChitchatId| *id.node_id == *link.id.as_str() && id.gossip_advertise_addr == link.address;
+        let is_foreign = self.foreign.iter().any(|id| is_same(id) && id.generation_id > link.incarnation);
+        // If the clock was set back, the incarnation of a new process is lower. Then the one that appeared last counts.
+        let latest = || self.order.iter().filter(|(id, _)| is_same(id)).max_by_key(|(_, (order, _))| *order);
+        is_foreign && latest().is_some_and(|(id, _)| self.foreign.contains(id))
+    }
+
+    /// Returns the published facts about a peer.
+    pub(super) fn peer_facts(&self, peer: &PeerId) -> PeerFacts<'_> {
+        self.peers.get(peer).map_or_else(PeerFacts::default, PeerReadState::facts)
+    }
+
+    /// Resets the reader for a new chitchat, which has no state. Returns events that invalidate everything that was
+    /// read.
+    pub(super) fn reset(&mut self) -> Vec<Event> {
+        self.order.clear();
+        std::mem::take(&mut self.peers).into_keys().map(|observer| Event::Forgotten { observer }).collect()
+    }
+
+    /// Marks reports about nodes and their load to be read again.
+    pub(super) fn mark_for_reread(&mut self) {
+        self.peers.values_mut().for_each(PeerReadState::mark_for_reread);
+    }
+
+    /// Reads the state. `live` has the incarnations that are alive according to phi.
+    pub(super) fn read(
+        &mut self,
+        own: &ChitchatId,
+        states: &BTreeMap<ChitchatId, NodeState>,
+        live: &BTreeSet<ChitchatId>,
+        now: Instant,
+    ) -> GossipUpdate {
+        self.order.retain(|id, _| states.contains_key(id));
+        for id in states.keys() {
+            if !self.order.contains_key(id) {
+                let peer = id.node_id.parse().ok().filter(|_| id.node_id != own.node_id);
+                self.order.insert(id.clone(), (self.next, peer));
+                self.next += 1;
+            }
+        }
+        self.foreign.retain(|id| states.contains_key(id));
+        if let Some(own) = &self.cluster {
+            let is_foreign = |state: &NodeState| state.get(keys::CLUSTER).is_some_and(|cluster| cluster != own);
+            self.foreign.extend(states.iter().filter(|(_, state)| is_foreign(state)).map(|(id, _)| id.clone()));
+        }
+        let mut chosen: BTreeMap<PeerId, &ChitchatId> = BTreeMap::new();
+        for id in states.keys().filter(|id| !self.foreign.contains(*id)) {
+            let Some((_, Some(peer))) = self.order.get(id) else { continue };
+            let rank = |id: &ChitchatId| (live.contains(id), self.order.get(id).map(|(order, _)| *order));
+            if chosen.get(peer).is_none_or(|other| rank(other) < rank(id)) {
+                chosen.insert(peer.clone(), id);
+            }
+        }
+        let mut update =
+            GossipUpdate { sightings: Vec::new(), events: Vec::new(), speeds: Vec::new(), containers: Vec::new() };
+        let gone: Vec<PeerId> = self.peers.keys().filter(|peer| !chosen.contains_key(*peer)).cloned().collect();
+        for peer in gone {
+            self.peers.remove(&peer);
+            update.events.push(Event::Forgotten { observer: peer });
+        }
+        let mut chosen: Vec<_> = chosen.into_iter().collect();
+        // Invented names must not displace known peers.
+        chosen.sort_by_key(|(peer, id)| (!live.contains(id), !self.peers.contains_key(peer)));
+        for (peer, id) in chosen.into_iter().take(PEERS_MAX) {
+            let Some(state) = states.get(id) else { continue };
+            let read = self.peers.entry(peer.clone()).or_insert_with(|| PeerReadState::new(id.clone()));
+            let unreadable = read.read_changes(&peer, id, state, &mut update, now);
+            self.unreadable_values_total = self.unreadable_values_total.saturating_add(unreadable);
+            update.sightings.push(Sighting {
+                incarnation: id.generation_id,
+                address: id.gossip_advertise_addr,
+                region: state.get(keys::REGION).and_then(|region| region.parse().ok()),
+                is_alive: live.contains(id),
+                heartbeat: state.heartbeat().into(),
+                leaving: state.contains_key(keys::LEAVING),
+                restarting: state.contains_key(keys::RESTARTING),
+                election: state.get(keys::ELECTION).and_then(ElectionReport::parse),
+                id: peer,
+            });
+        }
+        update
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::link::LinkState;
+    use crate::sys;
+
+    const OWN: ClusterId = ClusterId([1; 16]);
+    const OTHER: ClusterId = ClusterId([2; 16]);
+
+    /// Returns an incarnation of a peer. The last byte of its address is `host`.
+    fn incarnation(peer: &str, generation: u64, host: u8) -> ChitchatId {
+        ChitchatId::new(peer, generation, ([192, 0, 2, host], 7_940).into())
+    }
+
+    fn state(cluster: Option<ClusterId>) -> NodeState {
+        let mut state = NodeState::for_test();
+        cluster.into_iter().for_each(|cluster| state.set(keys::CLUSTER, cluster));
+        state.set(keys::SWEEP, 1);
+        state
+    }
+
+    /// Reads a state in which all peers are alive, and returns the ids and addresses of the peers.
+    fn read(reader: &mut GossipReader, states: &BTreeMap<ChitchatId, NodeState>) -> Vec<(String, SocketAddr)> {
+        let live = states.keys().cloned().collect();
+        let update = reader.read(&incarnation("own", 1, 1), states, &live, sys::now());
+        update.sightings.into_iter().map(|sighting| (sighting.id.to_string(), sighting.address)).collect()
+    }
+
+    #[test]
+    fn peers_of_another_cluster_are_ignored_once_the_own_one_is_known() {
+        let (same, new) = (incarnation("a", 10, 2), incarnation("new", 10, 3));
+        // The other cluster also has a peer with the id "a", which appeared later.
+        let (rival, other_peer) = (incarnation("a", 20, 4), incarnation("b", 10, 5));
+        let states = BTreeMap::from([
+            (same.clone(), state(Some(OWN))),
+            (new.clone(), state(None)),
+            (rival.clone(), state(Some(OTHER))),
+            (other_peer.clone(), state(Some(OTHER))),
+        ]);
+        let mut reader = GossipReader::default();
+        let seen = |id: &ChitchatId| (id.node_id.to_string(), id.gossip_advertise_addr);
+        assert_eq!(read(&mut reader, &states), [seen(&rival), seen(&other_peer), seen(&new)]);
+        reader.set_cluster_id(OWN);
+        assert_eq!(read(&mut reader, &states), [seen(&same), seen(&new)]);
+        assert!(reader.is_foreign(&"b".parse().unwrap(), 10) && !reader.is_foreign(&"a".parse().unwrap(), 10));
+
+        reader.ignore_peer_at(new.gossip_advertise_addr);
+        assert_eq!(read(&mut reader, &states), [seen(&same)]);
+        // The peer has restarted, and belongs to this cluster now.
+        let restarted = incarnation("new", 30, 3);
+        let states = BTreeMap::from([(new, state(None)), (restarted.clone(), state(Some(OWN)))]);
+        assert_eq!(read(&mut reader, &states), [seen(&restarted)]);
+    }
+
+    #[test]
+    fn only_the_links_of_the_process_in_another_cluster_are_foreign() {
+        let other_peer = incarnation("b", 10, 5);
+        let link = |id: &str, incarnation| PeerLink {
+            id: id.parse().unwrap(),
+            region: "eu-west".parse().unwrap(),
+            address: other_peer.gossip_advertise_addr,
+            incarnation,
+            software: String::new(),
+            state: LinkState::Up,
+            since: sys::now(),
+            dropped: 0,
+            rtt: None,
+            bytes_sent: 0,
+            bytes_received: 0,
+            datagrams_received: 0,
+        };
+        let mut reader = GossipReader::default();
+        reader.set_cluster_id(OWN);
+        read(&mut reader, &BTreeMap::from([(other_peer.clone(), state(Some(OTHER)))]));
+        assert!(reader.is_foreign_link(&link("b", 9)));
+        assert!(!reader.is_foreign_link(&link("b", 11)), "the process has restarted");
+        assert!(!reader.is_foreign_link(&link("c", 9)));
+        // The process has restarted in this cluster, and its clock was set back.
+        let restarted = incarnation("b", 5, 5);
+        read(&mut reader, &BTreeMap::from([(other_peer.clone(), state(Some(OTHER))), (restarted, state(Some(OWN)))]));
+        assert!(!reader.is_foreign_link(&link("b", 4)));
+    }
+}

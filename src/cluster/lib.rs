@@ -1,0 +1,29 @@
+//! The cluster of Evenkeel: the links between peers, gossip, the election of a leader, and the catalog on which all
+//! peers agree.
+//!
+//! It also has what all parts of the control plane share: their contract ([`part`]), the snapshot that they read
+//! ([`state`]), and their supervision ([`supervise`]).
+
+// These modules have the same paths here as in the crates `evenkeel-core` and `evenkeel`.
+use evenkeel_core::{keys, model, route, settings, sys, telemetry, tls, view};
+
+pub mod catalog;
+pub mod context;
+pub mod drains;
+pub mod election;
+#[cfg(any(test, fuzzing))]
+#[doc(hidden)]
+pub mod fuzzing;
+pub mod gossip;
+pub mod link;
+pub mod part;
+pub mod readiness;
+pub mod rebalance;
+pub mod saved;
+pub mod secrets;
+pub mod state;
+pub mod supervise;
+pub mod view_part;
+pub mod wire;
+
+mod schema;

@@ -1,0 +1,579 @@
+//! The state machine of the links of this peer: it decides which peers are dialed and when, which of two connections
+//! stays, and which peers are rejected.
+//!
+//! It is pure. Connections are only names (tokens) here. A shell (`quic/`, `memory/`) opens and closes them, exchanges
+//! the hellos, reports the results and executes the outputs in order. The machine has no access to sockets, clocks or
+//! certificates: the shell passes the time, and whether a certificate matches the id of a hello.
+//!
+//! All inputs use the same few rules on one table of peers and one of addresses (`machine/dialing.rs`). Independent
+//! parts are in files of their own: the choice between two connections (`tie_break.rs`), queued messages (`outbox.rs`)
+//! and rejections (`rejections.rs`).
+//!
+//! Life of a connection: [`LinkMachine::new_token`] or [`Output::Dial`] assigns the token; [`LinkMachine::on_hello`]
+//! passes the hello of the other peer; [`Output::Accept`] or [`Output::Reject`] is the decision;
+//! [`LinkMachine::on_connection_closed`] reports the end, whatever its cause.
+
+use crate::model::{ClusterId, PeerId};
+use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+
+use self::dialing::{BACKOFF_FIRST, DialTarget};
+use super::outbox::Outbox;
+use super::rejections::Refusals;
+use super::tie_break::{ConnectionChoice, ConnectionInfo, ConnectionSide, choose_connection};
+use super::{Channel, LinkCounts, LinkEvent, LinkState, LinksSnapshot, MessageTarget, PeerLink};
+use crate::model::bounds::PEERS_MAX;
+use crate::sys::Rng;
+use crate::wire::{Hello, RejectReason};
+
+mod dialing;
+
+/// Time for which an address is dialed after a message to it.
+const DIAL_TIME_AFTER_MESSAGE: Duration = Duration::from_secs(30);
+/// Time for which a lost peer is dialed even if there are no messages to it.
+const DIAL_TIME_AFTER_LOSS: Duration = Duration::from_secs(600);
+/// Time for which a peer that shut down is not dialed: it is ending, and may be restarted.
+const PAUSE_AFTER_GOODBYE: Duration = Duration::from_millis(500);
+
+/// The name of a connection, or of a dial, at this peer.
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub(super) struct ConnectionToken(u64);
+
+/// An output of the state machine. The shell executes them in order.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(super) enum Output {
+    /// Dial this address and send the hello.
+    Dial { token: ConnectionToken, address: SocketAddr },
+    /// Check whether the connection `old` still works, within the ping timeout, and report the result with
+    /// [`LinkMachine::on_ping_result`].
+    Ping { old: ConnectionToken, newcomer: ConnectionToken },
+    /// Accept the connection: send the welcome if the other peer dialed, and carry messages.
+    Accept { token: ConnectionToken },
+    /// Send this reason to the other peer, and close the connection.
+    Reject { token: ConnectionToken, reason: RejectReason },
+    /// Another connection has replaced this one: send nothing more on it, read what is in transit, and close it.
+    Retire { token: ConnectionToken },
+    /// Close the accepted connection, with the reason of a rejection or as on a shutdown.
+    Close { token: ConnectionToken, reason: Option<RejectReason> },
+    /// Send this event to all subscribers.
+    Notify(LinkEvent),
+}
+
+/// A new connection on which the other peer has sent its hello.
+#[derive(Clone, Debug)]
+pub(super) struct NewConnection {
+    pub(super) token: ConnectionToken,
+    pub(super) side: ConnectionSide,
+    /// Source address of its packets.
+    pub(super) remote: SocketAddr,
+    pub(super) hello: Hello,
+    /// True if its certificate contains this id and the name of this cluster.
+    pub(super) is_named: bool,
+}
+
+/// The reason why a connection attempt was rejected.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(super) struct DialRefusal {
+    pub(super) reason: RejectReason,
+    /// True if the other peer rejected this one, false if this peer rejected the other one.
+    pub(super) by_other: bool,
+    /// Id of the other peer, if known.
+    pub(super) peer: Option<PeerId>,
+}
+
+/// The way in which an accepted connection ended.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum CloseCause {
+    /// The other peer closed it on shutdown.
+    Goodbye,
+    /// The other peer rejected this one afterwards.
+    Refused(RejectReason),
+    /// Nothing was received for too long, or the other peer no longer knows the connection.
+    Lost,
+}
+
+/// The state machine of all links.
+#[derive(Debug)]
+pub(super) struct LinkMachine {
+    own: Hello,
+    rng: Rng,
+    peers: BTreeMap<PeerId, LinkedPeer>,
+    targets: BTreeMap<SocketAddr, DialTarget>,
+    /// The peer of each accepted connection that has not ended.
+    accepted: BTreeMap<ConnectionToken, PeerId>,
+    /// New connections that wait for the ping result of an older one.
+    waiting: BTreeMap<ConnectionToken, NewConnection>,
+    refusals: Refusals,
+    counts: LinkCounts,
+    outputs: VecDeque<Output>,
+    last_token: u64,
+    is_closed: bool,
+}
+
+/// A peer that is or was linked, with the messages that wait for it.
+#[derive(Debug)]
+struct LinkedPeer {
+    hello: Hello,
+    link: Option<(ConnectionToken, ConnectionSide)>,
+    since: Instant,
+    outbox: Outbox,
+    dropped: u64,
+}
+
+impl LinkMachine {
+    pub(super) fn new(own: Hello, rng: Rng) -> Self {
+        Self {
+            own,
+            rng,
+            peers: BTreeMap::new(),
+            targets: BTreeMap::new(),
+            accepted: BTreeMap::new(),
+            waiting: BTreeMap::new(),
+            refusals: Refusals::default(),
+            counts: LinkCounts::default(),
+            outputs: VecDeque::new(),
+            last_token: 0,
+            is_closed: false,
+        }
+    }
+
+    // Inputs of the shell.
+
+    /// Assigns a token to an incoming connection, before its hello.
+    pub(super) fn new_token(&mut self) -> ConnectionToken {
+        self.last_token += 1;
+        ConnectionToken(self.last_token)
+    }
+
+    /// Adds a message to an outbox. Returns the connection that carries it, if there is one.
+    pub(super) fn send(
+        &mut self,
+        to: &MessageTarget,
+        channel: Channel,
+        bytes: Bytes,
+        now: Instant,
+    ) -> Option<ConnectionToken> {
+        let counts = &mut self.counts.channels[channel as usize];
+        if bytes.len() > channel.bytes_max() {
+            counts.oversized += 1;
+            return None;
+        }
+        if self.is_closed || !Channel::ONE_WAY.contains(&channel) {
+            counts.dropped += 1;
+            return None;
+        }
+        let (id, address) = match to {
+            MessageTarget::Peer(id) => {
+                let Some(peer) = self.peers.get(id) else {
+                    counts.dropped += 1;
+                    return None;
+                };
+                (Some(id.clone()), peer.hello.advertised.get())
+            }
+            MessageTarget::Address(address) => (self.peer_at(*address), *address),
+        };
+        let linked = match id.and_then(|id| self.peers.get_mut(&id)) {
+            Some(peer) => {
+                if peer.outbox.push_evicting_oldest(channel, bytes) {
+                    peer.dropped += 1;
+                    self.counts.channels[channel as usize].dropped += 1;
+                }
+                peer.link.map(|(token, _)| token)
+            }
+            None => {
+                let dropped = match self.get_or_insert_target(address, now) {
+                    Some(target) if target.is_own(now) => return None,
+                    Some(target) => target.outbox.push_evicting_oldest(channel, bytes),
+                    None => true,
+                };
+                self.counts.channels[channel as usize].dropped += u64::from(dropped);
+                None
+            }
+        };
+        if linked.is_none() {
+            self.keep_dialing(address, DIAL_TIME_AFTER_MESSAGE, now);
+            self.start_due_dials(now);
+        }
+        linked
+    }
+
+    /// Returns the next message for this connection; `Err` if it no longer carries messages.
+    pub(super) fn next_message(
+        &mut self,
+        token: ConnectionToken,
+        channel: Channel,
+    ) -> Result<Option<Bytes>, ConnectionRetiredError> {
+        let peer = self.accepted.get(&token).and_then(|id| self.peers.get_mut(id)).ok_or(ConnectionRetiredError)?;
+        if peer.link.is_some_and(|(link, _)| link == token) {
+            Ok(peer.outbox.pop(channel))
+        } else {
+            Err(ConnectionRetiredError)
+        }
+    }
+
+    /// Processes the hello of the other peer on a new connection.
+    pub(super) fn on_hello(&mut self, newcomer: NewConnection, now: Instant) {
+        if self.is_closed {
+            return;
+        }
+        if let Err(reason) = self.validate_hello(&newcomer) {
+            self.reject(&newcomer, reason, now);
+            return;
+        }
+        let Some(peer) = self.peers.get(&newcomer.hello.id) else {
+            if self.evict_lost_peer_if_full() {
+                self.accept(newcomer, now);
+            } else {
+                self.reject(&newcomer, RejectReason::Full, now);
+            }
+            return;
+        };
+        let Some((old, side)) = peer.link else {
+            self.accept(newcomer, now);
+            return;
+        };
+        let existing = ConnectionInfo { side, incarnation: peer.hello.incarnation };
+        let new = ConnectionInfo { side: newcomer.side, incarnation: newcomer.hello.incarnation };
+        match choose_connection(&self.own.id, &newcomer.hello.id, existing, new) {
+            ConnectionChoice::Replace => self.accept(newcomer, now),
+            ConnectionChoice::IfOldIsDead(_) => {
+                self.outputs.push_back(Output::Ping { old, newcomer: newcomer.token });
+                self.waiting.insert(newcomer.token, newcomer);
+            }
+        }
+    }
+
+    /// Processes the ping result of the connection `old`, for which `newcomer` waits.
+    pub(super) fn on_ping_result(
+        &mut self,
+        old: ConnectionToken,
+        newcomer: ConnectionToken,
+        answered: bool,
+        now: Instant,
+    ) {
+        let Some(newcomer) = self.waiting.remove(&newcomer) else { return };
+        // This peer may have learned its cluster id meanwhile.
+        if let Err(reason) = self.validate_hello(&newcomer) {
+            self.reject(&newcomer, reason, now);
+            return;
+        }
+        let link = self.peers.get(&newcomer.hello.id).and_then(|peer| peer.link.map(|link| (link, &peer.hello)));
+        match link {
+            Some(((link, _), hello)) if link == old && answered => {
+                match (hello.incarnation == newcomer.hello.incarnation, newcomer.side) {
+                    (true, ConnectionSide::Dialed) => self.accept_and_retire(&newcomer, now),
+                    (true, ConnectionSide::Accepted) => self.reject(&newcomer, RejectReason::Duplicate, now),
+                    (false, _) => self.reject(&newcomer, RejectReason::IdTaken, now),
+                }
+            }
+            Some(((link, _), _)) if link == old => self.accept(newcomer, now),
+            // The situation has changed meanwhile, so decide again.
+            _ => self.on_hello(newcomer, now),
+        }
+    }
+
+    /// Processes the end of a connection that was not accepted: there was no response, or one side rejected the other.
+    pub(super) fn on_connect_failed(&mut self, token: ConnectionToken, refused: Option<DialRefusal>, now: Instant) {
+        self.waiting.remove(&token);
+        if let Some(address) = self.dialed_address(token) {
+            if let Some(DialRefusal { reason, by_other, .. }) = refused {
+                self.record_refusal(reason, address, by_other, now);
+            }
+            self.on_dial_failed(address, refused, now);
+        }
+        self.start_due_dials(now);
+    }
+
+    /// Counts and reports a rejection before a hello could identify the other peer.
+    pub(super) fn record_refusal(&mut self, reason: RejectReason, address: SocketAddr, by_other: bool, now: Instant) {
+        if !self.is_closed && reason.is_fault() && self.refusals.record(reason, address, by_other, now) {
+            self.outputs.push_back(Output::Notify(LinkEvent::Refused { reason, address, by_other }));
+        }
+    }
+
+    /// Processes the end of an accepted connection.
+    pub(super) fn on_connection_closed(&mut self, token: ConnectionToken, cause: CloseCause, now: Instant) {
+        let Some(id) = self.accepted.remove(&token) else { return };
+        let Some(peer) = self.peers.get_mut(&id) else { return };
+        if peer.link.is_none_or(|(link, _)| link != token) {
+            return;
+        }
+        peer.link = None;
+        peer.since = now;
+        if self.is_closed {
+            return;
+        }
+        let (incarnation, address) = (peer.hello.incarnation, peer.hello.advertised.get());
+        let said_goodbye = cause == CloseCause::Goodbye;
+        if said_goodbye {
+            self.counts.drop_messages(&mut peer.outbox, &mut peer.dropped);
+        } else {
+            self.counts.losses += 1;
+        }
+        self.outputs.push_back(Output::Notify(LinkEvent::Lost { peer: id.clone(), incarnation, said_goodbye }));
+        if let CloseCause::Refused(reason) = cause {
+            self.record_refusal(reason, address, true, now);
+        }
+        if let Some(target) = self.get_or_insert_target(address, now) {
+            target.peer = Some(id);
+            target.failures = 0;
+            target.reports_failure = !said_goodbye;
+            target.not_before = match cause {
+                CloseCause::Goodbye => now + PAUSE_AFTER_GOODBYE,
+                CloseCause::Refused(_) => now + BACKOFF_FIRST,
+                CloseCause::Lost => now,
+            };
+        }
+        self.keep_dialing(address, DIAL_TIME_AFTER_LOSS, now);
+        self.start_due_dials(now);
+    }
+
+    /// Dials all addresses that are due.
+    pub(super) fn on_deadline(&mut self, now: Instant) {
+        self.start_due_dials(now);
+    }
+
+    /// Closes the link to a peer and forgets the peer.
+    pub(super) fn forget(&mut self, id: &PeerId) {
+        self.remove_peer(id, None);
+    }
+
+    /// Stops the state machine, because the shell closes all connections: from now on, it dials and accepts no peers
+    /// and reports no events.
+    pub(super) fn close(&mut self) {
+        self.is_closed = true;
+        self.outputs.clear();
+    }
+
+    /// Sets the id of this cluster, and closes the links to peers of other clusters, which were accepted before the id
+    /// was known.
+    pub(super) fn set_cluster_id(&mut self, cluster_id: ClusterId, now: Instant) {
+        self.own.cluster_id = Some(cluster_id);
+        let is_foreign = |peer: &LinkedPeer| peer.hello.cluster_id.is_some_and(|other_id| other_id != cluster_id);
+        let linked = self.peers.iter().filter(|(_, peer)| peer.link.is_some() && is_foreign(peer));
+        let foreign: Vec<_> = linked.map(|(id, peer)| (id.clone(), peer.hello.advertised.get())).collect();
+        for (id, address) in foreign {
+            self.remove_peer(&id, Some(RejectReason::OtherCluster));
+            self.record_refusal(RejectReason::OtherCluster, address, false, now);
+        }
+    }
+
+    // Queries of the shell.
+
+    /// Returns the next output.
+    pub(super) fn poll_output(&mut self) -> Option<Output> {
+        self.outputs.pop_front()
+    }
+
+    /// Returns whether the state machine was stopped.
+    pub(super) fn is_closed(&self) -> bool {
+        self.is_closed
+    }
+
+    /// Returns the time when [`LinkMachine::on_deadline`] is due.
+    pub(super) fn next_deadline(&self, now: Instant) -> Option<Instant> {
+        if self.is_closed {
+            return None;
+        }
+        let waiting = self.targets.values().filter(|target| self.needs_dial(target, now));
+        waiting.map(|target| target.not_before).min().map(|due| due.max(self.next_dial_slot(now)))
+    }
+
+    /// Returns the hello of this peer.
+    pub(super) fn own_hello(&self) -> &Hello {
+        &self.own
+    }
+
+    /// Returns the peer of an accepted connection, and the address at which it can be dialed.
+    pub(super) fn peer_of_connection(&self, token: ConnectionToken) -> Option<(PeerId, SocketAddr)> {
+        let id = self.accepted.get(&token)?;
+        self.peers.get(id).map(|peer| (id.clone(), peer.hello.advertised.get()))
+    }
+
+    /// Returns the connection to a peer.
+    pub(super) fn connection_to(&self, id: &PeerId) -> Option<ConnectionToken> {
+        self.peers.get(id)?.link.map(|(token, _)| token)
+    }
+
+    /// Returns the counters, so that the shell can add to them.
+    pub(super) fn counts_mut(&mut self) -> &mut LinkCounts {
+        &mut self.counts
+    }
+
+    /// Returns the state of all links. `measure` adds the values that only the shell can measure.
+    pub(super) fn snapshot(&self, now: Instant, measure: impl Fn(ConnectionToken, &mut PeerLink)) -> LinksSnapshot {
+        let describe = |(id, peer): (&PeerId, &LinkedPeer)| {
+            let address = peer.hello.advertised.get();
+            let is_dialing = || self.targets.get(&address).is_some_and(|target| target.dialing.is_some());
+            let mut link = PeerLink {
+                id: id.clone(),
+                region: peer.hello.region.clone(),
+                address,
+                incarnation: peer.hello.incarnation,
+                software: peer.hello.software.as_str().to_owned(),
+                state: match peer.link {
+                    Some(_) => LinkState::Up,
+                    None if is_dialing() => LinkState::Dialing,
+                    None => LinkState::Lost,
+                },
+                since: peer.since,
+                dropped: peer.dropped,
+                rtt: None,
+                bytes_sent: 0,
+                bytes_received: 0,
+                datagrams_received: 0,
+            };
+            if let Some((token, _)) = peer.link {
+                measure(token, &mut link);
+            }
+            link
+        };
+        LinksSnapshot {
+            peers: self.peers.iter().map(describe).collect(),
+            refusals: self.refusals.recent(now).collect(),
+            counts: LinkCounts { refusals: self.refusals.totals(), ..self.counts },
+            cluster_id: self.own.cluster_id,
+        }
+    }
+
+    // Decisions.
+
+    fn validate_hello(&self, newcomer: &NewConnection) -> Result<(), RejectReason> {
+        let hello = &newcomer.hello;
+        if hello.cluster != self.own.cluster {
+            return Err(RejectReason::WrongCluster);
+        }
+        if !newcomer.is_named {
+            return Err(RejectReason::WrongId);
+        }
+        if hello.id == self.own.id {
+            let itself = hello.incarnation == self.own.incarnation;
+            return Err(if itself { RejectReason::Itself } else { RejectReason::IdTaken });
+        }
+        match (hello.cluster_id, self.own.cluster_id) {
+            (Some(peer_cluster), Some(own_cluster)) if peer_cluster != own_cluster => Err(RejectReason::OtherCluster),
+            _ => Ok(()),
+        }
+    }
+
+    fn accept(&mut self, newcomer: NewConnection, now: Instant) {
+        let NewConnection { token, side, hello, .. } = newcomer;
+        let id = hello.id.clone();
+        let (incarnation, region, address) = (hello.incarnation, hello.region.clone(), hello.advertised.get());
+        let before = self.peers.get(&id).map(|peer| (peer.link, peer.hello.incarnation));
+
+        // A new incarnation replaces a linked one: first report the loss of the old one.
+        let replaced = before.and_then(|(link, _)| link);
+        let same_run = before.is_some_and(|(_, last_incarnation)| last_incarnation == incarnation);
+        if let Some((old, _)) = replaced {
+            self.outputs.push_back(Output::Retire { token: old });
+            if let Some((_, incarnation)) = before.filter(|_| !same_run) {
+                self.counts.losses += 1;
+                let lost = LinkEvent::Lost { peer: id.clone(), incarnation, said_goodbye: false };
+                self.outputs.push_back(Output::Notify(lost));
+            }
+        }
+
+        let peer = self.peers.entry(id.clone()).or_insert_with(|| LinkedPeer {
+            hello: hello.clone(),
+            link: None,
+            since: now,
+            outbox: Outbox::default(),
+            dropped: 0,
+        });
+        peer.hello = hello;
+        peer.link = Some((token, side));
+        self.accepted.insert(token, id.clone());
+        self.outputs.push_back(Output::Accept { token });
+        if !(replaced.is_some() && same_run) {
+            self.peers.get_mut(&id).expect("it was put there").since = now;
+            self.counts.ups += 1;
+            self.outputs.push_back(Output::Notify(LinkEvent::Up { peer: id.clone(), incarnation, region, address }));
+        }
+
+        let dialed = self.dialed_address(token);
+        if let Some(target) = dialed.and_then(|address| self.targets.get_mut(&address)) {
+            target.dialing = None;
+        }
+        let _ = self.get_or_insert_target(address, now);
+        for address in dialed.into_iter().chain([address]) {
+            if let Some(target) = self.targets.get_mut(&address) {
+                target.failures = 0;
+                target.reports_failure = false;
+                target.not_before = now;
+                target.own_until = None;
+            }
+            self.assign_address_and_messages(address, &id);
+        }
+        self.start_due_dials(now);
+    }
+
+    /// Accepts a dialed connection and retires it at once, because another connection stays. The other peer may have
+    /// sent messages on it before it made the same decision, so they are read before the connection is closed.
+    fn accept_and_retire(&mut self, newcomer: &NewConnection, now: Instant) {
+        self.accepted.insert(newcomer.token, newcomer.hello.id.clone());
+        self.outputs.push_back(Output::Accept { token: newcomer.token });
+        self.outputs.push_back(Output::Retire { token: newcomer.token });
+        if let Some(address) = self.dialed_address(newcomer.token) {
+            let peer = Some(newcomer.hello.id.clone());
+            self.on_dial_failed(
+                address,
+                Some(DialRefusal { reason: RejectReason::Duplicate, by_other: false, peer }),
+                now,
+            );
+        }
+        self.start_due_dials(now);
+    }
+
+    fn reject(&mut self, newcomer: &NewConnection, reason: RejectReason, now: Instant) {
+        self.outputs.push_back(Output::Reject { token: newcomer.token, reason });
+        self.record_refusal(reason, newcomer.remote, false, now);
+        if let Some(address) = self.dialed_address(newcomer.token) {
+            let peer = Some(newcomer.hello.id.clone());
+            self.on_dial_failed(address, Some(DialRefusal { reason, by_other: false, peer }), now);
+        }
+        self.start_due_dials(now);
+    }
+
+    /// Removes a peer and its addresses, and closes the link to it.
+    fn remove_peer(&mut self, id: &PeerId, reason: Option<RejectReason>) {
+        if let Some(LinkedPeer { link: Some((token, _)), hello, .. }) = self.peers.remove(id) {
+            self.outputs.push_back(Output::Close { token, reason });
+            if !self.is_closed {
+                let closed = LinkEvent::Closed { peer: id.clone(), incarnation: hello.incarnation };
+                self.outputs.push_back(Output::Notify(closed));
+            }
+        }
+        self.targets.retain(|_, target| target.peer.as_ref() != Some(id) || target.dialing.is_some());
+    }
+
+    /// Removes the peer that has been lost for longest, if the table is full. Returns false if all peers are linked.
+    fn evict_lost_peer_if_full(&mut self) -> bool {
+        if self.peers.len() < PEERS_MAX {
+            return true;
+        }
+        let lost = self.peers.iter().filter(|(_, peer)| peer.link.is_none());
+        let Some(id) = lost.min_by_key(|(_, peer)| peer.since).map(|(id, _)| id.clone()) else { return false };
+        self.forget(&id);
+        true
+    }
+}
+
+/// The error for a connection that no longer carries messages.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) struct ConnectionRetiredError;
+
+impl LinkCounts {
+    fn drop_messages(&mut self, outbox: &mut Outbox, dropped: &mut u64) {
+        for (channel, _) in outbox.drain() {
+            self.channels[channel as usize].dropped += 1;
+            *dropped += 1;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

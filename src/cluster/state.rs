@@ -1,0 +1,168 @@
+//! Everything that a peer knows about its cluster, as one snapshot. Each field has one writer, and all parts read it.
+//!
+//! The state of the nodes is not here but in the [`ViewCell`](crate::view::ViewCell), because workers read it for each
+//! request without a lock.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Instant;
+
+use tokio::sync::watch;
+
+use crate::catalog::{AppliedCatalog, Discovered};
+use crate::election::{CommittedValue, ElectionStatus};
+use crate::gossip::{ContainerReport, ElectionReport, PeerRow, PeerSpeeds, ReportedContainers, lost_peers};
+use crate::model::{Catalog, Electors, Member, Members, Node, NodeKey, NodeSpeed, PeerId};
+use crate::sys;
+
+/// A snapshot of what a peer knows about its cluster.
+#[derive(Clone, Debug)]
+pub struct State {
+    /// The living peers, including this one.
+    pub members: Arc<Members>,
+    /// All other known peers, including dead ones. A new heartbeat alone wakes no part.
+    pub peers: Arc<Vec<PeerRow>>,
+    /// The first electors of a new cluster, once they are known.
+    pub founders: Option<Electors>,
+    /// Text for users that says what is missing for the list of the first electors.
+    pub founding: Option<String>,
+    /// The leader and the electors.
+    pub election: Arc<ElectionStatus>,
+    /// The last value that the cluster has committed, not decoded yet.
+    pub committed: Option<CommittedValue>,
+    /// The catalog that this peer applies, with the discovered parts.
+    pub applied: Arc<AppliedCatalog>,
+    /// The parts that sources add to the catalog.
+    pub discovered: Arc<Discovered>,
+    /// The applied catalog without the discovered parts.
+    agreed: Arc<Catalog>,
+    /// True once every node that this peer observes was checked.
+    pub is_checked: bool,
+    /// The report of this peer to the others.
+    pub report: OwnReport,
+    /// Speed test results of the other peers.
+    pub speeds: Arc<PeerSpeeds>,
+    /// Reports of the other peers about the containers of nodes.
+    pub containers: Arc<ReportedContainers>,
+}
+
+/// The report of this peer, which gossip publishes together with the votes and the load in the view.
+#[derive(Clone, Debug, Default)]
+pub struct OwnReport {
+    /// The part of this peer in elections; `None` until the elector has read its ballot.
+    pub election: Option<ElectionReport>,
+    /// The newest speed test result for each node, by [`NodeKey::of_placement`].
+    pub speeds: Arc<BTreeMap<NodeKey, NodeSpeed>>,
+    /// The containers of nodes that this peer can or cannot locate.
+    pub containers: Arc<ContainerReport>,
+    /// True if this peer restarts, or is about to.
+    pub is_restarting: bool,
+    /// True if this peer shuts down.
+    pub is_leaving: bool,
+}
+
+impl State {
+    /// Applies a catalog, and adds the discovered parts to it.
+    pub(crate) fn apply_catalog(&mut self, applied: AppliedCatalog) {
+        self.agreed = Arc::clone(&applied.catalog);
+        let whole = self.discovered.add_to(&self.agreed, applied.managed());
+        let whole = whole.map_or_else(|| Arc::clone(&self.agreed), Arc::new);
+        // Most revisions change only alerts or plans, and the other parts then have nothing to do.
+        let catalog = if whole == self.applied.catalog { Arc::clone(&self.applied.catalog) } else { whole };
+        self.applied = Arc::new(AppliedCatalog { catalog, ..applied });
+    }
+
+    /// Replaces the discovered parts of the catalog. Returns true if they have changed.
+    pub fn set_discovered(&mut self, discovered: Discovered) -> bool {
+        let has_changed = discovered != *self.discovered;
+        if has_changed {
+            self.discovered = Arc::new(discovered);
+            self.apply_catalog(AppliedCatalog { catalog: Arc::clone(&self.agreed), ..(*self.applied).clone() });
+        }
+        has_changed
+    }
+
+    /// Returns the leader, if one is known.
+    pub fn leader(&self) -> Option<&PeerId> {
+        self.election.leader(&self.members.own().id)
+    }
+
+    /// Returns the peers that are gone without a shutdown.
+    pub fn lost_peers(&self, now: Instant) -> BTreeSet<PeerId> {
+        lost_peers(&self.peers, self.election.electors.as_ref(), &self.members.own().id, now)
+    }
+
+    /// Returns true if this peer has not applied the newest committed catalog, and would decide by outdated data.
+    pub fn lags(&self) -> bool {
+        self.election.committed > self.applied.revision()
+    }
+
+    /// Returns the newest speed test result for a node, with the peer that measured it. Results from before the node
+    /// moved to another server or address are ignored.
+    pub fn speed_of(&self, node: &Node) -> Option<(&PeerId, NodeSpeed)> {
+        if self.report.speeds.is_empty() && self.speeds.is_empty() {
+            return None;
+        }
+        let key = NodeKey::of_placement(&node.id, &node.address, node.server.as_ref());
+        let own = self.report.speeds.get(&key).map(|speed| (&self.members.own().id, *speed));
+        own.into_iter().chain(self.speeds.of(key)).max_by_key(|(_, speed)| speed.at_s)
+    }
+}
+
+/// The cell with the current [`State`]. All clones share it.
+#[derive(Clone, Debug)]
+pub struct StateCell(watch::Sender<Arc<State>>);
+
+impl StateCell {
+    /// Creates the state of a peer that knows no other one yet.
+    pub fn new(own: Member, applied: AppliedCatalog) -> Self {
+        Self(watch::Sender::new(Arc::new(State {
+            members: Arc::new(Members::alone(own)),
+            peers: Arc::default(),
+            founders: None,
+            founding: None,
+            election: Arc::new(ElectionStatus::new(sys::now())),
+            committed: None,
+            agreed: Arc::clone(&applied.catalog),
+            applied: Arc::new(applied),
+            discovered: Arc::default(),
+            is_checked: false,
+            report: OwnReport::default(),
+            speeds: Arc::default(),
+            containers: Arc::default(),
+        })))
+    }
+
+    /// Returns the current state.
+    pub fn load(&self) -> Arc<State> {
+        Arc::clone(&self.0.borrow())
+    }
+
+    /// Returns a channel that always has the current state.
+    pub fn subscribe(&self) -> watch::Receiver<Arc<State>> {
+        self.0.subscribe()
+    }
+
+    /// Changes the state, and wakes all parts.
+    pub fn update(&self, change: impl FnOnce(&mut State)) {
+        self.0.send_modify(|state| change(Arc::make_mut(state)));
+    }
+
+    /// Changes the state, and wakes all parts only if the function `change` returns true.
+    pub fn update_and_wake_if(&self, change: impl FnOnce(&mut State) -> bool) {
+        self.0.send_if_modified(|state| change(Arc::make_mut(state)));
+    }
+
+    /// Wakes all parts for a change beside the state, such as a new catalog in the view.
+    pub fn wake_parts(&self) {
+        self.0.send_modify(|_| ());
+    }
+
+    /// Waits until a condition holds, and returns the state then.
+    pub async fn wait_for(&self, holds: impl Fn(&State) -> bool) -> Arc<State> {
+        let mut states = self.subscribe();
+        // This cannot fail, because `self` has the sender.
+        let found = states.wait_for(|state| holds(state)).await.map(|state| Arc::clone(&state));
+        found.unwrap_or_else(|_| self.load())
+    }
+}

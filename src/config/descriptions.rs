@@ -1,0 +1,15 @@
+//! Descriptions of all sections and keys of the settings file, for hints and for the reference.
+
+use std::sync::LazyLock;
+
+use super::optional_parts::OptionalParts;
+use super::sections::FileSections;
+use super::sources::MachineDefaults;
+use crate::settings::{SectionDescription, describe};
+
+/// Returns the description of all sections and keys.
+pub(super) fn descriptions() -> &'static [SectionDescription] {
+    static SECTIONS: LazyLock<Vec<SectionDescription>> =
+        LazyLock::new(|| describe(|s| FileSections::read(s, &MachineDefaults::default(), OptionalParts::default())));
+    &SECTIONS
+}

@@ -1,0 +1,256 @@
+//! The floating addresses in the kernel of this machine: their interfaces, and the frames about them. All functions
+//! block.
+
+use std::io::{self, Read};
+use std::net::IpAddr;
+use std::os::fd::AsRawFd;
+use std::time::Duration;
+
+use nix::ifaddrs::getifaddrs;
+use nix::libc::ARPHRD_ETHER;
+use nix::net::if_::InterfaceFlags;
+use nix::sys::socket::{LinkAddr, bind};
+use rustix::thread::{CapabilitySet, capabilities};
+use socket2::{Domain, Protocol, Socket, Type};
+
+use super::claim::{HardwareAddress, Priority};
+use super::frame::{self, FrameSighting};
+use super::netlink::{self, InterfaceAddress};
+use super::obstacle::HoldError;
+use super::settings::FloatingAddress;
+use crate::sys;
+
+/// Time after which the kernel removes an address that is not renewed.
+pub(super) const LIFETIME: Duration = Duration::from_secs(2);
+/// Maximum number of frames about one address that are read at a time.
+const FRAMES_MAX: usize = 256;
+
+/// The error for a process that may not use floating addresses.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "[[address]] needs {0}. Under systemd, copy /usr/share/doc/evenkeel/examples/addresses.conf to \
+     /etc/systemd/system/evenkeel.service.d/, and run `systemctl daemon-reload; systemctl restart evenkeel`. A \
+     container needs the network of its host, and --cap-add NET_ADMIN"
+)]
+pub struct PermissionError(&'static str);
+
+/// Checks that this process may set and announce these addresses.
+pub fn check_permissions(addresses: &[FloatingAddress]) -> Result<(), PermissionError> {
+    if addresses.is_empty() {
+        return Ok(());
+    }
+    if !capabilities(None).is_ok_and(|sets| sets.effective.contains(CapabilitySet::NET_ADMIN)) {
+        return Err(PermissionError("the capability CAP_NET_ADMIN"));
+    }
+    netlink::open().map_err(|_| PermissionError("sockets of the family AF_NETLINK"))?;
+    if addresses.iter().any(|address| address.command.is_none()) {
+        let socket = Socket::new(Domain::PACKET, Type::RAW, None);
+        socket.map_err(|_| PermissionError("the capability CAP_NET_RAW, and sockets of the family AF_PACKET"))?;
+    }
+    Ok(())
+}
+
+/// An operation on one address.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum KernelOperation {
+    /// Adds the address to its interface, or renews it.
+    Set,
+    Remove,
+    /// Asks whether another machine has the address.
+    Probe,
+    Announce(Priority),
+}
+
+/// A fact about one address.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(super) enum KernelObservation {
+    /// The interface works. `has_address`: this process or an earlier one has set the address there.
+    Interface { hardware: Option<HardwareAddress>, has_address: bool },
+    /// There is no interface that could get the address.
+    NoInterface(HoldError),
+    /// The address could not be set.
+    Failed(HoldError),
+    /// Another machine has the address.
+    Frame(FrameSighting),
+}
+
+/// The floating addresses of this machine, in the order of the settings.
+#[derive(Debug)]
+pub(super) struct Kernel(Vec<KernelAddress>);
+
+#[derive(Debug)]
+struct KernelAddress {
+    settings: FloatingAddress,
+    /// The last interface that worked.
+    interface: Option<Interface>,
+}
+
+#[derive(Debug)]
+struct Interface {
+    index: u32,
+    /// The hardware address, and the socket for frames; `None`: a command routes the address.
+    ethernet: Option<(HardwareAddress, Socket)>,
+}
+
+/// A network interface as the kernel lists it.
+struct ListedInterface {
+    index: u32,
+    name: String,
+    flags: InterfaceFlags,
+    link: Option<LinkAddr>,
+}
+
+impl Kernel {
+    pub(super) fn new(addresses: &[FloatingAddress]) -> Self {
+        Self(addresses.iter().map(|settings| KernelAddress { settings: settings.clone(), interface: None }).collect())
+    }
+
+    /// Finds the interface of each address.
+    pub(super) fn inspect(&mut self) -> Vec<(IpAddr, KernelObservation)> {
+        let listed = list_interfaces().and_then(|interfaces| Ok((interfaces, netlink::list_addresses()?)));
+        // The lists are incomplete if they change while they are read. The last result stays valid then.
+        let Ok((interfaces, addresses)) = listed else { return Vec::new() };
+        let inspect = |of: &mut KernelAddress| {
+            (of.settings.ip(), of.inspect(&interfaces, &addresses).unwrap_or_else(KernelObservation::NoInterface))
+        };
+        self.0.iter_mut().map(inspect).collect()
+    }
+
+    /// Carries out operations, and then reads the frames that have arrived.
+    pub(super) fn apply(&mut self, operations: &[(IpAddr, KernelOperation)]) -> Vec<(IpAddr, KernelObservation)> {
+        let mut observed = Vec::new();
+        for KernelAddress { settings, interface } in &self.0 {
+            let (address, Some(interface)) = (settings.ip(), interface) else { continue };
+            for (_, operation) in operations.iter().filter(|(of, _)| *of == address) {
+                // An address that cannot be removed expires, and frames are repeated.
+                if let (Err(error), KernelOperation::Set) = (interface.apply(address, *operation), operation) {
+                    observed.push((address, KernelObservation::Failed(HoldError::Kernel(error.to_string()))));
+                }
+            }
+            observed
+                .extend(interface.read_frames(address).map(|sighting| (address, KernelObservation::Frame(sighting))));
+        }
+        observed
+    }
+
+    /// Removes these addresses. All later calls do nothing.
+    pub(super) fn close(&mut self, held: impl Iterator<Item = IpAddr>) {
+        self.apply(&held.map(|address| (address, KernelOperation::Remove)).collect::<Vec<_>>());
+        self.0.clear();
+    }
+}
+
+impl KernelAddress {
+    fn inspect(
+        &mut self,
+        all: &[ListedInterface],
+        addresses: &[InterfaceAddress],
+    ) -> Result<KernelObservation, HoldError> {
+        let ip = self.settings.ip();
+        let same = || addresses.iter().filter(|of| of.address.address() == ip);
+        if same().any(|of| of.lifetime > LIFETIME) {
+            return Err(HoldError::Configured);
+        }
+        let found = find_interface(&self.settings, all, addresses)?;
+        if !found.flags.contains(InterfaceFlags::IFF_UP | InterfaceFlags::IFF_RUNNING) {
+            return Err(HoldError::InterfaceDown(found.name.clone()));
+        }
+        let ethernet = self.settings.command.is_none().then(|| found.ethernet()).transpose()?;
+        let hardware = ethernet.map(|(hardware, _)| hardware);
+        if self.interface.as_ref().is_none_or(|known| (known.index, known.hardware()) != (found.index, hardware)) {
+            let ethernet = ethernet.map(|(hardware, link)| io::Result::Ok((hardware, open_frame_socket(ip, &link)?)));
+            let ethernet = ethernet.transpose().map_err(|error| HoldError::Kernel(error.to_string()))?;
+            self.interface = Some(Interface { index: found.index, ethernet });
+        }
+        Ok(KernelObservation::Interface { hardware, has_address: same().any(|of| of.interface == found.index) })
+    }
+}
+
+impl Interface {
+    fn hardware(&self) -> Option<HardwareAddress> {
+        self.ethernet.as_ref().map(|(hardware, _)| *hardware)
+    }
+
+    fn apply(&self, address: IpAddr, operation: KernelOperation) -> io::Result<()> {
+        match (operation, &self.ethernet) {
+            (KernelOperation::Set, _) => netlink::set_address(self.index, address, LIFETIME),
+            (KernelOperation::Remove, _) => netlink::remove_address(self.index, address),
+            (KernelOperation::Probe, Some((from, socket))) => socket.send(&frame::probe(*from, address)).map(drop),
+            (KernelOperation::Announce(priority), Some((from, socket))) => {
+                socket.send(&frame::announcement(*from, address, priority)).map(drop)
+            }
+            (KernelOperation::Probe | KernelOperation::Announce(_), None) => Ok(()),
+        }
+    }
+
+    fn read_frames(&self, address: IpAddr) -> impl Iterator<Item = FrameSighting> {
+        let read = move || {
+            let (mut socket, mut frame) = (&self.ethernet.as_ref()?.1, [0; 128]);
+            let length = socket.read(&mut frame).ok()?;
+            Some(frame::read_sighting(&frame[..length], address))
+        };
+        // Some switches send a broadcast back to its sender.
+        std::iter::from_fn(read).take(FRAMES_MAX).flatten().filter(|sighting| Some(sighting.from) != self.hardware())
+    }
+}
+
+impl ListedInterface {
+    /// Returns the hardware address, also in the form to which a socket can be bound.
+    fn ethernet(&self) -> Result<(HardwareAddress, LinkAddr), HoldError> {
+        let uses_arp =
+            |link: &LinkAddr| link.hatype() == ARPHRD_ETHER && !self.flags.contains(InterfaceFlags::IFF_NOARP);
+        let found = self.link.filter(uses_arp).and_then(|link| Some((HardwareAddress(link.addr()?), link)));
+        found.ok_or_else(|| HoldError::NoArp(self.name.clone()))
+    }
+}
+
+fn list_interfaces() -> io::Result<Vec<ListedInterface>> {
+    // Each interface has one entry for itself, which has no address if the interface has no hardware address.
+    let listed = getifaddrs()?.filter_map(|entry| {
+        let link = match &entry.address {
+            Some(address) => Some(*address.as_link_addr()?),
+            None => None,
+        };
+        let index = match link {
+            Some(link) => u32::try_from(link.ifindex()).ok()?,
+            None => nix::net::if_::if_nametoindex(entry.interface_name.as_str()).ok()?,
+        };
+        Some(ListedInterface { index, name: entry.interface_name, flags: entry.flags, link })
+    });
+    Ok(listed.collect())
+}
+
+/// Returns the interface in the settings, or else the one with the smallest network that fits the address.
+fn find_interface<'a>(
+    settings: &FloatingAddress,
+    all: &'a [ListedInterface],
+    addresses: &[InterfaceAddress],
+) -> Result<&'a ListedInterface, HoldError> {
+    if let Some(name) = &settings.interface {
+        return all
+            .iter()
+            .find(|interface| interface.name == *name)
+            .ok_or_else(|| HoldError::NoInterface(name.clone()));
+    }
+    let fits = |own: &&InterfaceAddress| {
+        own.lifetime > LIFETIME
+            && (settings.address.contains(own.address.address()) || own.address.contains(settings.ip()))
+    };
+    let candidates = addresses.iter().filter(fits).filter_map(|own| {
+        let interface = all.iter().find(|interface| interface.index == own.interface)?;
+        let is_usable = !interface.flags.contains(InterfaceFlags::IFF_LOOPBACK);
+        is_usable.then_some((own.address.contains(settings.ip()), own.address.prefix_bits(), interface))
+    });
+    let best = candidates.max_by_key(|(contains, prefix_bits, _)| (*contains, *prefix_bits));
+    best.map(|(.., interface)| interface).ok_or(HoldError::NoNetwork)
+}
+
+/// Opens a socket that sends frames through an interface, and receives those about the address.
+fn open_frame_socket(address: IpAddr, link: &LinkAddr) -> io::Result<Socket> {
+    let protocol = Protocol::from(i32::from(frame::ether_type(address).to_be()));
+    let socket = Socket::new(Domain::PACKET, Type::RAW, Some(protocol))?;
+    sys::keep_packets(&socket, frame::sighting_filter(address))?;
+    socket.set_nonblocking(true)?;
+    bind(socket.as_raw_fd(), link)?;
+    Ok(socket)
+}

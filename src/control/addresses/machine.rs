@@ -1,0 +1,209 @@
+//! Decides when this peer takes, hands over and releases its floating addresses. Pure.
+//!
+//! This file keeps the reports of the peers. `address.rs` has the states of one address.
+
+mod address;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use super::choice::LivingPeers;
+use super::claim::AddressReport;
+use super::kernel::{KernelObservation, KernelOperation};
+use super::obstacle::MoveError;
+use super::settings::FloatingAddress;
+use crate::model::bounds::PEERS_MAX;
+use crate::model::{CommandName, PeerId};
+use crate::problems::{Now, Problem};
+use address::{AddressMachine, Surroundings};
+
+/// Interval at which a peer sends its report to those that have one of its addresses.
+pub(super) const REPORT_INTERVAL: Duration = Duration::from_millis(200);
+/// Time without a report after which a peer counts as failed. It is longer than the interval of announcements.
+const SILENCE_MAX: Duration = Duration::from_millis(600);
+/// Time without a report after which a holder begins to announce its addresses. If only the link between two peers is
+/// cut, the other one sees this before it takes them.
+const LATE_AFTER: Duration = Duration::from_millis(300);
+/// Value of [`SILENCE_MAX`] for a restarting peer whose addresses are routed by a command. Without announcements, the
+/// others have no sign of life until its new process runs.
+const RESTART_SILENCE_MAX: Duration = Duration::from_secs(10);
+/// Time without a report after which a peer counts as gone for good.
+const FORGET_AFTER: Duration = Duration::from_secs(3_600);
+/// Time after its start in which a peer of a cluster only listens to the others.
+const START_WAIT: Duration = Duration::from_secs(2);
+
+/// The effects that a step of the machine requests.
+#[derive(Debug, Default)]
+pub(super) struct Effects {
+    pub(super) operations: Vec<(IpAddr, KernelOperation)>,
+    /// Commands that route addresses to this machine.
+    pub(super) commands: Vec<(IpAddr, CommandName)>,
+}
+
+/// The state of this peer, apart from its addresses.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum PeerPhase {
+    /// The peer accepts no connections yet. It keeps the addresses that an earlier process has left.
+    Starting,
+    Running,
+    /// Another process is about to take the place of this one.
+    Restarting,
+}
+
+/// The service that this peer gives to clients at an address.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Service {
+    /// The number of pools with a usable node; `None`: the peer accepts no clients at the address.
+    pub usable_pools: Option<u16>,
+    /// The number of connections that the listeners for the address have accepted so far.
+    pub connections: u64,
+}
+
+/// The steps that connections to this peer have to take, because addresses are handed over.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Vacating {
+    /// True if connections end after their current requests.
+    pub closes_connections: bool,
+    /// The addresses at which new connections have to wait for the next holder.
+    pub paused: Vec<IpAddr>,
+    /// The addresses that this peer has just released. The connections that are left have to be reset.
+    pub moved: Vec<IpAddr>,
+}
+
+/// All floating addresses of this peer.
+#[derive(Debug)]
+pub(super) struct PeerMachine {
+    own: PeerId,
+    addresses: Vec<AddressMachine>,
+    /// The last report of each peer with which this one shares an address, and its time.
+    peers: BTreeMap<PeerId, (AddressReport, Instant)>,
+    phase: PeerPhase,
+    takes_from: Instant,
+}
+
+impl PeerMachine {
+    /// Creates the machine of a peer that starts. `is_alone`: it has no cluster.
+    pub(super) fn new(own: PeerId, addresses: &[FloatingAddress], is_alone: bool, now: Instant) -> Self {
+        let addresses = addresses.iter().cloned().map(AddressMachine::new).collect();
+        let takes_from = if is_alone { now } else { now + START_WAIT };
+        Self { own, addresses, peers: BTreeMap::new(), phase: PeerPhase::Starting, takes_from }
+    }
+
+    /// Returns the report of this peer.
+    pub(super) fn report(&self) -> AddressReport {
+        let claims = self.addresses.iter().map(AddressMachine::claim).collect();
+        AddressReport { is_restarting: self.phase == PeerPhase::Restarting, claims }
+    }
+
+    /// Returns the peers with which this one shares an address, living or not.
+    pub(super) fn sharing_peers(&self) -> impl Iterator<Item = &PeerId> {
+        self.peers.keys()
+    }
+
+    /// Stores the report of another peer. Returns true if it has changed.
+    pub(super) fn on_report(&mut self, peer: PeerId, mut report: AddressReport, now: Instant) -> bool {
+        report.claims.retain(|claim| self.addresses.iter().any(|own| own.ip() == claim.address));
+        let is_new = self.peers.remove(&peer).is_none_or(|(before, _)| before != report);
+        if !report.claims.is_empty() && self.peers.len() < PEERS_MAX {
+            self.peers.insert(peer, (report, now));
+        }
+        is_new
+    }
+
+    /// Takes in a fact about an address from the kernel.
+    pub(super) fn on_observation(&mut self, address: IpAddr, observation: KernelObservation, now: Now) {
+        // The kernel of a peer that was killed or is frozen goes on answering until the address expires.
+        if let KernelObservation::Frame(sighting) = &observation
+            && sighting.priority.is_none()
+            && self.peers.values().any(|(report, _)| report.claims.iter().any(|of| of.hardware == Some(sighting.from)))
+        {
+            return;
+        }
+        if let Some(machine) = self.addresses.iter_mut().find(|machine| machine.ip() == address) {
+            machine.on_observation(observation, now);
+        }
+    }
+
+    /// Takes in the result of the command that routes an address to this machine.
+    pub(super) fn on_routed(&mut self, address: IpAddr, result: Result<(), String>, now: Instant) {
+        if let Some(machine) = self.addresses.iter_mut().find(|machine| machine.ip() == address) {
+            machine.on_routed(result, now);
+        }
+    }
+
+    /// Begins to hand over an address for an operator, and returns its next holder.
+    pub(super) fn begin_move(
+        &mut self,
+        address: IpAddr,
+        to: Option<&PeerId>,
+        now: Instant,
+    ) -> Result<PeerId, MoveError> {
+        let own = self.report();
+        let machine = self.addresses.iter_mut().find(|machine| machine.ip() == address).ok_or(MoveError::NotHeld)?;
+        if self.phase != PeerPhase::Running {
+            return Err(MoveError::Busy);
+        }
+        machine.begin_move(&living_peers((&self.own, &own), &self.peers, |_| SILENCE_MAX, now), to, now)
+    }
+
+    /// Does the work that is due. The function `service` describes this peer at an address.
+    pub(super) fn advance(&mut self, phase: PeerPhase, service: impl Fn(IpAddr) -> Service, now: Now) -> Effects {
+        self.phase = phase;
+        self.peers.retain(|_, (_, at)| now.at < *at + FORGET_AFTER);
+        for machine in &mut self.addresses {
+            machine.set_service(service(machine.ip()));
+        }
+        let mut effects = Effects::default();
+        for index in 0..self.addresses.len() {
+            // The decision about one address depends on those about the others.
+            let (own, machine) = (self.report(), &mut self.addresses[index]);
+            let waits_for_restarts = machine.has_command();
+            let silence_max = |report: &AddressReport| match report.is_restarting && waits_for_restarts {
+                true => RESTART_SILENCE_MAX,
+                false => SILENCE_MAX,
+            };
+            let mut sharing = self.peers.values().filter(|(report, _)| report.claim(machine.ip()).is_some()).peekable();
+            let surroundings = Surroundings {
+                is_heard: sharing.peek().is_some() && sharing.all(|(_, at)| now.at < *at + LATE_AFTER),
+                peers: living_peers((&self.own, &own), &self.peers, silence_max, now.at),
+                is_starting: now.at < self.takes_from,
+                may_hand_over: phase == PeerPhase::Running,
+                now,
+            };
+            machine.advance(&surroundings, &mut effects);
+        }
+        effects
+    }
+
+    /// Returns the steps that the handovers in progress need from the listeners.
+    pub(super) fn vacating(&self, now: Instant) -> Vacating {
+        Vacating {
+            closes_connections: self.addresses.iter().any(AddressMachine::is_handing_over),
+            paused: self.addresses.iter().filter(|of| of.is_paused(now)).map(AddressMachine::ip).collect(),
+            moved: self.addresses.iter().filter(|of| of.is_released()).map(AddressMachine::ip).collect(),
+        }
+    }
+
+    /// Returns true if this peer holds an address that another one could take, or has just released one.
+    pub(super) fn can_hand_over(&self) -> bool {
+        self.addresses.iter().any(|of| of.has_successor() || of.is_released())
+    }
+
+    /// Returns the faults that concern the addresses of this peer.
+    pub(super) fn problems(&self, now: Instant) -> Vec<Problem> {
+        self.addresses.iter().flat_map(|machine| machine.problems(now)).collect()
+    }
+}
+
+fn living_peers<'a>(
+    own: (&'a PeerId, &'a AddressReport),
+    others: &'a BTreeMap<PeerId, (AddressReport, Instant)>,
+    silence_max: impl Fn(&AddressReport) -> Duration,
+    now: Instant,
+) -> LivingPeers<'a> {
+    let living = others.iter().filter(|(_, (report, at))| now < *at + silence_max(report));
+    LivingPeers { own: own.0, reports: living.map(|(peer, (report, _))| (peer, report)).chain([own]).collect() }
+}

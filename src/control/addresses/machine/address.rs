@@ -1,0 +1,427 @@
+//! The states of one floating address at this peer.
+//!
+//! ```text
+//! standby --nobody holds it--> probing --no answer--> held --another peer can do better--> handover
+//!    |  ^                                              ^ |                                    |
+//!    |  +------ a holder with a higher priority -------|-+------------------------------------+
+//!    +------------------- its holder offers it --------+
+//! ```
+//!
+//! A handover ends like any conflict: the next holder takes the address with a higher term, and this one releases it.
+
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use super::{Effects, SILENCE_MAX, Service};
+use crate::addresses::choice::LivingPeers;
+use crate::addresses::claim::{Claim, Handover, HardwareAddress, Holding, MoveCause, Priority};
+use crate::addresses::frame::FrameSighting;
+use crate::addresses::kernel::{KernelObservation, KernelOperation, LIFETIME};
+use crate::addresses::obstacle::{self, HoldError, MoveError};
+use crate::addresses::settings::FloatingAddress;
+use crate::model::PeerId;
+use crate::problems::{Now, Problem};
+
+/// Interval at which a holder renews the address, and announces it if that is needed.
+const RENEWAL_INTERVAL: Duration = Duration::from_millis(450);
+/// Time for which a new holder announces the address: until the kernel of a failed holder has removed it.
+const ANNOUNCE_FOR: Duration = Duration::from_secs(3);
+/// Number of probes before a peer takes an address, and the time for the answer to each.
+const PROBES: u8 = 2;
+const PROBE_INTERVAL: Duration = Duration::from_millis(90);
+/// Time after which a peer takes an address although another one should, because they disagree about who is alive.
+const TAKER_WAIT_MAX: Duration = Duration::from_secs(1);
+/// Time after which an address without a holder is a problem.
+const FREE_MAX: Duration = Duration::from_secs(3);
+/// Time after the answer of a machine that is no peer until the next probe.
+const STRANGER_PAUSE: Duration = Duration::from_secs(1);
+/// Time for which a failure or the answer of such a machine counts as an obstacle.
+const OBSTACLE_FOR: Duration = Duration::from_secs(5);
+/// Time for which another peer has to be the better holder. Peers notice a change of nodes at different times.
+const BETTER_FOR: Duration = Duration::from_secs(2);
+/// First step of a handover: time in which clients close the connections that they keep between requests.
+const CLOSE_FOR: Duration = Duration::from_secs(1);
+/// Second step: time in which new connections wait, and active requests finish.
+const PAUSE_FOR: Duration = Duration::from_secs(1);
+/// Third step: time in which the next holder has to take the address.
+const OFFER_FOR: Duration = Duration::from_secs(1);
+/// Time for which a released address stays on the interface, so that the resets of its connections can leave.
+const RESET_FOR: Duration = Duration::from_millis(90);
+
+/// Everything beside its own state on which the decision about an address depends.
+pub(super) struct Surroundings<'a> {
+    pub(super) peers: LivingPeers<'a>,
+    /// True if other peers have the address, and the reports of all of them are recent.
+    pub(super) is_heard: bool,
+    /// True while this peer may not have heard all living peers yet.
+    pub(super) is_starting: bool,
+    pub(super) may_hand_over: bool,
+    pub(super) now: Now,
+}
+
+/// One floating address at this peer.
+#[derive(Debug)]
+pub(super) struct AddressMachine {
+    settings: FloatingAddress,
+    service: Service,
+    /// The hardware address of the interface, or the reason why none works; `None`: that is not known yet.
+    interface: Option<Result<Option<HardwareAddress>, HoldError>>,
+    /// The last failure to set or route the address.
+    failure: Option<(HoldError, Instant)>,
+    /// The last machine that has the address and is no peer.
+    stranger: Option<(HardwareAddress, Instant)>,
+    /// The last announcement of another peer.
+    announced: Option<(Priority, Instant)>,
+    term: u32,
+    /// True while the command runs, also if the address was lost meanwhile.
+    is_routing: bool,
+    /// The time at which this peer has released the address, until it is removed from the interface.
+    released: Option<Instant>,
+    stage: Stage,
+}
+
+#[derive(Debug)]
+enum Stage {
+    /// This peer has just started, and has not heard of a holder yet.
+    Listening,
+    /// Another peer holds the address.
+    Standby,
+    /// No peer holds the address.
+    Free {
+        since: Instant,
+        probes: u8,
+        probed: Instant,
+    },
+    Held(Held),
+}
+
+#[derive(Debug)]
+struct Held {
+    since_ms: u64,
+    cause: MoveCause,
+    renewed: Option<Instant>,
+    announced: Option<Instant>,
+    announces_until: Instant,
+    /// True if the network may send the clients to another machine, so that this one has to claim them.
+    is_contested: bool,
+    /// The time since which another peer is the better holder.
+    better_since: Option<Instant>,
+    /// True once clients are known to arrive here: the command has succeeded, or one has connected since a takeover.
+    is_confirmed: bool,
+    /// The last failure to route a confirmed address again. Clients probably still arrive here.
+    reroute_failure: Option<(HoldError, Instant)>,
+    /// The time since which other peers know a later term.
+    behind_since: Option<Instant>,
+    /// The handover in progress, and the time at which its second step begins.
+    handover: Option<(Handover, Instant)>,
+    has_successor: bool,
+}
+
+impl Held {
+    fn new(cause: MoveCause, now: Now) -> Self {
+        Self {
+            since_ms: now.ms,
+            cause,
+            renewed: None,
+            announced: None,
+            announces_until: now.at,
+            is_contested: true,
+            better_since: None,
+            is_confirmed: false,
+            reroute_failure: None,
+            behind_since: None,
+            handover: None,
+            has_successor: false,
+        }
+    }
+
+    /// Continues with an address that an earlier process has left. If that one was killed, another peer may hold the
+    /// address by now, so this one listens before it announces anything.
+    fn inherit(now: Now) -> Self {
+        let announced = Some(now.at + RENEWAL_INTERVAL);
+        Self { is_contested: false, is_confirmed: true, announced, ..Self::new(MoveCause::Restart, now) }
+    }
+
+    fn begin_handover(&mut self, to: &PeerId, cause: MoveCause, now: Instant) {
+        let handover = Handover { to: to.clone(), cause, is_offered: false };
+        self.handover = Some((handover, now + CLOSE_FOR));
+    }
+}
+
+impl AddressMachine {
+    pub(super) fn new(settings: FloatingAddress) -> Self {
+        Self {
+            settings,
+            service: Service::default(),
+            interface: None,
+            failure: None,
+            stranger: None,
+            announced: None,
+            term: 0,
+            is_routing: false,
+            released: None,
+            stage: Stage::Listening,
+        }
+    }
+
+    pub(super) fn ip(&self) -> IpAddr {
+        self.settings.ip()
+    }
+
+    pub(super) fn has_command(&self) -> bool {
+        self.settings.command.is_some()
+    }
+
+    fn held(&self) -> Option<&Held> {
+        if let Stage::Held(held) = &self.stage { Some(held) } else { None }
+    }
+
+    pub(super) fn is_handing_over(&self) -> bool {
+        self.held().is_some_and(|held| held.handover.is_some())
+    }
+
+    /// Returns true if new connections wait for the next holder. A command takes too long for that.
+    pub(super) fn is_paused(&self, now: Instant) -> bool {
+        !self.has_command() && self.held().and_then(|held| held.handover.as_ref()).is_some_and(|(_, at)| now >= *at)
+    }
+
+    pub(super) fn is_released(&self) -> bool {
+        self.released.is_some()
+    }
+
+    pub(super) fn has_successor(&self) -> bool {
+        self.held().is_some_and(|held| held.has_successor)
+    }
+
+    /// Returns the fault because of which this peer cannot have the address on its interface.
+    fn own_obstacle(&self) -> Option<&HoldError> {
+        let of_interface = self.interface.as_ref().and_then(|interface| interface.as_ref().err());
+        of_interface.or(self.failure.as_ref().map(|(obstacle, _)| obstacle))
+    }
+
+    fn obstacle(&self) -> Option<HoldError> {
+        let of_command = self.held().and_then(|held| held.reroute_failure.as_ref()).map(|(obstacle, _)| obstacle);
+        self.own_obstacle().or(of_command).cloned().or(self.stranger.map(|(hardware, _)| HoldError::Stranger(hardware)))
+    }
+
+    pub(super) fn claim(&self) -> Claim {
+        Claim {
+            address: self.ip(),
+            usable_pools: self
+                .service
+                .usable_pools
+                .filter(|_| self.interface.is_some() && self.own_obstacle().is_none()),
+            is_preferred: self.settings.prefer,
+            term: self.term,
+            hardware: self.interface.clone().and_then(Result::ok).flatten(),
+            holding: self.held().map(|held| Holding {
+                since_ms: held.since_ms,
+                cause: held.cause,
+                is_routing: self.is_routing,
+                is_doubtful: held.cause == MoveCause::Failure && !held.is_confirmed,
+                handover: held.handover.as_ref().map(|(handover, _)| handover.clone()),
+            }),
+            obstacle: self.obstacle().map(|obstacle| obstacle.to_string()),
+        }
+    }
+
+    pub(super) fn problems(&self, now: Instant) -> impl Iterator<Item = Problem> {
+        let is_free = matches!(self.stage, Stage::Free { since, .. } if now > since + FREE_MAX);
+        let of_obstacle = self.obstacle().map(|obstacle| obstacle.to_problem(self.ip()));
+        is_free.then(|| obstacle::not_held(self.ip())).into_iter().chain(of_obstacle)
+    }
+
+    pub(super) fn set_service(&mut self, service: Service) {
+        let has_new_clients = std::mem::replace(&mut self.service, service).connections != service.connections;
+        if let Stage::Held(held) = &mut self.stage
+            && has_new_clients
+            && !held.is_confirmed
+            && self.settings.command.is_none()
+        {
+            // The last announcement may have had a lower priority.
+            (held.is_confirmed, held.announced) = (true, None);
+        }
+    }
+
+    pub(super) fn on_observation(&mut self, observation: KernelObservation, now: Now) {
+        match observation {
+            KernelObservation::Interface { hardware, has_address } => {
+                match (self.interface.replace(Ok(hardware)), &mut self.stage) {
+                    (None, stage) if has_address => (*stage, self.term) = (Stage::Held(Held::inherit(now)), 1),
+                    (before, Stage::Held(held)) => held.is_contested |= before != Some(Ok(hardware)),
+                    _ => {}
+                }
+            }
+            KernelObservation::NoInterface(obstacle) => self.interface = Some(Err(obstacle)),
+            KernelObservation::Failed(obstacle) => self.failure = Some((obstacle, now.at)),
+            KernelObservation::Frame(FrameSighting { from, priority }) => {
+                match priority {
+                    Some(priority) => self.announced = Some((priority, now.at)),
+                    None => self.stranger = Some((from, now.at)),
+                }
+                if let Stage::Held(held) = &mut self.stage {
+                    held.announces_until = now.at + ANNOUNCE_FOR;
+                    // Two peers end a conflict at once. A stranger may answer each announcement.
+                    held.announced.take_if(|_| priority.is_some());
+                }
+            }
+        }
+    }
+
+    pub(super) fn on_routed(&mut self, result: Result<(), String>, now: Instant) {
+        self.is_routing = false;
+        let failure = result.err().map(|reason| (HoldError::Command(reason), now));
+        match &mut self.stage {
+            Stage::Held(held) if held.is_confirmed || failure.is_none() => {
+                (held.is_confirmed, held.reroute_failure) = (true, failure);
+            }
+            _ => self.failure = failure,
+        }
+    }
+
+    /// Begins a handover for an operator. A move to this peer itself announces or routes the address again.
+    pub(super) fn begin_move(
+        &mut self,
+        peers: &LivingPeers<'_>,
+        to: Option<&PeerId>,
+        now: Instant,
+    ) -> Result<PeerId, MoveError> {
+        let own = self.claim();
+        let Stage::Held(held) = &mut self.stage else { return Err(MoveError::NotHeld) };
+        if held.handover.is_some() || self.is_routing {
+            return Err(MoveError::Busy);
+        }
+        if to == Some(peers.own) {
+            held.is_contested = true;
+            return Ok(peers.own.clone());
+        }
+        let to = peers.check_move(&own, to)?;
+        held.begin_handover(to, MoveCause::Operator, now);
+        Ok(to.clone())
+    }
+
+    pub(super) fn advance(&mut self, around: &Surroundings<'_>, effects: &mut Effects) {
+        let now = around.now.at;
+        self.failure.take_if(|(_, at)| now >= *at + OBSTACLE_FOR);
+        self.stranger.take_if(|(_, at)| now >= *at + OBSTACLE_FOR);
+        self.announced.take_if(|(_, at)| now >= *at + SILENCE_MAX);
+        if self.held().is_some() && self.must_release(around) {
+            (self.stage, self.released) = (Stage::Standby, Some(now));
+        }
+        if self.released.take_if(|at| now >= *at + RESET_FOR).is_some() {
+            effects.operations.push((self.ip(), KernelOperation::Remove));
+        }
+        if self.held().is_none()
+            && let Some(cause) = self.wait_for_turn(around, effects)
+        {
+            (self.term, self.stranger, self.released) = (self.term.saturating_add(1), None, None);
+            self.stage = Stage::Held(Held::new(cause, around.now));
+        }
+        self.hand_over(around);
+        self.keep(around, effects);
+    }
+
+    /// Returns true if the address is lost, or if another holder has a higher priority.
+    fn must_release(&self, around: &Surroundings<'_>) -> bool {
+        let has_expired = self.held().and_then(|held| held.renewed).is_some_and(|at| around.now.at >= at + LIFETIME);
+        let own = self.claim().priority(around.peers.own);
+        let rivals = around.peers.other_claims(self.ip()).filter(|(_, claim)| claim.is_routed());
+        let mut rivals = rivals.map(|(peer, claim)| claim.priority(peer)).chain(self.announced.map(|(of, _)| of));
+        // The winner routes the address again when the loser has released it, so no command may end after that.
+        self.own_obstacle().is_some() || !self.is_routing && (has_expired || rivals.any(|rival| rival > own))
+    }
+
+    /// Follows the other peers, and probes if this one should take the address. Returns the reason to take it now.
+    fn wait_for_turn(&mut self, around: &Surroundings<'_>, effects: &mut Effects) -> Option<MoveCause> {
+        let (address, peers, now) = (self.ip(), &around.peers, around.now.at);
+        let can_take = self.claim().usable_pools.is_some() && !self.is_routing;
+        let terms = peers.other_claims(address).map(|(_, claim)| claim.term);
+        self.term = terms.chain(self.announced.map(|(priority, _)| priority.term)).fold(self.term, u32::max);
+        let mut is_held = self.announced.is_some();
+        for (claim, holding) in peers.other_claims(address).filter_map(|(_, of)| Some((of, of.holding.as_ref()?))) {
+            let offer = holding.handover.as_ref().filter(|handover| handover.is_offered && handover.to == *peers.own);
+            if let Some(offer) = offer.filter(|_| can_take && claim.term == self.term) {
+                return Some(offer.cause);
+            }
+            is_held = true;
+        }
+        if is_held {
+            // Until the first report of the holder has arrived, its kernel is a stranger.
+            (self.stage, self.stranger) = (Stage::Standby, None);
+            return None;
+        }
+        if around.is_starting && matches!(self.stage, Stage::Listening) {
+            return None;
+        }
+        let Stage::Free { since, probes, probed } = &mut self.stage else {
+            self.stage = Stage::Free { since: now, probes: 0, probed: now };
+            return self.wait_for_turn(around, effects);
+        };
+        let is_chosen = peers.choose_taker(address) == Some(peers.own) || now >= *since + TAKER_WAIT_MAX;
+        if !can_take || !is_chosen || self.stranger.is_some_and(|(_, at)| now < at + STRANGER_PAUSE) {
+            *probes = 0;
+        } else if *probes == 0 || now >= *probed + PROBE_INTERVAL {
+            if *probes == PROBES {
+                return Some(if self.term == 0 { MoveCause::Start } else { MoveCause::Failure });
+            }
+            (*probes, *probed) = (*probes + 1, now);
+            effects.operations.push((address, KernelOperation::Probe));
+        }
+        None
+    }
+
+    /// Begins, continues or cancels the handover to a better holder.
+    fn hand_over(&mut self, around: &Surroundings<'_>) {
+        let (own, peers, now) = (self.claim(), &around.peers, around.now.at);
+        let Stage::Held(held) = &mut self.stage else { return };
+        held.has_successor = peers.successors(own.address).next().is_some();
+        if let Some((handover, pauses_at)) = &mut held.handover {
+            handover.is_offered = now >= *pauses_at + PAUSE_FOR;
+            let next = peers.successors(own.address).find(|(peer, _)| **peer == handover.to);
+            let is_late = now >= *pauses_at + PAUSE_FOR + OFFER_FOR;
+            if !around.may_hand_over || next.is_none_or(|(_, claim)| is_late && claim.holding.is_none()) {
+                (held.handover, held.better_since) = (None, None);
+            }
+            return;
+        }
+        let Some((to, cause)) = peers.choose_successor(&own).filter(|_| around.may_hand_over && !self.is_routing)
+        else {
+            held.better_since = None;
+            return;
+        };
+        if cause == MoveCause::Shutdown || now >= *held.better_since.get_or_insert(now) + BETTER_FOR {
+            held.begin_handover(to, cause, now);
+        }
+    }
+
+    /// Renews the address, and keeps the network sending its clients to this machine.
+    fn keep(&mut self, around: &Surroundings<'_>, effects: &mut Effects) {
+        let (address, peers, now) = (self.ip(), &around.peers, around.now.at);
+        let Stage::Held(held) = &mut self.stage else { return };
+        let is_due = |last: Option<Instant>| last.is_none_or(|at| now >= at + RENEWAL_INTERVAL);
+        if is_due(held.renewed) {
+            held.renewed = Some(now);
+            effects.operations.push((address, KernelOperation::Set));
+        }
+        let is_rival = |holding: &Holding| holding.handover.as_ref().is_none_or(|of| of.to != *peers.own);
+        let has_rival = peers.other_claims(address).any(|(_, claim)| claim.holding.as_ref().is_some_and(is_rival));
+        // Others may know a later term whose holder is gone, or one of an earlier process of this peer. A living holder
+        // has time to show up first, because with its term this peer could win against it.
+        let latest = peers.other_claims(address).map(|(_, claim)| claim.term).fold(self.term, u32::max);
+        held.behind_since = held.behind_since.or(Some(now)).filter(|_| latest > self.term && !has_rival);
+        if held.behind_since.is_some_and(|since| now >= since + TAKER_WAIT_MAX) {
+            held.is_contested |= held.cause != MoveCause::Restart || self.term > 1;
+            self.term = latest;
+        }
+        held.is_contested |= has_rival || held.reroute_failure.take_if(|(_, at)| now >= *at + OBSTACLE_FOR).is_some();
+        if held.is_contested && !has_rival && !self.is_routing {
+            (held.is_contested, held.announced, held.announces_until) = (false, None, now + ANNOUNCE_FOR);
+            effects.commands.extend(self.settings.command.clone().map(|command| (address, command)));
+            self.is_routing = self.settings.command.is_some();
+        }
+        if (now < held.announces_until || !around.is_heard) && is_due(held.announced) {
+            held.announced = Some(now);
+            effects.operations.push((address, KernelOperation::Announce(self.claim().priority(peers.own))));
+        }
+    }
+}

@@ -1,0 +1,227 @@
+//! Runs the floating addresses of a peer: exchanges reports with the other peers, and lets the kernel and commands
+//! carry out the decisions of the machine.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::oneshot;
+
+use super::claim::AddressReport;
+use super::handle::{AddressHandle, AddressRequest, AddressResponse, Status};
+use super::kernel::{KernelObservation, KernelOperation};
+use super::machine::{Effects, PeerMachine, PeerPhase, REPORT_INTERVAL, Service, Vacating};
+use super::obstacle::MoveError;
+use crate::context::{PeerContext, living_peers};
+use crate::model::{CommandName, PeerId};
+use crate::part::{Part, Step};
+use crate::problems::{Now, Problem};
+use crate::readiness::NotReadyError;
+use crate::sys::command::Commands;
+
+/// Interval at which the machine gets the frames that have arrived, and decides.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Interval at which the interfaces are checked.
+const INSPECTION_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval of the reports to a peer that has none of the addresses. If it gets one, it sends its own report.
+const IDLE_REPORT_INTERVAL: Duration = Duration::from_secs(60);
+const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The listeners of a peer, as far as floating addresses depend on them.
+pub trait ListenerAccess: Send + Sync {
+    /// Describes the service that the peer gives to clients at this address.
+    fn service(&self, address: IpAddr) -> Service;
+    /// Lets connections end before addresses move, or go on as usual.
+    fn vacate(&self, vacating: &Vacating);
+}
+
+pub(super) enum Event {
+    /// Another peer has sent its report.
+    Report(PeerId, AddressReport),
+    /// An operator moves an address, to the best other peer unless one is named.
+    Move(IpAddr, Option<PeerId>, oneshot::Sender<Result<PeerId, MoveError>>),
+    /// A report was sent to a peer. `true`: that peer has none of the addresses.
+    Sent(PeerId, bool),
+    Observed(Vec<(IpAddr, KernelObservation)>),
+    Routed(IpAddr, Result<(), String>),
+}
+
+/// The part for floating addresses.
+pub(super) struct AddressPart {
+    context: PeerContext,
+    handle: AddressHandle,
+    traffic: Arc<dyn ListenerAccess>,
+    machine: PeerMachine,
+    vacating: Vacating,
+    /// The time of the next call to the kernel; `None`: one is in progress.
+    polls_at: Option<Instant>,
+    inspects_at: Instant,
+    /// The last report to each peer.
+    sent: BTreeMap<PeerId, SentReport>,
+}
+
+struct SentReport {
+    report: AddressReport,
+    at: Instant,
+    /// True until the peer has responded. With one report at a time, they arrive in order.
+    is_in_flight: bool,
+    /// True if the peer has none of the addresses.
+    is_ignored: bool,
+}
+
+impl Part for AddressPart {
+    const NAME: &'static str = "addresses";
+    type Setup = (AddressHandle, Arc<dyn ListenerAccess>);
+    type Event = Event;
+
+    async fn start(context: PeerContext, (handle, traffic): Self::Setup) -> Result<Self, String> {
+        let now = crate::sys::now();
+        let machine = PeerMachine::new(context.own.id.clone(), &handle.settings, context.link.is_none(), now);
+        let (vacating, sent) = Default::default();
+        Ok(Self { context, handle, traffic, machine, vacating, polls_at: Some(now), inspects_at: now, sent })
+    }
+
+    fn on_event(&mut self, event: Event, step: &mut Step<Event>) {
+        match event {
+            Event::Report(peer, report) => {
+                self.sent.entry(peer.clone()).and_modify(|sent| sent.is_ignored = false);
+                if self.machine.on_report(peer, report, step.now) {
+                    self.polls_at = self.polls_at.map(|_| step.now);
+                }
+            }
+            Event::Move(address, to, reply) => {
+                let result = self.machine.begin_move(address, to.as_ref(), step.now);
+                // The operator sees the handover in the next report.
+                self.publish(step.now);
+                let _ = reply.send(result);
+            }
+            Event::Sent(peer, is_ignored) => {
+                self.sent.entry(peer).and_modify(|sent| (sent.is_in_flight, sent.is_ignored) = (false, is_ignored));
+            }
+            Event::Observed(observations) => self.decide(observations, step),
+            Event::Routed(address, result) => self.machine.on_routed(address, result, step.now),
+        }
+    }
+
+    fn advance(&mut self, step: &mut Step<Event>) -> Option<Instant> {
+        if self.polls_at.is_some_and(|at| at <= step.now) {
+            self.call_kernel(Vec::new(), step);
+        }
+        self.send_reports(step);
+        Some(self.polls_at.unwrap_or(step.now + POLL_INTERVAL))
+    }
+}
+
+impl AddressPart {
+    /// Lets the machine decide. It does so only after a call to the kernel, so that it knows the latest frames.
+    fn decide(&mut self, observations: Vec<(IpAddr, KernelObservation)>, step: &mut Step<Event>) {
+        let now = Now { at: step.now, ..Now::read() };
+        for (address, observation) in observations {
+            self.machine.on_observation(address, observation, now);
+        }
+        let phase = match self.context.readiness.check() {
+            Err(NotReadyError::Starting) => PeerPhase::Starting,
+            Ok(()) if step.state.report.is_restarting => PeerPhase::Restarting,
+            _ => PeerPhase::Running,
+        };
+        let Effects { operations, commands } = self.machine.advance(phase, |ip| self.traffic.service(ip), now);
+        self.polls_at = Some(step.now + POLL_INTERVAL);
+        if !operations.is_empty() {
+            self.call_kernel(operations, step);
+        }
+        for (address, name) in commands {
+            let routed = route(self.handle.commands.clone(), name, address, self.context.own.id.clone());
+            step.spawn(async move { Event::Routed(address, routed.await) });
+        }
+        let vacating = self.machine.vacating(step.now);
+        if vacating != self.vacating {
+            self.traffic.vacate(&vacating);
+            self.vacating = vacating;
+        }
+        self.publish(step.now);
+    }
+
+    /// Calls the kernel on another thread, because it may wait for changes of other interfaces.
+    fn call_kernel(&mut self, operations: Vec<(IpAddr, KernelOperation)>, step: &mut Step<Event>) {
+        let inspects = operations.is_empty() && self.inspects_at <= step.now;
+        if inspects {
+            self.inspects_at = step.now + INSPECTION_INTERVAL;
+        }
+        self.polls_at = None;
+        let handle = self.handle.clone();
+        step.write(move || {
+            let mut kernel = handle.lock_kernel();
+            let interfaces = if inspects { kernel.inspect() } else { Vec::new() };
+            Event::Observed([interfaces, kernel.apply(&operations)].concat())
+        });
+    }
+
+    fn publish(&self, now: Instant) {
+        let (report, problems) = (self.machine.report(), self.machine.problems(now));
+        let is_leaving = self.context.readiness.check() == Err(NotReadyError::Draining);
+        let status = Status { report, problems, is_handed_over: is_leaving && !self.machine.can_hand_over() };
+        log_changes(&self.handle.status.send_replace(status), &self.handle.status.borrow());
+    }
+
+    /// Sends the report of this peer to the others, at an interval and when it has changed.
+    fn send_reports(&mut self, step: &mut Step<Event>) {
+        let (report, state) = (self.handle.report(), Arc::clone(&step.state));
+        let peers: BTreeSet<&PeerId> = living_peers(&state.peers).chain(self.machine.sharing_peers()).collect();
+        self.sent.retain(|peer, _| peers.contains(peer));
+        for peer in peers.into_iter().filter(|_| !report.claims.is_empty()) {
+            let is_due = self.sent.get(peer).is_none_or(|sent| match sent {
+                SentReport { is_in_flight: true, .. } => false,
+                SentReport { is_ignored: true, .. } => step.now >= sent.at + IDLE_REPORT_INTERVAL,
+                _ => step.now + POLL_INTERVAL >= sent.at + REPORT_INTERVAL || sent.report != report,
+            });
+            if is_due {
+                let sent = SentReport { report: report.clone(), at: step.now, is_in_flight: true, is_ignored: false };
+                self.sent.insert(peer.clone(), sent);
+                let response = self.context.call(peer, AddressRequest::Report(report.clone()), REPORT_TIMEOUT);
+                let peer = peer.clone();
+                step.spawn(async { Event::Sent(peer, response.await == Some(AddressResponse::Ignored)) });
+            }
+        }
+    }
+}
+
+/// Listeners must not stay paused if the part fails or stops during a handover.
+impl Drop for AddressPart {
+    fn drop(&mut self) {
+        if self.vacating != Vacating::default() {
+            self.traffic.vacate(&Vacating::default());
+        }
+    }
+}
+
+/// Runs the command that routes an address to this machine.
+async fn route(commands: Commands, name: CommandName, address: IpAddr, peer: PeerId) -> Result<(), String> {
+    let program = commands.get(name.as_str()).ok_or_else(|| format!("the settings have no [[command]] {name}"))?;
+    let variables = [("EVENKEEL_ADDRESS", &*address.to_string()), ("EVENKEEL_PEER", peer.as_str())];
+    let result = program.run_with(Vec::new(), &variables).await?;
+    if result.status.success() { Ok(()) } else { Err(format!("{}; {}", result.status, result.last_stderr_line())) }
+}
+
+fn log_changes(before: &Status, after: &Status) {
+    for claim in &after.report.claims {
+        let address = claim.address;
+        match (before.report.claim(address).and_then(|claim| claim.holding.as_ref()), &claim.holding) {
+            (None, Some(holding)) => tracing::info!(%address, cause = ?holding.cause, "Took a floating address"),
+            (Some(_), None) => tracing::info!(%address, "Released a floating address"),
+            (Some(old), Some(new)) => match (&old.handover, &new.handover) {
+                (None, Some(of)) => {
+                    tracing::info!(%address, to = %of.to, cause = ?of.cause, "Handing over a floating address");
+                }
+                (Some(of), None) => {
+                    tracing::warn!(%address, to = %of.to, "The other peer did not take a floating address");
+                }
+                _ => {}
+            },
+            (None, None) => {}
+        }
+    }
+    for problem in after.problems.iter().filter(|problem| !before.problems.contains(problem)) {
+        tracing::warn!("{}", Problem::summary(problem));
+    }
+}

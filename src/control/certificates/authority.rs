@@ -1,0 +1,152 @@
+//! Connections to the certificate authority, and the account there.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full};
+use hyper::header::{HOST, RETRY_AFTER, USER_AGENT};
+use hyper::{Request, Response};
+use instant_acme::{
+    Account, AccountCredentials, BodyWrapper, BytesResponse, Error, ExternalAccountKey, HttpClient, NewAccount,
+};
+use serde_json::Value;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+
+use super::handle::CertificateHandle;
+use super::store::{self, AccountBinding};
+use crate::http_client::{self, BoxError};
+use crate::model::{AcmeAuthority, NodeAddress, Transport};
+use crate::secrets::{SecretScope, Secrets};
+use crate::sys::{self, NameResolver};
+use crate::tls::{InnerProtocol, NodeTls};
+
+/// Time that the authority has for each response.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum size of a response. The largest is the chain of a certificate.
+const RESPONSE_BYTES_MAX: usize = 48 * 1024;
+
+/// Sends requests to the authority, each over a connection of its own.
+#[derive(Clone)]
+pub(super) struct AuthorityClient {
+    acme: Arc<AcmeAuthority>,
+    tls: Arc<NodeTls>,
+    names: NameResolver,
+    /// The time in `Retry-After` of the last error response, in milliseconds since 1970.
+    not_before_ms: Arc<AtomicU64>,
+}
+
+impl AuthorityClient {
+    pub(super) fn new(handle: &CertificateHandle, acme: &AcmeAuthority) -> Self {
+        let (acme, tls) = (Arc::new(acme.clone()), handle.tls.load());
+        Self { acme, tls, names: NameResolver::from_system_files(), not_before_ms: Arc::default() }
+    }
+
+    /// Returns the time before which the authority wants no further request, in milliseconds since 1970.
+    pub(super) fn not_before_ms(&self) -> u64 {
+        self.not_before_ms.load(Relaxed)
+    }
+
+    /// Returns the account of the cluster, and creates it if there is none.
+    pub(super) async fn account(&self, secrets: &Secrets) -> Result<Account, Error> {
+        let (table, name) = (secrets.table(), store::account_name(&self.acme.directory));
+        let builder = Account::builder_with_http(Box::new(self.clone()));
+        if let Some(credentials) = store::read::<AccountCredentials>(&table, &name) {
+            return builder.from_credentials(credentials).await;
+        }
+        let contact = self.acme.email.as_ref().map(|email| format!("mailto:{email}"));
+        let contact = Vec::from_iter(contact.as_deref());
+        let new = NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
+        // The key belongs to one authority, and another one may refuse it.
+        let needs_binding = self.description().await?["externalAccountRequired"] == true;
+        let binding = store::read::<AccountBinding>(&table, store::BINDING).filter(|_| needs_binding);
+        let binding = binding.map(|binding| ExternalAccountKey::new(binding.key_id, &binding.key));
+        let (account, credentials) = builder.create(&new, self.acme.directory.to_string(), binding.as_ref()).await?;
+        store::write(secrets, &name, &credentials, (SecretScope::Saved, u64::MAX)).await;
+        Ok(account)
+    }
+
+    /// Forgets an account that the authority no longer knows, so that the next order creates one.
+    pub(super) async fn forget_account(&self, secrets: &Secrets) {
+        store::write(secrets, &store::account_name(&self.acme.directory), &(), (SecretScope::Saved, u64::MAX)).await;
+    }
+
+    /// Returns what the authority says about itself: `meta` of its directory.
+    pub(super) async fn description(&self) -> Result<Value, Error> {
+        let response =
+            self.send(Request::get(&*self.acme.directory).body(Bytes::new())?).await.map_err(Error::Other)?;
+        Ok(serde_json::from_slice::<Value>(response.body())?.get("meta").cloned().unwrap_or_default())
+    }
+
+    async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, BoxError> {
+        let response = timeout(RESPONSE_TIMEOUT, self.try_send(request)).await;
+        let response = response.map_err(|_| format!("no response within {} s", RESPONSE_TIMEOUT.as_secs()))??;
+        let status = response.status();
+        if status.is_client_error() || status.is_server_error() {
+            let retry_after = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
+            let not_before_ms = retry_after.and_then(|text| parse_retry_after(text, sys::wall_now_ms()));
+            self.not_before_ms.store(not_before_ms.unwrap_or_default(), Relaxed);
+            // Errors of ACME are JSON. This one is from a proxy, or from another server.
+            if serde_json::from_slice::<Value>(response.body()).is_err() {
+                return Err(format!("it responded with {status}").into());
+            }
+        }
+        Ok(response)
+    }
+
+    async fn try_send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, BoxError> {
+        let (mut head, body) = request.into_parts();
+        let authority = head.uri.authority().filter(|_| head.uri.scheme_str() == Some("https"));
+        let address: NodeAddress =
+            format!("https://{}", authority.ok_or("it names a URL without https://")?).parse()?;
+        head.headers.insert(HOST, authority.map_or("", |authority| authority.as_str()).try_into()?);
+        head.headers.insert(USER_AGENT, http_client::USER_AGENT.try_into()?);
+        head.uri = head.uri.path_and_query().map_or("/", |path| path.as_str()).try_into()?;
+        let transport = self.acme.tls.clone().map_or(Transport::Tls, Transport::Profile);
+        let (config, name) = self.tls.of(&transport, InnerProtocol::Http, &address.host)?.ok_or("it has no TLS")?;
+        let stream = http_client::connect(&address.host, address.port, &self.names).await?;
+        let stream = TlsConnector::from(config).connect(name, stream).await?;
+        let response = http_client::send_request(Box::new(stream), Request::from_parts(head, Full::new(body))).await?;
+        let (head, body) = response.into_parts();
+        Ok(Response::from_parts(head, body.read_to_end(RESPONSE_BYTES_MAX).await?))
+    }
+}
+
+impl HttpClient for AuthorityClient {
+    fn request(
+        &self,
+        request: Request<BodyWrapper<Bytes>>,
+    ) -> Pin<Box<dyn Future<Output = Result<BytesResponse, Error>> + Send>> {
+        let client = self.clone();
+        Box::pin(async move {
+            let (head, body) = request.into_parts();
+            let Ok(body) = body.collect().await;
+            let response = client.send(Request::from_parts(head, body.to_bytes())).await.map_err(Error::Other)?;
+            let (parts, body) = response.into_parts();
+            Ok(BytesResponse { parts, body: Box::new(body) })
+        })
+    }
+}
+
+/// Parses a number of seconds or a date (RFC 9110 section 10.2.3) as milliseconds since 1970.
+fn parse_retry_after(text: &str, now_ms: u64) -> Option<u64> {
+    let after = text.trim().parse::<u64>().ok().map(|seconds| now_ms.saturating_add(seconds.saturating_mul(1_000)));
+    after.or_else(|| jiff::fmt::rfc2822::parse(text).ok()?.timestamp().as_millisecond().try_into().ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_authority_names_a_duration_or_a_date() {
+        for (text, expected) in
+            [("120", Some(120_005)), ("Thu, 01 Jan 1970 00:01:00 GMT", Some(60_000)), ("soon", None)]
+        {
+            assert_eq!(parse_retry_after(text, 5), expected, "{text}");
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Publishes the answers to challenges: on all peers, or with a command at another DNS server.
+
+use std::time::Duration;
+
+use serde_json::json;
+use tokio::time::sleep;
+
+use super::failure::OrderError;
+use super::handle::CertificateHandle;
+use super::store::{self, CHALLENGES_PREFIX};
+use crate::model::{ChallengeKind, CommandName};
+use crate::secrets::SecretScope;
+use crate::sys;
+use crate::tls::Challenge;
+
+/// Time after which peers forget answers that were not withdrawn, because the peer that ordered has stopped.
+const ANSWERED_FOR_MS: u64 = 15 * 60 * 1_000;
+/// Time that a peer takes at most to pass a received answer on to its listeners.
+const INSTALLED_WITHIN: Duration = Duration::from_millis(250);
+/// Time that a peer has to confirm an answer. Gossip finds a dead one earlier.
+const CONFIRMED_WITHIN: Duration = Duration::from_secs(10);
+
+/// The answers that one order or check has published.
+pub(super) struct PublishedAnswers<'h> {
+    handle: &'h CertificateHandle,
+    dns_command: Option<&'h CommandName>,
+    /// Name of the entry in the shared secrets.
+    name: String,
+    challenges: Vec<Challenge>,
+}
+
+impl<'h> PublishedAnswers<'h> {
+    /// Begins without answers. `purpose` tells them from those of other work of this peer.
+    pub(super) fn new(handle: &'h CertificateHandle, dns_command: Option<&'h CommandName>, purpose: &str) -> Self {
+        let name = format!("{CHALLENGES_PREFIX}{purpose}-{}", handle.secrets.context().own.id);
+        Self { handle, dns_command, name, challenges: Vec::new() }
+    }
+
+    /// Returns when all living peers give these answers, because the authority may ask any of them.
+    pub(super) async fn publish(&mut self, challenges: Vec<Challenge>) -> Result<(), OrderError> {
+        self.challenges = challenges;
+        for challenge in &self.challenges {
+            self.run_dns_command("add", challenge).await?;
+        }
+        let until = (SecretScope::Memory, sys::wall_now_ms() + ANSWERED_FOR_MS);
+        let end = sys::now() + CONFIRMED_WITHIN;
+        loop {
+            let silent = store::write(&self.handle.secrets, &self.name, &self.challenges, until).await;
+            sleep(INSTALLED_WITHIN).await;
+            let state = self.handle.secrets.context().state.load();
+            match silent.into_iter().find(|peer| state.members.contains(peer)) {
+                Some(peer) if sys::now() >= end => return Err(OrderError::SilentPeer(peer)),
+                Some(_) => {}
+                None => return Ok(()),
+            }
+        }
+    }
+
+    /// Ends the answers.
+    pub(super) async fn withdraw(self) {
+        if self.challenges.is_empty() {
+            return;
+        }
+        let until = (SecretScope::Memory, sys::wall_now_ms() + ANSWERED_FOR_MS);
+        store::write(&self.handle.secrets, &self.name, &[(); 0], until).await;
+        for challenge in &self.challenges {
+            if let Err(error) = self.run_dns_command("remove", challenge).await {
+                tracing::warn!(%error, host = challenge.host, "Cannot remove the TXT record of a challenge");
+            }
+        }
+    }
+
+    async fn run_dns_command(&self, action: &str, challenge: &Challenge) -> Result<(), OrderError> {
+        let Some(name) = self.dns_command.filter(|_| challenge.kind == ChallengeKind::Dns) else { return Ok(()) };
+        let failed = |why: String| OrderError::DnsCommand(name.clone(), why);
+        let command = self.handle.commands.get(name.as_str()).ok_or_else(|| failed("this peer has none".to_owned()))?;
+        let (record, value) = (format!("_acme-challenge.{}", challenge.host), challenge.dns_value());
+        let input = json!({ "action": action, "name": record, "value": value }).to_string();
+        let variables = [("EVENKEEL_ACTION", action), ("EVENKEEL_NAME", &record), ("EVENKEEL_VALUE", &value)];
+        let result = command.run_with(input.into(), &variables).await.map_err(|error| failed(error.to_string()))?;
+        if !result.status.success() {
+            // The output may contain secrets, and the error of an order goes to all users and to receivers of alerts.
+            tracing::warn!(command = %name, output = result.last_stderr_line(), "The command for DNS records failed");
+            return Err(failed(result.status.to_string()));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,183 @@
+//! Finds out before an order whether an authority could prove a name: the peers publish an answer to an invented
+//! challenge, and this peer asks for it as an authority would.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use http_body_util::Full;
+use hyper::Request;
+use hyper::header::{HOST, USER_AGENT};
+use schemars::JsonSchema;
+use serde::Serialize;
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::authority::AuthorityClient;
+use super::challenges::PublishedAnswers;
+use super::handle::CertificateHandle;
+use crate::http_client::{self, BoxError};
+use crate::model::{AcmeAuthority, ChallengeKind, SiteName};
+use crate::sys::{NameResolver, Rng};
+use crate::tls::{CHALLENGE_PATH, Challenge};
+
+/// Time for each request. The whole check has to fit into a request to the API.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The result of one part of a check.
+#[derive(Clone, Debug, JsonSchema, Serialize)]
+pub struct CheckFinding {
+    /// False if this would make an order fail.
+    pub ok: bool,
+    /// The finding, with advice if it is a problem.
+    pub message: String,
+}
+
+fn finding(ok: bool, message: String) -> CheckFinding {
+    CheckFinding { ok, message }
+}
+
+/// Checks a name, which need not be in the catalog. The authority is only asked for its name in CAA records.
+pub async fn check_name(handle: &CertificateHandle, name: &SiteName) -> Vec<CheckFinding> {
+    let (state, resolver) = (handle.secrets.context().state.load(), NameResolver::from_system_files());
+    let (acme, certificates) = (state.applied.catalog.acme(), state.applied.catalog.certificates());
+    let uses_dns = name.is_wildcard() || certificates.iter().any(|of| of.names.contains(name) && of.uses_dns(name));
+    let reaching = async {
+        match acme.and_then(|acme| acme.dns_command.as_ref()).filter(|_| uses_dns) {
+            Some(command) => vec![finding(true, format!("Command {command} writes the TXT record; it was not run."))],
+            None => check_challenge(handle, name, uses_dns, &resolver).await,
+        }
+    };
+    let (mut findings, authority) = tokio::join!(reaching, check_authority(handle, acme, name, &resolver));
+    findings.push(authority);
+    findings
+}
+
+async fn check_challenge(
+    handle: &CertificateHandle,
+    name: &SiteName,
+    uses_dns: bool,
+    resolver: &NameResolver,
+) -> Vec<CheckFinding> {
+    let token = format!("{:016x}", Rng::new().bits());
+    let kind = if uses_dns { ChallengeKind::Dns } else { ChallengeKind::Http };
+    let challenge = Challenge { kind, host: name.host().to_owned(), key_authorization: format!("{token}.check") };
+    // Checks at the same time rarely get the same entry, and the number of entries has a limit.
+    let mut answers = PublishedAnswers::new(handle, None, &format!("check{}", &token[..1]));
+    let findings = match answers.publish(vec![challenge.clone()]).await {
+        Err(error) => vec![finding(false, format!("The check cannot begin: {error}. {}", error.advice()))],
+        Ok(()) if uses_dns => vec![check_txt_record(name, &challenge, resolver).await],
+        Ok(()) => check_addresses(&challenge, &token, resolver).await,
+    };
+    answers.withdraw().await;
+    findings
+}
+
+async fn check_txt_record(name: &SiteName, challenge: &Challenge, resolver: &NameResolver) -> CheckFinding {
+    let record = name.challenge_name();
+    let why = match resolver.txt_records(&record).await {
+        Ok(texts) if texts.contains(&challenge.dns_value()) => {
+            return finding(true, format!("The peers answer DNS queries for {record}."));
+        }
+        Ok(_) => "another server answers".to_owned(),
+        Err(error) => error,
+    };
+    let advice = "add [dns] to the settings of the peers, and open port 53 for UDP and TCP";
+    finding(
+        false,
+        format!(
+            "Queries for {record} do not reach the peers: {why}. Add the record `{}`, {advice}.",
+            name.delegation()
+        ),
+    )
+}
+
+async fn check_addresses(challenge: &Challenge, token: &str, resolver: &NameResolver) -> Vec<CheckFinding> {
+    let host = &challenge.host;
+    let addresses = match resolver.resolve_uncached(&format!("{host}.")).await {
+        Ok(resolved) => resolved.addresses,
+        Err(error) => {
+            return vec![finding(false, format!("{error}. Add A or AAAA records with the addresses of your peers."))];
+        }
+    };
+    let checks = addresses.into_iter().map(|address| check_address(address, challenge.clone(), token.to_owned()));
+    let mut findings = checks.collect::<JoinSet<_>>().join_all().await;
+    findings.sort_by(|a, b| a.message.cmp(&b.message));
+    findings
+}
+
+async fn check_address(
+    address: IpAddr,
+    Challenge { host, key_authorization, .. }: Challenge,
+    token: String,
+) -> CheckFinding {
+    let Ok(Ok(stream)) = timeout(REQUEST_TIMEOUT, TcpStream::connect(SocketAddr::new(address, 80))).await else {
+        let advice = "Check that a peer runs there, with a listener on this port, and that no firewall blocks it";
+        return finding(false, format!("{host} leads to {address}, where port 80 is closed for this peer. {advice}."));
+    };
+    let request = async {
+        let request = Request::get(format!("{CHALLENGE_PATH}{token}"))
+            .header(HOST, &host)
+            .header(USER_AGENT, http_client::USER_AGENT);
+        let response = http_client::send_request(Box::new(stream), request.body(Full::default())?).await?;
+        Ok::<_, BoxError>(response.into_body().read_to_end(1_024).await? == key_authorization)
+    };
+    match timeout(REQUEST_TIMEOUT, request).await {
+        Ok(Ok(true)) => finding(true, format!("{host} leads to {address}, where a peer of this cluster answers.")),
+        _ => {
+            finding(false, format!("{host} leads to {address}, where another server answers. Correct its DNS record."))
+        }
+    }
+}
+
+async fn check_authority(
+    handle: &CertificateHandle,
+    acme: Option<&AcmeAuthority>,
+    name: &SiteName,
+    resolver: &NameResolver,
+) -> CheckFinding {
+    let Some(acme) = acme else {
+        return finding(
+            false,
+            "The catalog has no [acme]. Add it, which accepts the terms of the authority.".to_owned(),
+        );
+    };
+    let client = AuthorityClient::new(handle, acme);
+    let (description, allowed) =
+        tokio::join!(timeout(REQUEST_TIMEOUT, client.description()), allowed_authorities(name, resolver));
+    let description = match description
+        .map_err(|_| "no response".to_owned())
+        .and_then(|of| of.map_err(|error| error.to_string()))
+    {
+        Ok(description) => description,
+        Err(error) => return finding(false, format!("The authority {} cannot be reached: {error}.", acme.directory)),
+    };
+    let own: Vec<&str> =
+        description["caaIdentities"].as_array().into_iter().flatten().filter_map(|id| id.as_str()).collect();
+    match (allowed, own.first()) {
+        (Err(error), _) => finding(false, format!("The CAA records of {} cannot be read: {error}.", name.host())),
+        (Ok(Some((domain, allowed))), Some(id)) if !allowed.iter().any(|allowed| own.contains(&allowed.as_str())) => {
+            finding(false, format!("The CAA records of {domain} do not allow the authority. Add one for \"{id}\"."))
+        }
+        (Ok(_), _) => finding(true, "The authority responds, and no CAA record is known to forbid it.".to_owned()),
+    }
+}
+
+/// Returns the nearest domain with CAA records and the authorities that they allow; `None`: all are allowed (RFC 8659).
+async fn allowed_authorities(
+    name: &SiteName,
+    resolver: &NameResolver,
+) -> Result<Option<(String, Vec<String>)>, String> {
+    for domain in std::iter::successors(Some(name.host()), |domain| Some(domain.split_once('.')?.1)) {
+        let records = resolver.caa_records(domain).await?;
+        if records.is_empty() {
+            continue;
+        }
+        let tag =
+            if name.is_wildcard() && records.iter().any(|(tag, _)| tag == "issuewild") { "issuewild" } else { "issue" };
+        let values = records.iter().filter(|(of, _)| of == tag).filter_map(|(_, value)| value.split(';').next());
+        let allowed: Vec<String> = values.map(|value| value.trim().to_ascii_lowercase()).collect();
+        return Ok((!allowed.is_empty()).then(|| (domain.to_owned(), allowed)));
+    }
+    Ok(None)
+}

@@ -1,0 +1,43 @@
+//! Certificates that the cluster orders and renews by itself (ACME, RFC 8555).
+//!
+//! One peer orders at a time. Everything that it learns goes into the shared secrets: the account, the answers to
+//! challenges, certificates, and the time of the next attempt. So any peer answers the authority, and the next one that
+//! orders begins a new order with the same account and the same waiting times.
+//!
+//! | file | job |
+//! | --- | --- |
+//! | `schedule.rs` | decides who orders, and what is due when; pure |
+//! | `part.rs` | starts what is due |
+//! | `order.rs`, `authority.rs`, `challenges.rs` | an order; connections to the authority; publishing of answers |
+//! | `store.rs` | names and formats in the shared secrets |
+//! | `install.rs`, `ticket_keys.rs` | give the listeners certificates, answers and keys for session tickets |
+//! | `failure.rs`, `check.rs` | the likely cause of a failed order, after it and before it |
+
+mod authority;
+mod challenges;
+mod check;
+mod failure;
+mod handle;
+mod install;
+mod order;
+mod part;
+mod schedule;
+mod store;
+mod ticket_keys;
+
+pub use check::{CheckFinding, check_name};
+pub use handle::{CertificateHandle, ListenerFacts, OrderedCertificate};
+pub use schedule::{CertificateStatus, IssuedCertificate, NextStep, OrderFailure};
+pub use store::AccountBinding;
+
+use crate::part::Inbox;
+use crate::supervise::ChildSpec;
+
+/// Returns the children that order certificates, and give them to the listeners.
+pub fn certificate_children(handle: &CertificateHandle) -> [ChildSpec; 3] {
+    [
+        ChildSpec::task("certificate-use", handle.clone(), install::keep_installing),
+        ChildSpec::task("ticket-keys", handle.secrets.clone(), ticket_keys::keep_rotating),
+        ChildSpec::part::<part::Orders>(handle.secrets.context(), handle.clone(), Inbox::default()),
+    ]
+}

@@ -1,0 +1,276 @@
+//! Carries out the next step for a certificate, and shares its result.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use instant_acme::{
+    Account, AuthorizationStatus, CertificateIdentifier, ChallengeType, Error, Identifier, NewOrder, Order,
+    OrderStatus, RetryPolicy,
+};
+use tokio::time::{sleep, timeout};
+use zeroize::Zeroizing;
+
+use super::authority::AuthorityClient;
+use super::challenges::PublishedAnswers;
+use super::failure::OrderError;
+use super::handle::CertificateHandle;
+use super::install::parse_certificate;
+use super::schedule::{CertificateStatus, IssuedCertificate, NextStep, OrderFailure, choose_challenge};
+use super::store;
+use crate::model::{AcmeAuthority, ChallengeKind, WantedCertificate};
+use crate::secrets::{SecretTable, Secrets};
+use crate::sys::{self, Rng};
+use crate::tls::{Certificate, Challenge};
+
+/// Maximum time for a whole order, including commands for DNS records.
+const ORDER_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+/// Pauses between the requests for the state of an order.
+const POLLING: RetryPolicy = RetryPolicy::new().backoff(1.5).timeout(Duration::from_secs(3 * 60));
+/// Pauses between the attempts to download a certificate.
+const DOWNLOAD_PAUSES: [Duration; 3] = [Duration::from_secs(2), Duration::from_secs(10), Duration::from_secs(60)];
+/// Shortest wait after a certificate that was issued and cannot be used. Let's Encrypt issues five of them a week.
+const AFTER_UNUSABLE_MS: u64 = 6 * 3_600 * 1_000;
+/// Longest lifetime of a file that is used in place of a first order. Others were not made by certbot and the like.
+const FILE_LIFETIME_MAX_MS: u64 = 100 * 24 * 3_600 * 1_000;
+
+/// Returns a certificate from the files of the listeners that can serve for `wanted` until its renewal is due: in place
+/// of a first order, or of an older certificate whose renewal has failed.
+pub(super) fn find_file<'f>(
+    table: &SecretTable,
+    wanted: &WantedCertificate,
+    files: &'f [Certificate],
+    now_ms: u64,
+) -> Option<&'f Certificate> {
+    let current_end_ms = store::certificate_end_ms(table, wanted);
+    if files.is_empty() || (current_end_ms.is_some() && store::read_status(table, wanted).failure.is_none()) {
+        return None;
+    }
+    files.iter().find(|file| {
+        let (begin_ms, end_ms) = (file.validity().begin_ms(), file.validity().end_ms());
+        let lifetime_ms = end_ms.saturating_sub(begin_ms);
+        wanted.names.iter().all(|name| file.lists_name(name.as_str()))
+            && current_end_ms < Some(end_ms)
+            && lifetime_ms <= FILE_LIFETIME_MAX_MS
+            && (begin_ms..end_ms - lifetime_ms / 3).contains(&now_ms)
+            && file.issuer_key_and_serial().is_some()
+            && file.to_secret_pem().is_some_and(|pem| pem.len() < 32 * 1024 && parse_certificate(pem).is_ok())
+    })
+}
+
+/// Shares the certificate of a file as if it had been ordered.
+pub(super) async fn adopt_file(secrets: &Secrets, wanted: &WantedCertificate, file: &Certificate) {
+    let period = file.validity().begin_ms()..file.validity().end_ms();
+    let issued = Some(IssuedCertificate::new(None, file.issuer_name(), period, &mut Rng::new()));
+    let status = CertificateStatus { issued, failure: None };
+    store::write_certificate(secrets, wanted, file.to_secret_pem().unwrap_or_default(), &status).await;
+    tracing::info!(certificate = wanted.name(), "The certificate in the file of a listener is used until its renewal");
+}
+
+/// Orders a certificate, or asks when to renew it, unless another peer has done that meanwhile.
+pub(super) async fn perform_step(handle: &CertificateHandle, acme: &AcmeAuthority, wanted: &WantedCertificate) {
+    let secrets = &handle.secrets;
+    secrets.exchange_with_all().await;
+    let table = secrets.table();
+    let status = store::current_status(&table, wanted);
+    let (step, at_ms) = status.next_step(&acme.directory);
+    if at_ms > sys::wall_now_ms() {
+        return;
+    }
+    let current = table.get(&store::certificate_name(wanted)).and_then(|secret| parse_certificate(&secret.value).ok());
+    let id = current.and_then(|current| current.issuer_key_and_serial());
+    let id = id.map(|[key, serial]| CertificateIdentifier::new(key.to_vec().into(), serial.to_vec().into()));
+    let task = CertificateTask { handle, acme, wanted, client: AuthorityClient::new(handle, acme), status, id };
+    match step {
+        NextStep::Ask => task.ask_for_renewal_time().await,
+        // An authority may refuse to replace a certificate, so only the first attempt names it.
+        NextStep::Renew => task.order().await,
+        NextStep::Order | NextStep::Retry => CertificateTask { id: None, ..task }.order().await,
+    }
+}
+
+struct CertificateTask<'t> {
+    handle: &'t CertificateHandle,
+    acme: &'t AcmeAuthority,
+    wanted: &'t WantedCertificate,
+    client: AuthorityClient,
+    status: CertificateStatus,
+    /// The current certificate, as the authority knows it.
+    id: Option<CertificateIdentifier<'static>>,
+}
+
+impl CertificateTask<'_> {
+    /// Asks for renewal information (RFC 9773). Without any, the time of the renewal stays.
+    async fn ask_for_renewal_time(self) {
+        let suggestion = self.fetch_suggestion().await;
+        // A user may have asked for a renewal meanwhile.
+        let mut status = store::read_status(&self.handle.secrets.table(), self.wanted);
+        let now_ms = sys::wall_now_ms();
+        if let Some(issued) = &mut status.issued {
+            issued.follow_suggestion(suggestion.filter(|_| issued.renew_ms > now_ms), now_ms, &mut Rng::new());
+        }
+        store::write_status(&self.handle.secrets, self.wanted, &status).await;
+    }
+
+    async fn fetch_suggestion(&self) -> Option<(Range<u64>, u64)> {
+        let account = self.client.account(&self.handle.secrets).await.ok()?;
+        let (information, again) = account.renewal_info(self.id.as_ref()?).await.ok()?;
+        let window = information.suggested_window;
+        let [start, end] =
+            [window.start, window.end].map(|at| u64::try_from(at.unix_timestamp_nanos() / 1_000_000).ok());
+        Some((start?..end?, again.as_millis().try_into().ok()?))
+    }
+
+    async fn order(self) {
+        let Self { handle: CertificateHandle { secrets, .. }, acme, wanted, .. } = self;
+        tracing::info!(certificate = wanted.name(), directory = &*acme.directory, "Ordering a certificate");
+        let mut answers = PublishedAnswers::new(self.handle, acme.dns_command.as_ref(), "order");
+        let result = timeout(ORDER_TIMEOUT, self.obtain(&mut answers)).await.unwrap_or(Err(OrderError::TimedOut));
+        let (now_ms, rng) = (sys::wall_now_ms(), &mut Rng::new());
+        match result {
+            Ok((pem, certificate)) => {
+                let period = now_ms..certificate.validity().end_ms();
+                let issued =
+                    Some(IssuedCertificate::new(Some(&acme.directory), certificate.issuer_name(), period, rng));
+                store::write_certificate(secrets, wanted, &pem, &CertificateStatus { issued, failure: None }).await;
+                tracing::info!(certificate = wanted.name(), "The authority has issued a certificate");
+            }
+            Err(error) => {
+                if error.is_about_account() {
+                    self.client.forget_account(secrets).await;
+                }
+                let failure = OrderFailure {
+                    directory: acme.directory.to_string(),
+                    error: error.to_string(),
+                    advice: error.advice().to_owned(),
+                    retry_ms: if matches!(error, OrderError::Unusable(_)) { now_ms + AFTER_UNUSABLE_MS } else { 0 },
+                    not_before_ms: self.client.not_before_ms(),
+                    ..OrderFailure::default()
+                };
+                let advice = &failure.advice;
+                tracing::warn!(certificate = wanted.name(), %error, "The order of a certificate failed. {advice}");
+                let mut status = store::current_status(&secrets.table(), wanted);
+                // Another peer may have got the certificate meanwhile.
+                if status.issued.as_ref().map(|of| of.at_ms) == self.status.issued.as_ref().map(|of| of.at_ms) {
+                    status.fail(failure, now_ms, rng);
+                    store::write_status(secrets, wanted, &status).await;
+                }
+            }
+        }
+        answers.withdraw().await;
+    }
+
+    /// Returns a new certificate, and its chain and key in PEM.
+    async fn obtain(&self, answers: &mut PublishedAnswers<'_>) -> Result<(Zeroizing<String>, Certificate), OrderError> {
+        let mut order = self.new_order(&self.client.account(&self.handle.secrets).await?).await?;
+        if order.state().status != OrderStatus::Ready {
+            let mut silent_peer = None;
+            let result = self.authorize(&mut order, answers, &mut silent_peer).await;
+            result
+                .map_err(|error| silent_peer.filter(|_| matches!(error, OrderError::Challenge(..))).unwrap_or(error))?;
+        }
+        let key = Zeroizing::new(order.finalize().await?);
+        let pem = Zeroizing::new(format!("{}\n{}", download(&mut order).await?, *key));
+        let certificate = parse_certificate(&pem).map_err(OrderError::Unusable)?;
+        match self.wanted.names.iter().find(|name| !certificate.lists_name(name.as_str())) {
+            Some(name) => Err(OrderError::Unusable(format!("it lacks the name {name}"))),
+            None if certificate.validity().end_ms() <= sys::wall_now_ms() => {
+                Err(OrderError::Unusable("it has expired, or the clock of this peer is wrong".to_owned()))
+            }
+            None => Ok((pem, certificate)),
+        }
+    }
+
+    async fn new_order(&self, account: &Account) -> Result<Order, Error> {
+        let names: Vec<Identifier> = self.wanted.names.iter().map(|name| Identifier::Dns(name.to_string())).collect();
+        let is_ordered = self.status.issued.as_ref().is_some_and(|issued| issued.directory.is_some());
+        if let Some(id) = self.id.clone().filter(|_| is_ordered) {
+            match account.new_order(&NewOrder::new(&names).replaces(id)).await {
+                Err(Error::Unsupported(_)) => {}
+                result => return result,
+            }
+        }
+        account.new_order(&NewOrder::new(&names)).await
+    }
+
+    /// Proves the names for which the authority has no valid proof yet. A peer that does not confirm the answers must
+    /// not prevent a renewal, so it is only noted in `silent_peer`, as the likely cause of a failure.
+    async fn authorize(
+        &self,
+        order: &mut Order,
+        answers: &mut PublishedAnswers<'_>,
+        silent_peer: &mut Option<OrderError>,
+    ) -> Result<(), OrderError> {
+        let (listeners, failures) = ((self.handle.listeners)(), self.status.failure_at(&self.acme.directory));
+        let by_turn =
+            choose_challenge(listeners.has_http, listeners.has_tls, failures.map_or(0, |failure| failure.count));
+        let kind_for =
+            |is_wildcard| if is_wildcard { ChallengeKind::Dns } else { self.wanted.challenge.unwrap_or(by_turn) };
+        // The first pass collects the answers, and the second tells the authority that all peers have them.
+        for is_published in [false, true] {
+            let (mut challenges, mut authorizations) = (Vec::new(), order.authorizations());
+            while let Some(mut authorization) = authorizations.next().await.transpose()? {
+                if authorization.status != AuthorizationStatus::Pending {
+                    continue;
+                }
+                let (kind, name) = (kind_for(authorization.wildcard), authorization.identifier().to_string());
+                let host = name.trim_start_matches("*.").to_owned();
+                if !self.wanted.names.iter().any(|name| name.host() == host) {
+                    return Err(OrderError::NotOffered(self.wanted.name().to_owned()));
+                }
+                let mut challenge =
+                    authorization.challenge(challenge_type(kind)).ok_or(OrderError::NotOffered(name))?;
+                if is_published {
+                    challenge.set_ready().await.map_err(|error| challenge_error(kind, error))?;
+                }
+                challenges.push(Challenge {
+                    kind,
+                    host,
+                    key_authorization: challenge.key_authorization().as_str().to_owned(),
+                });
+            }
+            if !is_published {
+                match answers.publish(challenges).await {
+                    Err(error @ OrderError::SilentPeer(_)) => *silent_peer = Some(error),
+                    result => result?,
+                }
+            }
+        }
+        let polled = order.poll_ready(&POLLING).await;
+        if matches!(polled, Ok(OrderStatus::Ready)) {
+            return Ok(());
+        }
+        // The order itself does not say which name has failed, and why.
+        let mut authorizations = order.authorizations();
+        while let Some(mut authorization) = authorizations.next().await.transpose()? {
+            let state = authorization.refresh().await?;
+            if let Some(problem) = state.challenges.iter().find_map(|challenge| challenge.error.clone()) {
+                return Err(OrderError::Challenge(kind_for(state.wildcard), problem.into()));
+            }
+        }
+        Err(polled.err().unwrap_or(Error::Other("the order is invalid".into())).into())
+    }
+}
+
+/// Fetches the certificate of a finalized order. Another order would count against a limit of the authority.
+async fn download(order: &mut Order) -> Result<String, OrderError> {
+    for pause in DOWNLOAD_PAUSES {
+        match order.poll_certificate(&POLLING).await {
+            Ok(pem) => return Ok(pem),
+            Err(_) => sleep(pause).await,
+        }
+    }
+    order.poll_certificate(&POLLING).await.map_err(|error| OrderError::Unusable(OrderError::from(error).to_string()))
+}
+
+fn challenge_type(kind: ChallengeKind) -> ChallengeType {
+    match kind {
+        ChallengeKind::Http => ChallengeType::Http01,
+        ChallengeKind::TlsAlpn => ChallengeType::TlsAlpn01,
+        ChallengeKind::Dns => ChallengeType::Dns01,
+    }
+}
+
+/// Classifies an error of the request that starts a validation. Some authorities validate before they respond.
+fn challenge_error(kind: ChallengeKind, error: Error) -> OrderError {
+    if matches!(error, Error::Api(_)) { OrderError::Challenge(kind, error) } else { error.into() }
+}

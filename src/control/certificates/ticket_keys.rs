@@ -1,0 +1,55 @@
+//! Creates the key with which this peer encrypts session tickets, and installs those of all peers. The keys stay in
+//! memory: on a disk, they would open recorded connections.
+
+use std::sync::Arc;
+
+use aws_lc_rs::rand;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use tokio::time::sleep;
+use zeroize::Zeroizing;
+
+use crate::secrets::{Secret, SecretScope, Secrets};
+use crate::supervise::next_change;
+use crate::sys;
+use crate::tls::{TICKET_KEY_LIFETIME, TicketKey};
+
+const PREFIX: &str = "tickets-";
+
+/// Replaces the key of this peer at regular intervals. Each peer has two entries, which it overwrites in turn.
+pub(super) async fn keep_rotating(secrets: Secrets) {
+    let mut tables = secrets.subscribe();
+    for turn in [0, 1].into_iter().cycle() {
+        let mut bytes = Zeroizing::new([0; 32]);
+        if rand::fill(bytes.as_mut_slice()).is_err() {
+            return tracing::error!("The system returned no random data, so clients cannot resume TLS sessions");
+        }
+        let (name, now_ms) = (format!("{PREFIX}{turn}-{}", secrets.context().own.id), sys::wall_now_ms());
+        let secret = Secret {
+            version: secrets.table().next_version(&name, now_ms),
+            expires_ms: now_ms + 2 * u64::try_from(TICKET_KEY_LIFETIME.as_millis()).unwrap_or_default(),
+            scope: SecretScope::Memory,
+            value: Arc::new(STANDARD.encode(bytes.as_slice()).into()),
+        };
+        let installing = async {
+            loop {
+                let table = Arc::clone(&tables.borrow_and_update());
+                let others = table.with_prefix(PREFIX).map(|(_, secret)| secret);
+                secrets.context().tls.tickets.set([&secret].into_iter().chain(others).filter_map(ticket_key).collect());
+                next_change(&mut tables).await;
+            }
+        };
+        let sharing = async {
+            secrets.share(&name, secret.clone()).await;
+            sleep(TICKET_KEY_LIFETIME).await;
+        };
+        tokio::select! {
+            () = installing => {}
+            () = sharing => {}
+        }
+    }
+}
+
+fn ticket_key(secret: &Secret) -> Option<TicketKey> {
+    TicketKey::from_secret(&Zeroizing::new(STANDARD.decode(secret.value.as_bytes()).ok()?))
+}

@@ -1,0 +1,199 @@
+//! The source that reads the labels of containers. The settings limit what a label may claim, because an image can
+//! bring labels of its own.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use super::handle::DiscoveryHandle;
+use super::instance::{Instance, Listing, OwnPeer, Place, Site, Source, to_name};
+use crate::driver::{EngineAddress, LabeledContainer, watch_labeled};
+use crate::model::{HostPattern, PoolName, Weight};
+use crate::route::matches_pattern;
+use crate::settings::{ListOf, SectionReader, SettingType, Text, section, shorten};
+use crate::sys;
+
+const HOST: &str = "evenkeel.host";
+const POOL: &str = "evenkeel.pool";
+const PORT: &str = "evenkeel.port";
+const WEIGHT: &str = "evenkeel.weight";
+const HEALTH: &str = "evenkeel.health";
+const NETWORK: &str = "evenkeel.network";
+const SERVICE: &str = "evenkeel.service";
+/// The labels by which Compose names the service of a container.
+const COMPOSE_SERVICE: [&str; 2] = ["com.docker.compose.project", "com.docker.compose.service"];
+
+/// Maximum number of hosts of one container, and of hosts or pools in the settings.
+const NAMES_MAX: usize = 64;
+const HOSTS: Text<HostPattern> = Text::parsed("host names, in which * stands for any text: \"*.example.com\"");
+const ADDRESS: Text<IpAddr> = Text::parsed("an IP address");
+
+section! {
+    /// The keys of a source that reads a Docker engine.
+    #[derive(Clone, Debug, PartialEq)]
+    pub struct DockerSource {
+        /// The hosts that containers may claim with `evenkeel.host`.
+        hosts: Vec<HostPattern> = ListOf(HOSTS, NAMES_MAX).default_empty(),
+        /// The pools that containers may join with `evenkeel.pool`.
+        pools: Vec<PoolName> = ListOf(PoolName::SETTING, NAMES_MAX).default_empty().refers_to(&["pool"]),
+        /// Address of the engine. The source only reads, but whoever can use the engine has root access to its machine.
+        engine: EngineAddress = EngineAddress::SETTING.default_value(EngineAddress::default()),
+        /// The address at which all peers reach the published ports of the engine.
+        address: Option<IpAddr> = ADDRESS.optional("that of the peer in its cluster"),
+    }
+}
+
+impl DockerSource {
+    pub(super) fn check(&self, s: &mut SectionReader<'_>) {
+        if self.hosts.is_empty() && self.pools.is_empty() {
+            s.error("hosts", "containers may claim nothing", "write hosts = [\"*.example.com\"], or `pools`");
+        }
+    }
+
+    pub(super) async fn run(self, source: Source, handle: DiscoveryHandle) {
+        let publish = |containers: Result<Vec<LabeledContainer>, String>| {
+            let listing = containers.map(|containers| {
+                let instances = containers.iter().filter_map(|of| self.to_instance(of, &handle.own));
+                Listing::new(source.clone(), instances.collect(), sys::wall_now_ms())
+            });
+            handle.publish(&source, listing);
+        };
+        watch_labeled(self.engine.clone(), &[HOST, POOL], publish).await;
+    }
+
+    /// Returns the instance of a container; `None`: it does not run, and claims nothing.
+    fn to_instance(&self, container: &LabeledContainer, own: &OwnPeer) -> Option<Instance> {
+        // Containers of different engines may have the same name.
+        let id = to_name(&format!("{}-{}", container.name, container.id.get(..6).unwrap_or(&container.id))).ok()?;
+        let place = self.read_labels(container, own);
+        (container.is_running || place.as_ref().is_ok_and(|of| of.site.is_some())).then_some(Instance { id, place })
+    }
+
+    fn read_labels(&self, container: &LabeledContainer, own: &OwnPeer) -> Result<Place, String> {
+        let label = |name: &str| container.labels.get(name).map(|text| text.trim());
+        let site = label(HOST).map(|hosts| self.read_site(hosts, container)).transpose()?;
+        let pool = match (label(POOL), &site) {
+            (None, Some(site)) => to_name(&site.hosts[0])?,
+            (name, _) => self.pools.iter().find(|pool| Some(pool.as_str()) == name).cloned().ok_or_else(|| {
+                format!("pool {:?} is not in `pools` of [[discover]]", shorten(name.unwrap_or_default()))
+            })?,
+        };
+        if let Some(site) = &site {
+            site.to_catalog(&site.hosts[0], &pool)
+                .map_err(|error| format!("its label {HEALTH} is invalid: {error}"))?;
+        }
+        let weight = label(WEIGHT).map_or(Some(Weight::DEFAULT), |text| Weight::new(text.parse().ok()?));
+        let weight = weight.ok_or_else(|| format!("its label {WEIGHT} is not a number from 1 to {}", Weight::MAX))?;
+        let place = Place { site, weight: weight.get(), ..Place::new(pool, None, own.region.clone()) };
+        if !container.is_running || container.is_healthy == Some(false) {
+            return Ok(place);
+        }
+        let (address, is_local) = self.find_address(container, own)?;
+        Ok(Place { address: Some(address.into()), is_local, ..place })
+    }
+
+    fn read_site(&self, label: &str, container: &LabeledContainer) -> Result<Site, String> {
+        let read_host = |text: &str| {
+            let host = text.trim().parse::<HostPattern>().ok().filter(|_| !text.contains('*'));
+            let host = host.ok_or_else(|| format!("{:?} in its label {HOST} is no host name", shorten(text)))?;
+            let host = host.to_string();
+            let permits = |of: &HostPattern| matches_pattern(of.to_string().as_bytes(), host.as_bytes(), true);
+            if self.hosts.iter().any(permits) {
+                Ok(host)
+            } else {
+                Err(format!("{host} is not in `hosts` of [[discover]]"))
+            }
+        };
+        let label_of = |name: &str| container.labels.get(name).map(String::as_str);
+        let of_compose = || Some(format!("{}/{}", label_of(COMPOSE_SERVICE[0])?, label_of(COMPOSE_SERVICE[1])?));
+        let service = label_of(SERVICE).map(str::to_owned).or_else(of_compose);
+        Ok(Site {
+            hosts: label.splitn(NAMES_MAX, ',').map(read_host).collect::<Result<_, _>>()?,
+            service: to_name::<PoolName>(service.as_deref().unwrap_or(repository(&container.image)))?.to_string(),
+            created_s: container.created_s,
+            health_path: label_of(HEALTH).map(str::to_owned),
+        })
+    }
+
+    /// Returns the address of a container, and true if only this peer can reach it there.
+    fn find_address(&self, container: &LabeledContainer, own: &OwnPeer) -> Result<(SocketAddr, bool), String> {
+        let exposed: BTreeSet<u16> = container.ports.iter().map(|port| port.inner).collect();
+        let port = match container.labels.get(PORT) {
+            Some(text) => text.trim().parse().ok().filter(|port| *port != 0),
+            None => exposed.first().copied().filter(|_| exposed.len() == 1),
+        };
+        let port = port.ok_or_else(|| format!("its port is unknown; set the label {PORT} to a number"))?;
+        let shared = self.address.or(own.address);
+        let loopback = IpAddr::V4(Ipv4Addr::LOCALHOST);
+        if container.has_host_network {
+            return Ok((SocketAddr::new(shared.unwrap_or(loopback), port), false));
+        }
+        let published = container.ports.iter().filter(|of| of.inner == port).filter_map(|of| of.published);
+        let mut published = published.filter_map(|at| match shared.unwrap_or(loopback) {
+            _ if !at.ip().is_unspecified() => Some(at),
+            ip => (ip.is_ipv4() == at.is_ipv4()).then_some(SocketAddr::new(ip, at.port())),
+        });
+        // A peer without a cluster may run in a container itself, where the ports of the machine are not on loopback.
+        let for_all = published.clone().find(|at| shared.is_some() && !own.is_local(at.ip()));
+        let inner = match container.labels.get(NETWORK) {
+            Some(name) => Some(container.networks.get(name).ok_or(format!("it is not on the network in {NETWORK}"))?),
+            None => container.networks.values().next(),
+        };
+        let for_own = inner.map(|ip| SocketAddr::new(*ip, port)).or_else(|| published.next());
+        let address = for_all.map(|at| (at, false)).or(for_own.map(|at| (at, own.address.is_some())));
+        address.ok_or_else(|| "it has neither an address nor a published port".to_owned())
+    }
+}
+
+/// Returns the name of an image without its tag and digest.
+fn repository(image: &str) -> &str {
+    let image = image.split('@').next().unwrap_or(image);
+    image.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(image, |(name, _)| name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::driver::ContainerPort;
+
+    #[test]
+    fn labels_give_a_place_or_a_reason() {
+        let (hosts, pools) = (vec!["*.example.com".parse().unwrap()], vec!["web".parse().unwrap()]);
+        let source = DockerSource { hosts, pools, engine: EngineAddress::default(), address: None };
+        // The labels, the published address of port 80, the address of the peer, and the result.
+        for (labels, published, own, expected) in [
+            ("host=Wiki.example.com", "0.0.0.0:81", "10.0.0.1", "wiki.example.com 10.0.0.1:81"),
+            ("host=a.example.com,b.example.com", "10.0.0.9:81", "10.0.0.1", "a.example.com 10.0.0.9:81"),
+            ("pool=web", "", "10.0.0.1", "web 172.17.0.2:80 local"),
+            ("pool=web", "127.0.0.1:81", "10.0.0.1", "web 172.17.0.2:80 local"),
+            ("pool=web port=90", "0.0.0.0:81", "10.0.0.1", "web 172.17.0.2:90 local"),
+            ("pool=web", "0.0.0.0:81", "", "web 172.17.0.2:80"),
+            ("pool=db", "", "", "pool \"db\" is not in `pools` of [[discover]]"),
+            ("host=a.example.com,example.org", "", "", "example.org is not in `hosts` of [[discover]]"),
+            ("host=*.example.com", "", "", "\"*.example.com\" in its label evenkeel.host is no host name"),
+            ("pool=web port=http", "", "", "its port is unknown; set the label evenkeel.port to a number"),
+            ("pool=web weight=0", "", "", "its label evenkeel.weight is not a number from 1 to 1000"),
+            ("pool=web network=back", "", "", "it is not on the network in evenkeel.network"),
+        ] {
+            let pairs = labels.split(' ').filter_map(|label| label.split_once('='));
+            let container = LabeledContainer {
+                image: "wiki:2".to_owned(),
+                labels: pairs.map(|(name, text)| (format!("evenkeel.{name}"), text.to_owned())).collect(),
+                is_running: true,
+                networks: [("bridge".to_owned(), "172.17.0.2".parse().unwrap())].into(),
+                ports: vec![ContainerPort { inner: 80, published: published.parse().ok() }],
+                ..LabeledContainer::default()
+            };
+            let own = OwnPeer { peer: "p1".parse().unwrap(), region: None, address: own.parse().ok() };
+            let describe =
+                |of: Place| format!("{} {}{}", of.pool, of.address.unwrap(), if of.is_local { " local" } else { "" });
+            assert_eq!(source.read_labels(&container, &own).map_or_else(|error| error, describe), expected);
+        }
+    }
+
+    #[test]
+    fn versions_of_an_image_are_one_service() {
+        for image in ["a.example:5000/wiki", "a.example:5000/wiki:2", "a.example:5000/wiki:2@sha256:00"] {
+            assert_eq!(repository(image), "a.example:5000/wiki");
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! The access of sources, of the API and of other peers to the listings.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::{mpsc, watch};
+
+use super::instance::{Listing, OwnPeer, Reports, Source};
+use super::lease::{LeaseTable, TableFullError};
+use super::merge::{InstanceStatus, list_instances, merge};
+use super::part::{DiscoveryPart, Event};
+use super::settings::SourceSettings;
+use crate::context::PeerContext;
+use crate::link::PeerCall;
+use crate::model::{NodeId, NodeOrigin, PeerId, RegionName};
+use crate::part::Inbox;
+use crate::problems::{Problem, ProblemCode};
+use crate::saved::SavedFile;
+use crate::supervise::ChildSpec;
+use crate::sys::command::Commands;
+use crate::sys::{self, DataFolder};
+use crate::wire::Query;
+
+/// The file with the listings of all peers.
+pub const DISCOVERED: SavedFile = SavedFile {
+    name: "discovered.json",
+    bytes_max: 16 * 1024 * 1024,
+    pause: Duration::from_secs(1),
+    if_lost: "After a start, discovered nodes get no traffic until their sources report them.",
+};
+
+/// A request of another peer.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DiscoveryRequest {
+    /// Delivers all listings of the sender.
+    Report(Vec<Listing>),
+    /// Asks for a report, because the sender has listings of the receiver and gets no news of them.
+    Repeat,
+    /// Ends the registration of an instance.
+    Deregister(NodeId),
+}
+
+impl PeerCall for DiscoveryRequest {
+    /// False if the registration did not exist.
+    type Response = bool;
+
+    fn query(&self) -> serde_json::Result<Query> {
+        serde_json::to_vec(self).map(Query::Discovery)
+    }
+}
+
+/// The discovered instances of this peer and the others. All clones share them.
+#[derive(Clone, Debug)]
+pub struct DiscoveryHandle {
+    pub(super) context: PeerContext,
+    pub(super) own: OwnPeer,
+    pub(super) saved: watch::Sender<Arc<Reports>>,
+    table: Arc<Mutex<LeaseTable>>,
+    /// The last error of each source of this peer that fails, and the time of its first one in milliseconds since 1970.
+    failures: Arc<Mutex<BTreeMap<Source, (String, u64)>>>,
+    wake: mpsc::Sender<()>,
+}
+
+impl DiscoveryHandle {
+    /// Adds the saved instances to the catalog, and returns the handle with the children for the sources. `address` is
+    /// the one at which other peers reach this one.
+    pub fn new(
+        context: &PeerContext,
+        address: Option<IpAddr>,
+        (sources, commands): (&[SourceSettings], &Commands),
+        (folder, mut saved): (&DataFolder, Reports),
+    ) -> (Self, Vec<ChildSpec>) {
+        let (own, now) = (context.own.id.clone(), sys::now());
+        let exists = |source: &Source| {
+            matches!(source, Source::Registered(_)) || sources.iter().any(|of| of.source(&own) == *source)
+        };
+        saved.retain(|peer, _| *peer == own || address.is_some());
+        saved.entry(own.clone()).or_default().retain(|listing| exists(&listing.source));
+        let table = LeaseTable::new(own.clone(), saved, now);
+        context.state.update_and_wake_if(|state| state.set_discovered(merge(&own, &table.leases(now))));
+
+        let inbox = Inbox::default();
+        let region = Some(context.own.region.clone()).filter(|region| *region != RegionName::default());
+        let handle = Self {
+            context: context.clone(),
+            own: OwnPeer { peer: own, region, address },
+            saved: watch::Sender::default(),
+            table: Arc::new(Mutex::new(table)),
+            failures: Arc::default(),
+            wake: inbox.add_queue(1, |()| Event::Changed),
+        };
+        let mut children = vec![
+            DISCOVERED.child("discovered-file", folder, handle.saved.subscribe()),
+            ChildSpec::part::<DiscoveryPart>(context, handle.clone(), inbox),
+        ];
+        children.extend(sources.iter().zip(1..).map(|(source, number)| {
+            let setup = (source.clone(), handle.clone(), commands.clone());
+            ChildSpec::task(&format!("discover-{number}"), setup, |(of, handle, commands)| of.run(handle, commands))
+        }));
+        (handle, children)
+    }
+
+    /// Returns all instances that run, with the reason if one is no node at this peer.
+    pub fn instances(&self) -> Vec<InstanceStatus> {
+        let mut instances = list_instances(&self.own.peer, &self.lock_table().leases(sys::now()));
+        let view = self.context.view.load();
+        for instance in instances.iter_mut().filter(|instance| instance.refusal.is_none()) {
+            let has_no_pool = instance.pool.as_ref().filter(|pool| view.pool(pool).is_none());
+            let is_taken = view.node(&instance.id).is_some_and(|(_, of)| of.node.origin == NodeOrigin::Catalog);
+            instance.refusal = (has_no_pool.map(|pool| format!("the catalog has no pool {pool}; add it")))
+                .or_else(|| is_taken.then(|| "a node of the catalog has the same id; rename one".to_owned()));
+        }
+        instances
+    }
+
+    /// Describes the sources of this peer that fail.
+    pub fn problems(&self) -> Vec<Problem> {
+        let describe = |(source, (error, since_ms)): (&Source, &(String, u64))| {
+            let message = format!("Peer {} cannot get a list from {source}: {error}.", self.own.peer);
+            let advice = "The last list stays in use. Check the source that [[discover]] names.";
+            Problem {
+                name: source.to_string(),
+                since_ms: Some(*since_ms),
+                ..Problem::new(ProblemCode::DiscoveryFailing, message, advice)
+            }
+        };
+        self.failures.lock().unwrap_or_else(PoisonError::into_inner).iter().map(describe).collect()
+    }
+
+    /// Responds to a request of a peer.
+    pub fn handle_request(&self, from: PeerId, request: DiscoveryRequest) -> bool {
+        self.change_table(|table| match request {
+            DiscoveryRequest::Report(listings) => {
+                table.set_report(from, listings, sys::now());
+                true
+            }
+            DiscoveryRequest::Repeat => {
+                table.own_changes += 1;
+                true
+            }
+            DiscoveryRequest::Deregister(id) => table.remove(&Source::Registered(id)),
+        })
+    }
+
+    /// Replaces the listing of a source. If the source has failed, its last listing stays.
+    pub(super) fn publish(&self, source: &Source, listing: Result<Listing, String>) {
+        let result = listing.and_then(|listing| self.put(listing).map_err(|error| error.to_string()));
+        let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        match (failures.remove(source), result) {
+            (None, Ok(())) => {}
+            (Some(_), Ok(())) => tracing::info!(%source, "A source of nodes works again"),
+            (Some((_, since_ms)), Err(error)) => drop(failures.insert(source.clone(), (error, since_ms))),
+            (None, Err(error)) => {
+                tracing::warn!(%source, error, "A source of nodes fails; its last list stays in use");
+                failures.insert(source.clone(), (error, sys::wall_now_ms()));
+            }
+        }
+    }
+
+    pub(super) fn put(&self, listing: Listing) -> Result<(), TableFullError> {
+        self.change_table(|table| table.put(listing, sys::now()))
+    }
+
+    /// Returns true if a node exists, and is not known to be down.
+    pub(super) fn passes_checks(&self, id: &NodeId) -> bool {
+        self.context.view.load().node(id).is_some_and(|(_, node)| node.may_work())
+    }
+
+    pub(super) fn lock_table(&self) -> MutexGuard<'_, LeaseTable> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn change_table<T>(&self, change: impl FnOnce(&mut LeaseTable) -> T) -> T {
+        let result = change(&mut self.lock_table());
+        // If the queue is full, the part wakes anyway.
+        let _ = self.wake.try_send(());
+        result
+    }
+}

@@ -1,0 +1,172 @@
+//! Turns the listings of all peers into parts of the catalog. All peers decide alike between two claims to a host.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
+
+use serde_json::json;
+
+use super::instance::{Instance, Place, Site, Source, read_parts};
+use super::lease::Lease;
+use crate::catalog::Discovered;
+use crate::model::{AdminState, Node, NodeAddress, NodeId, NodeOrigin, PeerId, PoolName, Revision, Weight};
+
+/// An instance, as this peer sees it.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct InstanceStatus {
+    /// Id of the instance, and of its node.
+    pub id: NodeId,
+    /// The pool that the instance wants to join; `None`: its labels are invalid.
+    pub pool: Option<PoolName>,
+    /// The address of the instance; `None`: its labels are invalid.
+    pub address: Option<NodeAddress>,
+    /// The source that has found the instance.
+    pub source: Source,
+    /// The peer that has the source.
+    pub peer: PeerId,
+    /// True if only that peer can reach the instance.
+    pub is_local: bool,
+    /// The end of the lease; `None`: the instance counts for as long as its source lists it.
+    pub until: Option<Instant>,
+    /// The reason why the instance is no node at this peer.
+    pub refusal: Option<String>,
+}
+
+/// The owner of a host: the first container that has claimed it.
+type Owners<'a> = BTreeMap<&'a str, (&'a NodeId, &'a Place, &'a Site)>;
+
+/// Returns the parts of the catalog that the listings make.
+pub(super) fn merge(own: &PeerId, leases: &[Lease<'_>]) -> Discovered {
+    let mut owners = Owners::new();
+    let accepted = decide(own, leases, &mut owners).into_iter().filter(|(status, _)| status.refusal.is_none());
+    let nodes = accepted.filter_map(|(status, place)| Some((status.pool?, to_node(&status.id, place?)?)));
+    let mut discovered = Discovered { nodes: nodes.collect(), ..Discovered::default() };
+    for catalog in owners.iter().filter_map(|(host, (_, place, site))| site.to_catalog(host, &place.pool).ok()) {
+        discovered.pools.extend_from_slice(catalog.pools());
+        discovered.routes.extend_from_slice(catalog.routes());
+    }
+    let with_servers = leases.iter().filter(|lease| !lease.listing.servers.is_empty());
+    for catalog in with_servers.filter_map(|lease| read_parts(json!({ "server": lease.listing.servers })).ok()) {
+        discovered.servers.extend_from_slice(catalog.servers());
+    }
+    discovered
+}
+
+/// Returns all instances that run, in the order of their creation.
+pub(super) fn list_instances(own: &PeerId, leases: &[Lease<'_>]) -> Vec<InstanceStatus> {
+    decide(own, leases, &mut Owners::new()).into_iter().map(|(status, _)| status).collect()
+}
+
+/// Decides which of the running instances become nodes, and fills in the owners of hosts.
+fn decide<'a>(
+    own: &PeerId,
+    leases: &'a [Lease<'a>],
+    owners: &mut Owners<'a>,
+) -> Vec<(InstanceStatus, Option<&'a Place>)> {
+    let mut statuses = Vec::new();
+    for (lease, instance) in distinct_instances(own, leases) {
+        let place = instance.place.as_ref();
+        let claimed = place.map_err(String::clone).and_then(|place| claim_hosts(&instance.id, place, owners));
+        if place.is_ok_and(|place| place.address.is_none()) {
+            continue;
+        }
+        let is_local = place.is_ok_and(|place| place.is_local);
+        let refusal = claimed.err().or_else(|| {
+            (is_local && lease.peer != own).then(|| format!("only peer {} can reach it; publish its port", lease.peer))
+        });
+        let status = InstanceStatus {
+            id: instance.id.clone(),
+            pool: place.ok().map(|place| place.pool.clone()),
+            address: place.ok().and_then(|place| place.address.clone()),
+            source: lease.listing.source.clone(),
+            peer: lease.peer.clone(),
+            is_local,
+            until: lease.until,
+            refusal,
+        };
+        statuses.push((status, place.ok()));
+    }
+    statuses
+}
+
+/// Returns each instance once, the oldest containers first. Several peers may read one engine, and a command may
+/// list an instance that has registered.
+fn distinct_instances<'a>(own: &PeerId, leases: &'a [Lease<'a>]) -> Vec<(&'a Lease<'a>, &'a Instance)> {
+    let mut all: Vec<_> = leases.iter().flat_map(|of| of.listing.instances.iter().map(move |one| (of, one))).collect();
+    all.sort_by_key(|(lease, instance)| {
+        let place = instance.place.as_ref().ok();
+        let is_unreachable = place.is_none_or(|place| place.is_local && lease.peer != own);
+        let created_s = place.and_then(|place| place.site.as_ref()).map_or(i64::MAX, |site| site.created_s);
+        let is_draining = place.is_some_and(|place| place.is_draining);
+        // The list of a silent peer may be outdated.
+        (created_s, &instance.id, !is_draining, is_unreachable, lease.until.is_some())
+    });
+    let mut seen = BTreeSet::new();
+    all.retain(|(_, instance)| seen.insert(&instance.id));
+    all
+}
+
+/// Gives a container its hosts, unless another service has one of them.
+fn claim_hosts<'a>(id: &'a NodeId, place: &'a Place, owners: &mut Owners<'a>) -> Result<(), String> {
+    let Some(site) = &place.site else { return Ok(()) };
+    for (host, (owner, of_owner, first)) in site.hosts.iter().filter_map(|of| owners.get_key_value(of.as_str())) {
+        if (&first.service, &of_owner.pool) != (&site.service, &place.pool) {
+            return Err(format!(
+                "{owner} was created earlier and has the host {host}; remove that container, or give both the same \
+                 labels, including evenkeel.service"
+            ));
+        }
+    }
+    for host in &site.hosts {
+        owners.entry(host).or_insert((id, place, site));
+    }
+    Ok(())
+}
+
+fn to_node(id: &NodeId, place: &Place) -> Option<Node> {
+    let draining = AdminState::Draining { begun: Revision::ZERO, timeout: None };
+    Some(Node {
+        weight: Weight::new(place.weight)?,
+        region: place.region.clone(),
+        admin: if place.is_draining { draining } else { AdminState::Enabled },
+        origin: if place.is_local { NodeOrigin::DiscoveredLocally } else { NodeOrigin::Discovered },
+        ..Node::new(id.clone(), place.address.clone()?)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::instance::Listing;
+    use super::*;
+
+    /// Reads `id peer service created flags`: `s` for a stopped container, `l` for one without a published port.
+    fn listing(text: &str) -> (PeerId, Listing) {
+        let [id, peer, service, created, flags] = text.split(' ').collect::<Vec<_>>()[..] else { panic!("{text}") };
+        let (hosts, created_s) = (vec!["wiki.example".to_owned()], created.parse().unwrap());
+        let site = Some(Site { hosts, service: service.to_owned(), created_s, health_path: None });
+        let address = (!flags.contains('s')).then(|| "10.0.0.1:80".parse().unwrap());
+        let place = Place { site, is_local: flags.contains('l'), ..Place::new("wiki".parse().unwrap(), address, None) };
+        let instances = vec![Instance { id: id.parse().unwrap(), place: Ok(place) }];
+        (peer.parse().unwrap(), Listing::new(Source::Docker(peer.parse().unwrap(), id.to_owned()), instances, 0))
+    }
+
+    #[test]
+    fn the_first_service_gets_a_host() {
+        for (containers, nodes, refused) in [
+            (["a own wiki 1 -", "b other wiki 2 -"], "a b", ""),
+            (["a own blog 2 -", "b other wiki 1 -"], "b", "a"),
+            (["b own blog 1 -", "a other wiki 1 -"], "a", "b"),
+            (["a own blog 2 -", "b other wiki 1 s"], "", "a"),
+            (["a own wiki 1 l", "b other wiki 1 l"], "a", "b"),
+            (["a other wiki 1 l", "a own wiki 1 l"], "a", ""),
+        ] {
+            let listings = containers.map(listing);
+            let leases = listings.each_ref().map(|(peer, listing)| Lease { peer, listing, until: None });
+            let own = "own".parse().unwrap();
+            let (statuses, found) = (list_instances(&own, &leases), merge(&own, &leases));
+            let used: Vec<_> = found.nodes.iter().map(|(_, node)| node.id.as_str()).collect();
+            let unused: Vec<_> = statuses.iter().filter(|of| of.refusal.is_some()).map(|of| of.id.as_str()).collect();
+            assert_eq!((&*used.join(" "), &*unused.join(" ")), (nodes, refused), "{containers:?}");
+            assert_eq!((found.pools.len(), found.routes[0].name.as_str()), (1, "docker.wiki.example"));
+        }
+    }
+}

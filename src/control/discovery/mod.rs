@@ -1,0 +1,28 @@
+//! Nodes and servers that nobody writes into the catalog: containers with a label (`docker.rs`), the output of a
+//! program (`exec.rs`), and instances that register themselves (`registered.rs`).
+//!
+//! ```text
+//! source --listing--> table of this peer <--reports--> tables of the other peers
+//!                            |
+//!                          merge --> discovered parts of the catalog --> health checks, view
+//! ```
+//!
+//! A source replaces its whole [`Listing`]. Each peer reports its listings to all others, so no leader is needed and no
+//! revision is made. `lease.rs` decides how long an instance counts, and `merge.rs` what becomes of it in the catalog.
+
+#[cfg(feature = "docker")]
+mod docker;
+mod exec;
+mod handle;
+mod instance;
+mod lease;
+mod merge;
+mod part;
+mod registered;
+mod settings;
+
+pub use handle::{DISCOVERED, DiscoveryHandle, DiscoveryRequest};
+pub use instance::{Listing, Reports, Source};
+pub use merge::InstanceStatus;
+pub use registered::{Registration, RegistrationError};
+pub use settings::SourceSettings;

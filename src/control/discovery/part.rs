@@ -1,0 +1,141 @@
+//! The part that ends leases, adds the instances to the catalog, and reports those of this peer to the others.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::handle::{DiscoveryHandle, DiscoveryRequest};
+use super::lease::REPORT_INTERVAL;
+use super::merge::merge;
+use crate::catalog::Discovered;
+use crate::context::{PeerContext, living_peers};
+use crate::model::{NodeId, PeerId, PeerState};
+use crate::part::{Part, Step};
+
+/// Interval at which leases are checked.
+const TICK: Duration = Duration::from_millis(250);
+/// Shortest time between two changes of the catalog, so that a burst of instances makes few of them.
+const MERGE_PAUSE: Duration = Duration::from_millis(50);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(super) enum Event {
+    /// The table of leases may have changed.
+    Changed,
+    /// A report was sent to a peer. `true`: it has arrived.
+    Sent(PeerId, bool),
+}
+
+/// The part for discovered instances.
+pub(super) struct DiscoveryPart {
+    handle: DiscoveryHandle,
+    /// The number of changes of the table that the catalog has, and the time of the last merge.
+    merged: (Option<u64>, Instant),
+    expires_at: Instant,
+    /// The time at which living peers that have stopped reporting are asked next.
+    asks_at: Instant,
+    /// The last report to each peer.
+    sent: BTreeMap<PeerId, SentListings>,
+}
+
+struct SentListings {
+    /// The incarnation of the receiver, and the number of changes that the report includes.
+    version: (u64, u64),
+    /// The time at which the same version is sent again; `None`: never, because it is empty.
+    repeats_at: Option<Instant>,
+    /// True until the peer has responded. With one report at a time, they arrive in order.
+    is_in_flight: bool,
+}
+
+impl Part for DiscoveryPart {
+    const NAME: &'static str = "discovery";
+    type Setup = DiscoveryHandle;
+    type Event = Event;
+
+    async fn start(_: PeerContext, handle: DiscoveryHandle) -> Result<Self, String> {
+        let now = crate::sys::now();
+        Ok(Self { handle, merged: (None, now), expires_at: now, asks_at: now, sent: BTreeMap::new() })
+    }
+
+    fn on_event(&mut self, event: Event, step: &mut Step<Event>) {
+        if let Event::Sent(peer, has_arrived) = event
+            && let Some(sent) = self.sent.get_mut(&peer)
+        {
+            sent.is_in_flight = false;
+            if !has_arrived {
+                sent.repeats_at = Some(sent.repeats_at.unwrap_or(step.now + REPORT_INTERVAL));
+            }
+        }
+    }
+
+    fn advance(&mut self, step: &mut Step<Event>) -> Option<Instant> {
+        let (handle, now) = (self.handle.clone(), step.now);
+        let mut table = handle.lock_table();
+        let is_tick = self.expires_at <= now;
+        if is_tick {
+            table.expire(|id| handle.passes_checks(id), now);
+            self.expires_at = now + TICK;
+        }
+        if self.asks_at <= now {
+            self.asks_at = now + REPORT_INTERVAL;
+            // After a restart without its sources or its data folder, a peer does not know that it has reported.
+            let state = Arc::clone(&step.state);
+            for peer in living_peers(&state.peers).filter(|peer| table.is_silent(peer, now)) {
+                let response = handle.context.call(peer, DiscoveryRequest::Repeat, REPORT_TIMEOUT);
+                step.perform(async { _ = response.await });
+            }
+        }
+        let has_changed = self.merged.0 != Some(table.changes);
+        let merges_at = self.merged.1 + MERGE_PAUSE;
+        if merges_at <= now && (has_changed || is_tick && table.has_rivals()) {
+            self.merged = (Some(table.changes), now);
+            let discovered = merge(&handle.own.peer, &table.leases(now));
+            log_changes(&step.state.discovered, &discovered);
+            handle.context.state.update_and_wake_if(|state| state.set_discovered(discovered));
+            if has_changed && table.changes > 0 {
+                handle.saved.send_replace(Arc::new(table.reports()));
+            }
+        }
+        let (is_merged, is_idle) = (self.merged.0 == Some(table.changes), table.is_empty());
+        let own_changes = table.own_changes;
+        drop(table);
+        // A peer that never had a listing sends nothing.
+        if own_changes > 0 {
+            self.send_reports(own_changes, step);
+        }
+        let is_repeating = self.sent.values().any(|sent| sent.repeats_at.is_some());
+        if is_merged { (!is_idle || is_repeating).then_some(self.expires_at) } else { Some(merges_at) }
+    }
+}
+
+impl DiscoveryPart {
+    /// Sends the listings of this peer to the others, at an interval and when they have changed.
+    fn send_reports(&mut self, changes: u64, step: &mut Step<Event>) {
+        let (rows, now) = (Arc::clone(&step.state.peers), step.now);
+        let living = || rows.iter().filter(|row| matches!(row.state, PeerState::Alive | PeerState::Suspect));
+        self.sent.retain(|peer, sent| sent.is_in_flight || living().any(|row| row.id == *peer));
+        for row in living() {
+            let version = (row.incarnation, changes);
+            let is_due = |sent: &SentListings| sent.version != version || sent.repeats_at.is_some_and(|at| at <= now);
+            if self.sent.get(&row.id).is_some_and(|sent| sent.is_in_flight || !is_due(sent)) {
+                continue;
+            }
+            let listings = self.handle.lock_table().report_of(&self.handle.own.peer);
+            let repeats_at = (!listings.is_empty()).then_some(now + REPORT_INTERVAL);
+            self.sent.insert(row.id.clone(), SentListings { version, repeats_at, is_in_flight: true });
+            let response = self.handle.context.call(&row.id, DiscoveryRequest::Report(listings), REPORT_TIMEOUT);
+            let peer = row.id.clone();
+            step.spawn(async { Event::Sent(peer, response.await.is_some()) });
+        }
+    }
+}
+
+fn log_changes(before: &Discovered, after: &Discovered) {
+    let ids = |of: &Discovered| of.nodes.iter().map(|(_, node)| node.id.clone()).collect::<BTreeSet<NodeId>>();
+    let (old, new) = (ids(before), ids(after));
+    for (pool, node) in after.nodes.iter().filter(|(_, node)| !old.contains(&node.id)) {
+        tracing::info!(node = %node.id, %pool, address = %node.address, "Discovered a node");
+    }
+    for (pool, node) in before.nodes.iter().filter(|(_, node)| !new.contains(&node.id)) {
+        tracing::info!(node = %node.id, %pool, "A discovered node is gone");
+    }
+}

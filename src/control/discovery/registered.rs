@@ -1,0 +1,88 @@
+//! The source for instances that register themselves at the API of any peer, and renew their leases there.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use super::handle::{DiscoveryHandle, DiscoveryRequest};
+use super::instance::{Instance, Listing, Place, Source, to_name};
+use super::lease::TableFullError;
+use crate::model::{NodeId, PoolName, RegionName, Weight};
+use crate::sys;
+
+/// Time for the response of another peer to the end of a registration.
+const CALL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The request of an instance for a lease.
+#[derive(Clone, Debug)]
+pub struct Registration {
+    /// The pool that the instance joins.
+    pub pool: PoolName,
+    /// The address at which the instance gets requests.
+    pub address: SocketAddr,
+    /// Share of traffic relative to the other nodes.
+    pub weight: Weight,
+    /// Region of the instance; `None`: that of this peer.
+    pub region: Option<RegionName>,
+    /// Time after which the lease ends without a renewal.
+    pub ttl: Duration,
+    /// True if the instance wants no new requests.
+    pub is_draining: bool,
+}
+
+/// The reason why an instance gets no lease.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+pub enum RegistrationError {
+    /// The address is link-local, like the metadata service of a cloud, or is not that of a single machine.
+    #[error("{0} is link-local, or is not the address of a machine")]
+    Address(IpAddr),
+    /// This peer has too many instances.
+    #[error(transparent)]
+    Full(#[from] TableFullError),
+}
+
+impl DiscoveryHandle {
+    /// Begins or renews the lease of an instance, and returns the id of its node.
+    pub fn register(&self, registration: Registration) -> Result<NodeId, RegistrationError> {
+        let Registration { pool, address, weight, region, ttl, is_draining } = registration;
+        let id = self.registered_id(&pool, address)?;
+        let place = Place {
+            weight: weight.get(),
+            is_local: self.own.is_local(address.ip()),
+            is_draining,
+            ..Place::new(pool, Some(address.into()), region.or_else(|| self.own.region.clone()))
+        };
+        let instances = vec![Instance { id: id.clone(), place: Ok(place) }];
+        let listing = Listing::new(Source::Registered(id.clone()), instances, sys::wall_now_ms());
+        self.put(Listing { ttl_ms: u64::try_from(ttl.as_millis()).ok(), ..listing })?;
+        Ok(id)
+    }
+
+    /// Ends the lease of an instance at all peers. Returns the id of its node, and true if it had a lease.
+    pub async fn deregister(&self, pool: &PoolName, address: SocketAddr) -> Result<(NodeId, bool), RegistrationError> {
+        let id = self.registered_id(pool, address)?;
+        let request = DiscoveryRequest::Deregister(id.clone());
+        let own = self.handle_request(self.own.peer.clone(), request.clone());
+        let (responses, _) = self.context.call_all(&request, |_| true, CALL_TIMEOUT, async { Some(own) }).await;
+        Ok((id, responses.iter().any(|(_, has_existed)| *has_existed)))
+    }
+
+    /// Returns the number of requests that all peers still have at a draining node; `None`: one may send new ones.
+    pub async fn active_requests(&self, id: &NodeId) -> Option<u64> {
+        let state = self.context.state.load();
+        let is_local = self.context.view.load().node(id).is_some_and(|(_, node)| node.node.is_local());
+        let counts = |peer: &_| if is_local { *peer == self.own.peer } else { state.members.contains(peer) };
+        let drains = self.context.drain_left(id).await.into_iter().filter(|(peer, _)| counts(peer));
+        drains.map(|(_, left)| left.map(|left| u64::from(left.in_flight))).sum()
+    }
+
+    fn registered_id(&self, pool: &PoolName, address: SocketAddr) -> Result<NodeId, RegistrationError> {
+        let ip = address.ip();
+        let is_special = match ip {
+            IpAddr::V4(ip) => ip.is_link_local() || ip.is_broadcast(),
+            IpAddr::V6(ip) => ip.is_unicast_link_local(),
+        };
+        let machine = if self.own.is_local(ip) { self.own.peer.to_string() } else { ip.to_string() };
+        let id = to_name(&format!("{pool}-{machine}-{}", address.port())).ok();
+        id.filter(|_| !is_special && !ip.is_unspecified() && !ip.is_multicast()).ok_or(RegistrationError::Address(ip))
+    }
+}

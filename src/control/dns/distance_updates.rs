@@ -1,0 +1,99 @@
+//! Collects the round-trip times between regions for DNS answers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use super::region_distances::RegionDistances;
+use crate::context::{PeerContext, living_peers};
+use crate::gossip::PeerRow;
+use crate::model::{Member, PeerId, RegionName};
+use crate::speed_test::SpeedHandle;
+use crate::supervise::ChildSpec;
+
+/// Time after the start until the first results are read: the peer has to connect to the others first.
+const START_DELAY: Duration = Duration::from_secs(30);
+/// Interval at which the results are read. By default, each link is measured once an hour.
+const READ_INTERVAL: Duration = Duration::from_secs(600);
+
+/// Returns the channel with the distances between regions, and the child that updates them; `None`: a cluster of one.
+pub fn region_distances_child(
+    context: &PeerContext,
+    speed: SpeedHandle,
+) -> (watch::Receiver<Arc<RegionDistances>>, Option<ChildSpec>) {
+    let (distances, distances_seen) = watch::channel(Arc::new(RegionDistances::default()));
+    let child = context.link.as_ref().map(|_| {
+        ChildSpec::task(
+            "region-distances",
+            (context.clone(), speed, distances),
+            |(context, speed, distances)| async move {
+                sleep(START_DELAY).await;
+                loop {
+                    let peers = select_peers(&context.own, &context.state.load().peers);
+                    let mut known = Arc::clone(&distances.borrow());
+                    for peer in &peers {
+                        let Some(results) = speed.results_of(peer).await else { continue };
+                        let mut updated = RegionDistances::clone(&known);
+                        // Most results may be those of nodes. Freeing thousands of them here would delay the timers of
+                        // this thread.
+                        let reading = spawn_blocking(move || {
+                            updated.update(&results);
+                            updated
+                        });
+                        if let Ok(updated) = reading.await {
+                            known = Arc::new(updated);
+                        }
+                    }
+                    distances.send_replace(known);
+                    sleep(READ_INTERVAL).await;
+                }
+            },
+        )
+    });
+    (distances_seen, child)
+}
+
+/// Returns the first living peer of each region. Every peer selects the same ones, and so gets the same results.
+fn select_peers(own: &Member, rows: &[PeerRow]) -> Vec<PeerId> {
+    let region_of = |peer: &PeerId| rows.iter().find(|row| row.id == *peer).and_then(|row| row.region.as_ref());
+    let others = living_peers(rows).filter(|peer| **peer != own.id);
+    let others = others.filter_map(|peer| Some((region_of(peer)?, peer)));
+    let mut peers: Vec<(&RegionName, &PeerId)> = others.chain([(&own.region, &own.id)]).collect();
+    peers.sort_unstable();
+    peers.dedup_by_key(|(region, _)| *region);
+    peers.into_iter().map(|(_, peer)| peer.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::PeerState;
+    use crate::sys;
+
+    #[test]
+    fn one_living_peer_of_each_region_is_asked() {
+        let row = |id: &str, region: Option<&str>, state| PeerRow {
+            region: region.map(|region| region.parse().unwrap()),
+            state,
+            ..PeerRow::new(id.parse().unwrap(), "192.0.2.1:7940".parse().unwrap(), sys::now())
+        };
+        let rows = [
+            row("waw-2", Some("eu"), PeerState::Alive),
+            row("ams-1", Some("eu"), PeerState::Dead),
+            row("fra-1", Some("eu"), PeerState::Alive),
+            row("nyc-1", Some("us"), PeerState::Alive),
+            row("syd-1", Some("ap"), PeerState::Dead),
+            row("new-1", None, PeerState::Alive),
+        ];
+        let asked = |id: &str, region: &str| -> Vec<String> {
+            let own = Member { id: id.parse().unwrap(), region: region.parse().unwrap() };
+            select_peers(&own, &rows).iter().map(ToString::to_string).collect()
+        };
+        assert_eq!(asked("waw-2", "eu"), ["fra-1", "nyc-1"]);
+        assert_eq!(asked("bos-1", "us"), ["fra-1", "bos-1"]);
+        assert_eq!(asked("cpt-1", "af"), ["cpt-1", "fra-1", "nyc-1"]);
+    }
+}

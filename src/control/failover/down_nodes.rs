@@ -1,0 +1,159 @@
+//! Started nodes that are down: since when, and whether they can be moved or must be replaced.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use super::constraint::{PlanProposal, find_violation};
+use super::facts::{Facts, counts_for_scaling};
+use super::lost_nodes::LostNodes;
+use super::started_nodes::is_stoppable;
+use super::trigger::LOAD_HIGH;
+use crate::model::{AdminState, Node, NodeId, PlanKind, Pool, RegionName, Server, ServerId, Verdict};
+
+/// Minimum time for which a node must be down before it is replaced, even if failover would move it earlier. A node
+/// that restarts keeps its place.
+const DOWN_FOR_MIN: Duration = Duration::from_secs(60);
+
+/// Time after a failed stop in which the same node is not stopped again, in milliseconds. While a driver tries to stop
+/// a node on a dead server, its region can have no other plan.
+const RETRY_AFTER_MS: u64 = 3_600_000;
+
+/// Nodes that scaling started and that are down.
+#[derive(Debug, Default)]
+pub(super) struct DownNodes {
+    /// The nodes, each with the time since which it has been down.
+    since: BTreeMap<NodeId, Instant>,
+    /// Servers that have just failed a probe, so that failover cannot move a node there.
+    unreachable: BTreeSet<ServerId>,
+}
+
+impl DownNodes {
+    /// Finds the nodes that are down now. `unreachable`: servers that have just failed a probe.
+    pub(super) fn update_down_nodes<'s>(
+        &mut self,
+        unreachable: impl Iterator<Item = &'s ServerId>,
+        facts: &Facts<'_>,
+        now: Instant,
+    ) {
+        let is_down = |id: &&NodeId| facts.nodes.get(*id).is_some_and(|node| node.verdict == Verdict::Down);
+        let before = std::mem::take(&mut self.since);
+        let down = facts.managed.started.keys().filter(is_down);
+        self.since = down.map(|id| (id.clone(), before.get(id).copied().unwrap_or(now))).collect();
+        self.unreachable = unreachable.cloned().collect();
+    }
+
+    /// Returns the ids of the nodes that are down, however short.
+    pub(super) fn ids(&self) -> impl Iterator<Item = &NodeId> {
+        self.since.keys()
+    }
+
+    /// Returns the node that must stop before another one can start, and the time for which it has been down. `None`
+    /// if the pool has fewer than `max_nodes`, or if none of its started nodes is down for good and can be stopped.
+    pub(super) fn find_replaceable_node<'a>(
+        &self,
+        pool: &'a Pool,
+        region: &RegionName,
+        lost: &LostNodes,
+        facts: &Facts<'_>,
+        now: Instant,
+    ) -> Option<(&'a Node, Duration)> {
+        let nodes =
+            pool.nodes.iter().filter(|node| counts_for_scaling(node, region, facts) && !lost.contains(&node.id));
+        let down = nodes.filter_map(|node| Some((node, self.time_down_for_good(node, pool, now)?)));
+        let replaceable = down.filter(|(node, _)| {
+            // A container that has ended can start again on its server.
+            node.admin == AdminState::Enabled
+                && (has_other_server(node, region, facts) || has_ended(node, pool, facts))
+                && !has_failed_to_stop(&node.id, facts)
+        });
+        replaceable.max_by_key(|(_, lasted)| *lasted).filter(|_| is_at_max_nodes(pool, region, lost, facts))
+    }
+
+    /// Counts the nodes of a pool in a region whose containers have ended for good, and that failover cannot move.
+    /// `lost`: nodes that are not counted.
+    pub(super) fn count_ended_nodes(
+        &self,
+        pool: &Pool,
+        region: &RegionName,
+        lost: &LostNodes,
+        facts: &Facts<'_>,
+        now: Instant,
+    ) -> u32 {
+        let nodes = pool.nodes.iter().filter(|node| {
+            counts_for_scaling(node, region, facts)
+                && node.admin == AdminState::Enabled
+                && !lost.contains(&node.id)
+                && self.has_ended_for_good(node, pool, region, facts, now)
+        });
+        u32::try_from(nodes.count()).unwrap_or(u32::MAX)
+    }
+
+    /// Returns whether the container of a node has ended for good, and failover cannot move the node.
+    pub(super) fn has_ended_for_good(
+        &self,
+        node: &Node,
+        pool: &Pool,
+        region: &RegionName,
+        facts: &Facts<'_>,
+        now: Instant,
+    ) -> bool {
+        self.time_down_for_good(node, pool, now).is_some()
+            && has_ended(node, pool, facts)
+            && !self.can_be_moved(node, pool, region, facts)
+    }
+
+    /// Returns the time for which a node has been down, if that is so long that it may be replaced.
+    pub(super) fn time_down_for_good(&self, node: &Node, pool: &Pool, now: Instant) -> Option<Duration> {
+        let down_for = pool.failover.as_ref().map_or(Duration::ZERO, |failover| failover.down_for).max(DOWN_FOR_MIN);
+        let lasted = now.saturating_duration_since(*self.since.get(&node.id)?);
+        (lasted >= down_for).then_some(lasted)
+    }
+
+    /// Returns whether failover can move a node to another server of its region.
+    fn can_be_moved(&self, node: &Node, pool: &Pool, region: &RegionName, facts: &Facts<'_>) -> bool {
+        pool.failover.as_ref().is_some_and(|failover| failover.enabled)
+            && other_servers(node, region, facts).any(|server| !self.unreachable.contains(&server.id))
+    }
+}
+
+/// Returns whether only `max_nodes` prevents the start of a node.
+fn is_at_max_nodes(pool: &Pool, region: &RegionName, lost: &LostNodes, facts: &Facts<'_>) -> bool {
+    let start = PlanProposal {
+        plan: PlanKind::Start,
+        node: None,
+        pool,
+        region,
+        driver: pool.scaling.as_ref().map(|scaling| &scaling.driver),
+        trigger: LOAD_HIGH,
+        ignores_limits: false,
+        lost,
+    };
+    find_violation(&start, facts).is_some_and(|violation| violation.constraint == "max_nodes")
+}
+
+/// Returns whether another node could run elsewhere: on another server of the region, or without one.
+fn has_other_server(node: &Node, region: &RegionName, facts: &Facts<'_>) -> bool {
+    !facts.has_server_in(region) || other_servers(node, region, facts).next().is_some()
+}
+
+/// Returns the servers of a region on which a node does not run, without blacklisted ones.
+fn other_servers<'a>(node: &Node, region: &RegionName, facts: &Facts<'a>) -> impl Iterator<Item = &'a Server> {
+    facts.catalog.servers().iter().filter(move |server| {
+        server.region == *region
+            && node.server.as_ref() != Some(&server.id)
+            && !facts.managed.is_blacklisted(&server.id, facts.wall_now_ms)
+    })
+}
+
+/// Returns whether the driver of a node responds, and does not find the node at its address. A node that is down for
+/// another reason may work again later, for example after a failure of the network.
+fn has_ended(node: &Node, pool: &Pool, facts: &Facts<'_>) -> bool {
+    let has_address = facts.nodes.get(&node.id).is_none_or(|node| node.has_address);
+    !has_address && node.address.literal().is_some() && is_stoppable(node, pool, facts)
+}
+
+/// Returns whether a driver has recently failed to stop a node.
+pub(super) fn has_failed_to_stop(node: &NodeId, facts: &Facts<'_>) -> bool {
+    let failed_ms = facts.managed.failed_stop_ms(node);
+    failed_ms.is_some_and(|failed_ms| facts.wall_now_ms.abs_diff(failed_ms) < RETRY_AFTER_MS)
+}

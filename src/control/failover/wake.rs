@@ -1,0 +1,46 @@
+//! Pools that have no node while they get no requests. Each peer with a waiting request asks the leader for the first
+//! node, and the leader makes one plan.
+
+use std::time::{Duration, Instant};
+
+use super::facts::Facts;
+use super::machine::Machine;
+use super::operation::{OperationError, OperationResponse};
+use super::output::Output;
+use super::pending_plan::PlanRequest;
+use super::scale::{is_cooldown_over, scaling_request};
+use super::trigger::PlanReason;
+use crate::model::{PlanKind, Pool, RegionName};
+
+impl Machine {
+    /// Starts the first node of a pool, in the `preferred` region if it is scaled there and not shifted.
+    pub(super) fn wake_pool(
+        &mut self,
+        (pool, preferred): (&Pool, &RegionName),
+        ticket: u64,
+        facts: &Facts<'_>,
+        now: Instant,
+        out: &mut Vec<Output>,
+    ) {
+        let regions = pool.scaling.as_ref().and_then(|scaling| scaling.regions.as_deref()).unwrap_or_default();
+        // The cooldown between starts does not apply, but the pause after a failed one does.
+        let may_start = |region: &&RegionName| {
+            is_cooldown_over(pool, region, Duration::ZERO, &[PlanKind::Start], facts)
+                && !self.is_retry_delayed(PlanKind::Start, None, &pool.name, region)
+        };
+        let rank = |region: &&RegionName| (facts.managed.shifts.contains_key(*region), *region != preferred);
+        let is_waking = regions.iter().any(|region| self.has_plan_in(region, facts));
+        if let Some(region) =
+            regions.iter().filter(may_start).min_by_key(rank).filter(|_| pool.is_asleep() && !is_waking)
+        {
+            let reason = PlanReason::new("request_waits", "a request waits, and the pool has no node".to_owned());
+            let request = scaling_request(PlanKind::Start, None, pool, region, reason);
+            return self.request_plan(&PlanRequest { ticket: Some(ticket), ..request }, facts, now, out);
+        }
+        let message = format!("pool \"{}\" has a node, or has to wait for another plan", pool.name);
+        out.push(Output::Reply {
+            ticket,
+            answered: OperationResponse::Refused(OperationError::Unavailable { message }),
+        });
+    }
+}

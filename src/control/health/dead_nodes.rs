@@ -1,0 +1,143 @@
+//! Closes the long-lived connections to nodes whose machine no longer responds, so that their clients connect again.
+//! The kernel would wait for a quarter of an hour.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::model::{NodeKey, Verdict};
+use crate::probe::ProbeError;
+use crate::rebalance::finish_closing;
+use crate::supervise::ChildSpec;
+use crate::sys;
+use crate::view::{NodeView, ViewCell};
+
+/// Interval at which the nodes are searched for those that do not work.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
+/// Time without any sign of a node's machine after which its connections are closed.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+/// Time limit for a connection to a node that does not work, and the pause before the next one.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Pause after the machine has responded. Some servers block clients that often connect without sending anything.
+const RESPONSE_PAUSE: Duration = Duration::from_secs(60);
+
+/// Returns the child that closes the connections to dead nodes.
+pub fn dead_nodes_child(view: ViewCell) -> ChildSpec {
+    ChildSpec::task("dead-nodes", view, |view| async move {
+        let mut down: HashSet<NodeKey> = HashSet::new();
+        let mut watched: HashSet<NodeKey> = HashSet::new();
+        let mut tasks = JoinSet::new();
+        loop {
+            let now_view = view.load();
+            let down_before = std::mem::take(&mut down);
+            for pool in now_view.pools() {
+                for node in pool.machines().filter(|node| !works(node)) {
+                    let is_down = node.state.verdict == Verdict::Down;
+                    let is_new = is_down && down.insert(node.key) && !down_before.contains(&node.key);
+                    if node.live.in_flight() == 0 {
+                        continue;
+                    }
+                    if is_new && pool.pool.cut_when_down {
+                        tokio::spawn(close_connections(view.clone(), Arc::clone(node)));
+                    } else if watched.insert(node.key) {
+                        tasks.spawn(watch(view.clone(), Arc::clone(node)));
+                    }
+                }
+            }
+            drop(now_view);
+            sleep(SEARCH_INTERVAL).await;
+            while let Some(ended) = tasks.try_join_next() {
+                ended.iter().for_each(|node| _ = watched.remove(node));
+            }
+        }
+    })
+}
+
+/// Returns false if the node is down, or cannot be reached from here.
+fn works(node: &NodeView) -> bool {
+    node.state.verdict != Verdict::Down && !node.is_out_of_reach() && !node.live.is_suspect()
+}
+
+async fn close_connections(view: ViewCell, node: Arc<NodeView>) {
+    let closed = finish_closing(view.close_connections(&node.live)).await;
+    if closed > 0 {
+        tracing::info!(node = %node.node.id, closed, "closed the connections to a node that is down");
+    }
+}
+
+/// Closes the connections to a node as soon as its machine is dead. Ends when the node works again or has no
+/// connections. The node may have left the view: its successor runs on another machine.
+async fn watch(view: ViewCell, node: Arc<NodeView>) -> NodeKey {
+    let bytes_received = || node.live.counts.bytes_received.load(Relaxed);
+    let mut silence = Silence { since: sys::now(), bytes_received: bytes_received() };
+    while node.live.in_flight() > 0 && view.load().node_by_key(node.key).is_none_or(|(_, now)| !works(now)) {
+        let has_responded = responds(&node).await;
+        if silence.is_dead(has_responded, bytes_received(), sys::now()) {
+            close_connections(view, Arc::clone(&node)).await;
+            break;
+        }
+        sleep(if has_responded { RESPONSE_PAUSE } else { CONNECT_TIMEOUT }).await;
+    }
+    node.key
+}
+
+/// Returns true if the machine of a node responds to a connection, even if it refuses it.
+async fn responds(node: &NodeView) -> bool {
+    for address in &node.addresses {
+        match timeout(CONNECT_TIMEOUT, sys::connect_to_node(&node.node.address.host, *address)).await {
+            Err(_) => {}
+            Ok(Err(error))
+                if matches!(ProbeError::of_connect(&error), ProbeError::TimedOut(_) | ProbeError::Unreachable(_)) => {}
+            Ok(_) => return true,
+        }
+    }
+    false
+}
+
+/// The time without any sign of a node's machine.
+struct Silence {
+    since: Instant,
+    bytes_received: u64,
+}
+
+impl Silence {
+    /// Records an attempt to connect, and the number of bytes from the node so far. Returns true if its machine is
+    /// dead.
+    fn is_dead(&mut self, has_responded: bool, bytes_received: u64, now: Instant) -> bool {
+        if has_responded || bytes_received != self.bytes_received {
+            *self = Self { since: now, bytes_received };
+        }
+        now.saturating_duration_since(self.since) >= SILENCE_MAX
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_machine_is_dead_after_30_s_without_a_connection_or_a_byte() {
+        let begin = sys::now();
+        for (name, attempts, expected) in [
+            ("no response", vec![(5, false, 0), (29, false, 0), (30, false, 0)], vec![false, false, true]),
+            ("late response", vec![(29, true, 0), (58, false, 0), (59, false, 0)], vec![false, false, true]),
+            (
+                "bytes",
+                vec![(5, false, 7), (34, false, 9), (63, false, 9), (64, false, 9)],
+                vec![false, false, false, true],
+            ),
+        ] {
+            let mut silence = Silence { since: begin, bytes_received: 0 };
+            let results: Vec<bool> = (attempts.into_iter())
+                .map(|(at, has_responded, bytes)| {
+                    silence.is_dead(has_responded, bytes, begin + Duration::from_secs(at))
+                })
+                .collect();
+            assert_eq!(results, expected, "{name}");
+        }
+    }
+}

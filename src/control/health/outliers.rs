@@ -1,0 +1,240 @@
+//! Excludes nodes that perform clearly worse than the others in their pool, and sends fewer requests to those that
+//! perform slightly worse. Reports nodes that hang, which the workers detect.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::time::sleep;
+
+use crate::balance::{NodeStats, OutlierDetector};
+use crate::context::PeerContext;
+use crate::model::{NodeKey, Pool, PoolName};
+use crate::supervise::ChildSpec;
+use crate::sys;
+use crate::view::{self, PoolView};
+
+/// Interval at which the request counters of the nodes in each pool are compared.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Percentage of a pool's connections in use from which on the pool needs all of its nodes.
+const BUSY_PERCENT: u64 = 80;
+
+/// Number of comparisons without any request after which a pool is no longer compared. The last request may be counted
+/// just after its slot was released.
+const QUIET_CHECKS: u32 = 2;
+
+/// The traffic of a pool at its last comparison.
+struct SeenTraffic {
+    pool: Arc<Pool>,
+    slots_taken: u32,
+    /// Number of comparisons in a row that found no request.
+    quiet_checks: u32,
+}
+
+/// Returns the child that finds nodes which perform worse than the others in their pool.
+pub fn outliers_child(context: &PeerContext) -> ChildSpec {
+    ChildSpec::task("outliers", context.clone(), |PeerContext { view, view_events, .. }| async move {
+        let mut detectors: HashMap<PoolName, OutlierDetector> = HashMap::new();
+        let mut hanging: HashSet<NodeKey> = HashSet::new();
+        let mut traffic: HashMap<PoolName, SeenTraffic> = HashMap::new();
+        loop {
+            let now_view = view.load();
+            detectors.retain(|pool, _| now_view.pool(pool).is_some());
+            traffic.retain(|pool, _| now_view.pool(pool).is_some());
+            hanging.retain(|node| now_view.node_by_key(*node).is_some());
+            for pool in now_view.pools() {
+                let has_outliers = detectors.get(&pool.pool.name).is_some_and(|detector| !detector.is_at_rest());
+                if is_quiet(pool, &mut traffic) && !has_outliers && !pool.live.has_hanging_nodes() {
+                    continue;
+                }
+                update_hanging_nodes(pool, &mut hanging, sys::now());
+                for share in update_excluded_nodes(pool, &now_view, &mut detectors) {
+                    let _ = view_events.send(share).await;
+                }
+            }
+            drop(now_view);
+            sleep(CHECK_INTERVAL).await;
+        }
+    })
+}
+
+/// Returns whether a pool has had no requests for some time, and its settings are the same. Most pools of a large
+/// cluster have no traffic at this peer.
+fn is_quiet(pool: &PoolView, traffic: &mut HashMap<PoolName, SeenTraffic>) -> bool {
+    let (in_flight, slots_taken) = pool.live.in_flight_and_slots_taken();
+    if let Some(seen) = traffic.get_mut(&pool.pool.name)
+        && (in_flight, slots_taken) == (0, seen.slots_taken)
+        && Arc::ptr_eq(&seen.pool, &pool.pool)
+    {
+        seen.quiet_checks = seen.quiet_checks.saturating_add(1);
+        return seen.quiet_checks > QUIET_CHECKS;
+    }
+    let seen = SeenTraffic { pool: Arc::clone(&pool.pool), slots_taken, quiet_checks: 0 };
+    traffic.insert(pool.pool.name.clone(), seen);
+    false
+}
+
+/// Logs which nodes of a pool hang from now on, and which no longer do. `hanging`: the nodes of all pools that hung so
+/// far.
+fn update_hanging_nodes(pool: &PoolView, hanging: &mut HashSet<NodeKey>, now: Instant) {
+    let mut has_hanging_nodes = false;
+    for node in pool.machines() {
+        if !pool.pool.avoid_silent_nodes || node.live.is_probe_overdue(now) {
+            node.live.end_hang();
+        }
+        let (id, address) = (&node.node.id, node.endpoint_address().map(tracing::field::display));
+        if node.live.is_hanging() {
+            has_hanging_nodes = true;
+            if hanging.insert(node.key) {
+                tracing::warn!(
+                    node = %id, address, pool = %pool.pool.name,
+                    "Node passes its health check but responds to no request; other nodes get its new requests"
+                );
+            }
+        } else if hanging.remove(&node.key) {
+            tracing::info!(node = %id, address, pool = %pool.pool.name, "Node gets new requests again");
+            pool.live.wake_all();
+        }
+    }
+    pool.live.set_has_hanging_nodes(has_hanging_nodes);
+}
+
+/// Excludes failing nodes of a pool from load balancing, or includes them again. Returns the nodes that from now on get
+/// another share of the requests.
+fn update_excluded_nodes(
+    pool: &PoolView,
+    view: &view::View,
+    detectors: &mut HashMap<PoolName, OutlierDetector>,
+) -> Vec<view::Event> {
+    let name = &pool.pool.name;
+    if !pool.pool.avoid_failing_nodes {
+        detectors.remove(name);
+        for node in pool.machines() {
+            node.live.set_excluded(false);
+        }
+        let changed = pool.machines().filter(|node| node.outlier_weight_factor() < 1.0);
+        return changed.map(|node| view::Event::Share { node: node.key, share: 1.0 }).collect();
+    }
+    let finished = pool.machines().map(|node| node.live.counts.finished_and_failed_requests().0).sum();
+    if detectors.get(name).is_some_and(|detector| detector.needs_no_update(finished)) {
+        return Vec::new();
+    }
+    let figures: Vec<NodeStats<'_>> = (pool.machines())
+        .map(|node| {
+            let (finished, failed) = node.live.counts.finished_and_failed_requests();
+            NodeStats {
+                node: node.key,
+                region: view.region_of(&node.node),
+                finished,
+                failed,
+                response_time: node.live.response_time(),
+                is_in_use: node.is_usable() && !node.is_out_of_reach(),
+                is_backup: node.node.backup,
+                is_suspect: node.live.is_suspect() || node.live.is_hanging(),
+            }
+        })
+        .collect();
+    let now = sys::now();
+    let shares = detectors.entry(name.clone()).or_default().update(&figures, is_busy(pool), now);
+    let mut changed = Vec::new();
+    for (node, given) in pool.machines().zip(shares) {
+        if node.live.set_excluded(given.excluded_until.is_some()) {
+            let (id, address) = (&node.node.id, node.endpoint_address().map(tracing::field::display));
+            match given.excluded_until {
+                Some(until) => tracing::warn!(
+                    node = %id, address, pool = %name, seconds = until.saturating_duration_since(now).as_secs(),
+                    "Node excluded from load balancing: it fails far more requests than the other nodes of its pool"
+                ),
+                None => {
+                    tracing::info!(node = %id, address, pool = %name, "Node no longer excluded from load balancing");
+                    pool.live.wake_all();
+                }
+            }
+        }
+        // Another weight would move clients to other nodes.
+        let is_by_hash = pool.pool.strategy_in(view.region_of(&node.node)).is_by_hash();
+        let share = if is_by_hash { 1.0 } else { given.share };
+        if (node.outlier_weight_factor() - share).abs() > f64::EPSILON {
+            changed.push(view::Event::Share { node: node.key, share });
+        }
+    }
+    changed
+}
+
+/// Returns true if the nodes of a pool that are not excluded have almost no free connections, or if requests are
+/// queued. Backup nodes count only if no other node is left.
+fn is_busy(pool: &PoolView) -> bool {
+    let connections = |backup: bool| {
+        let nodes = pool.machines().filter(|node| node.node.backup == backup);
+        let serving = nodes.filter(|node| node.is_usable() && !node.live.is_avoided());
+        serving.fold((0_u64, 0_u64), |(in_use, places), node| {
+            (in_use + u64::from(node.live.slots_in_use()), places + u64::from(node.node.max_connections.get()))
+        })
+    };
+    let (in_use, places) = match connections(false) {
+        (_, 0) => connections(true),
+        main => main,
+    };
+    !pool.live.queue.is_empty() || in_use * 100 >= places * BUSY_PERCENT
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::Ordering::Relaxed;
+
+    use super::*;
+    use crate::model::{Catalog, Health, Member, Members, Node, Observation, Pool, RegionName};
+    use crate::view::{View, ViewChanges};
+
+    /// Returns a view of a pool with the node `main` and the backup node `spare`, which are both up.
+    fn view_with_backup() -> View {
+        let node = |id: &str, address: &str| Node::new(id.parse().unwrap(), address.parse().unwrap());
+        let mut pool = Pool::new("shop".parse().unwrap());
+        pool.nodes = vec![node("main", "192.0.2.1:80"), node("spare", "192.0.2.2:80")];
+        pool.nodes[1].backup = true;
+        let own = Member { id: "me".parse().unwrap(), region: RegionName::default() };
+        let now = sys::now();
+        let view = view::first_view(&Catalog::new(vec![pool]).unwrap(), Arc::new(Members::alone(own)), now);
+        let mut changes = ViewChanges::default();
+        for node in view.pools().flat_map(|pool| &pool.nodes) {
+            let observation = Observation { vote: Some(Health::Up), ..Observation::default() };
+            changes.add(&view, view::Event::Observed { node: node.key, observation });
+        }
+        view.with_changes(changes, now)
+    }
+
+    #[test]
+    fn a_pool_is_quiet_until_it_gets_a_request() {
+        let view = view_with_backup();
+        let pool = view.pools().next().unwrap();
+        let mut traffic = HashMap::new();
+        let mut quiet = |times: usize| (0..times).map(|_| is_quiet(pool, &mut traffic)).collect::<Vec<_>>();
+        assert_eq!(quiet(5), [false, false, false, true, true]);
+        let node = &pool.nodes[0].live;
+        assert!(pool.live.try_take_slot(node, 1));
+        assert_eq!(quiet(2), [false, false], "a request is in flight");
+        pool.live.release_slot(node);
+        assert_eq!(quiet(4), [false, false, true, true]);
+        assert!(pool.live.try_take_slot(node, 1));
+        pool.live.release_slot(node);
+        assert_eq!(quiet(1), [false], "a request began and ended between two checks");
+    }
+
+    #[test]
+    fn a_failing_node_stays_excluded_while_a_backup_node_is_usable() {
+        let view = view_with_backup();
+        let pool = view.pools().next().unwrap();
+        let is_excluded = || pool.nodes.iter().map(|node| node.live.is_excluded()).collect::<Vec<_>>();
+        let mut detectors = HashMap::new();
+        update_excluded_nodes(pool, &view, &mut detectors);
+        assert_eq!(is_excluded(), [false, false]);
+        let main = pool.nodes.iter().find(|node| !node.node.backup).unwrap();
+        main.live.counts.answers[4].store(40, Relaxed);
+        for _ in 0..3 {
+            update_excluded_nodes(pool, &view, &mut detectors);
+            assert_eq!(is_excluded(), [!pool.nodes[0].node.backup, !pool.nodes[1].node.backup]);
+        }
+    }
+}

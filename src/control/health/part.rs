@@ -1,0 +1,259 @@
+//! Runs the health checks that [`HealthMonitor`] schedules, and gives the results back to it.
+
+mod node_states;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use node_states::saved_node_states;
+use tokio::sync::{mpsc, watch};
+
+use super::check_addresses::{CheckResult, try_addresses_in_order};
+use super::dns::NameQuery;
+use super::hint_messages::{read_hint, send_hint};
+use super::machine::SuspicionCause;
+use super::monitor::HealthMonitor;
+use super::setup::HealthSetup;
+use crate::context::PeerContext;
+use crate::link::ReceivedMessage;
+use crate::model::bounds::ADDRESSES_PER_NODE_MAX;
+use crate::model::{Catalog, Members, NodeId, TrafficFailure, Verdict};
+use crate::part::{Inbox, Part, Step, catch_panic, follow};
+use crate::supervise::ChildSpec;
+use crate::sys::{self, NameError, NameResolver, ResolvedName};
+
+/// Capacity of the queue that carries signs of failed nodes from the workers.
+const SUSPECTS_MAX: usize = 1_024;
+/// Longest pause between two steps. Each step checks whether this peer runs late.
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+/// Shortest pause if nothing is due. Checks that become due within it begin together: with thousands of
+/// nodes, a wakeup for each check would cost more than the check.
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+/// Interval at which other peers are told that this peer keeps time, and at which the view is searched for suspicions
+/// that did not arrive here: the channel may have been full.
+const SWEEP_EVERY: Duration = Duration::from_secs(1);
+/// Value of [`SWEEP_EVERY`] during the first [`YOUNG`] after a start. Other peers ignore the reports of a peer until
+/// its first sweep, so peers that start together know nothing before that.
+const SWEEP_EVERY_YOUNG: Duration = Duration::from_millis(250);
+const YOUNG: Duration = Duration::from_secs(5);
+/// Time without a vote on one of several machines behind a host name, after which this peer checks it although others
+/// are its observers.
+const UNOBSERVED_MAX: Duration = Duration::from_secs(3);
+
+/// Creates the health checks of a peer: the queue for signs of failed nodes, which are then checked at once, and the
+/// child. `hints` are those of other peers.
+pub fn health_child(
+    context: &PeerContext,
+    setup: HealthSetup,
+    hints: mpsc::Receiver<ReceivedMessage>,
+) -> (mpsc::Sender<TrafficFailure>, ChildSpec) {
+    let inbox = Inbox::default().with(hints, Event::Hint);
+    (inbox.add_queue(SUSPECTS_MAX, Event::Traffic), ChildSpec::part::<HealthChecks>(context, setup, inbox).critical())
+}
+
+struct HealthChecks {
+    context: PeerContext,
+    setup: HealthSetup,
+    monitor: HealthMonitor,
+    members: Arc<Members>,
+    catalog: Arc<Catalog>,
+    /// Changes with the catalog of the view, which may get a node earlier or later than this part.
+    view_catalog: watch::Receiver<()>,
+    /// Changes when the replication role of a database changes.
+    roles: watch::Receiver<()>,
+    names: NameResolver,
+    /// True if a name has other addresses than those that were saved.
+    names_changed: bool,
+    started: Instant,
+    swept: Instant,
+    /// The time at which this part should go on: the deadline of the last step, or the last time within this one.
+    scheduled: Instant,
+}
+
+/// An event of health checks. An error is the message of a panic, which affects no other check.
+enum Event {
+    Traffic(TrafficFailure),
+    Hint(ReceivedMessage),
+    Checked(usize, Result<CheckResult, String>),
+    Resolved(usize, NameQuery, Result<Result<ResolvedName, NameError>, String>),
+}
+
+impl Part for HealthChecks {
+    const NAME: &'static str = "health";
+    type Setup = HealthSetup;
+    type Event = Event;
+
+    async fn start(context: PeerContext, mut setup: HealthSetup) -> Result<Self, String> {
+        let (state, now) = (context.state.load(), sys::now());
+        let (members, catalog) = (Arc::clone(&state.members), Arc::clone(&state.applied.catalog));
+        // The first step reads all of these. A container may have returned to its address while this part was down.
+        let (mut view_catalog, mut roles) = (context.view.catalogs(), context.view.roles());
+        view_catalog.mark_changed();
+        roles.mark_changed();
+        setup.address_problems.mark_changed();
+        let saved = saved_node_states(&context.view);
+        let mut monitor =
+            HealthMonitor::new(&catalog, saved, Arc::clone(&members), setup.start_by, setup.rng.clone(), now);
+        monitor.set_saved_names(Arc::clone(&setup.saved_names.borrow()));
+        Ok(Self {
+            context,
+            setup,
+            monitor,
+            members,
+            catalog,
+            view_catalog,
+            roles,
+            names: NameResolver::from_system_files(),
+            names_changed: false,
+            started: now,
+            swept: now,
+            // The monitor of thousands of nodes takes a while to create.
+            scheduled: sys::now() + PAUSE_MAX,
+        })
+    }
+
+    fn on_wake(&mut self, step: &mut Step<Event>) {
+        self.note_lateness(step.now);
+        let (cell, now) = (&self.context.view, step.now);
+        let is_known = || {
+            let view = cell.load();
+            move |id: &NodeId| view.node(id).is_some_and(|(_, node)| node.state.verdict != Verdict::Unknown)
+        };
+        if follow(&mut self.members, &step.state.members) {
+            self.monitor.set_members(Arc::clone(&self.members), is_known(), now);
+        }
+        if follow(&mut self.catalog, &step.state.applied.catalog) {
+            self.monitor.apply_catalog(&self.catalog, is_known(), now);
+        }
+        if let Some(problems) = take_change(&mut self.setup.address_problems) {
+            self.monitor.set_address_problems(problems, now);
+        }
+        if take_change(&mut self.view_catalog).is_some() {
+            self.monitor.resend_outdated_states(&saved_node_states(cell));
+        }
+        if take_change(&mut self.roles).is_some() {
+            let view = cell.load();
+            self.monitor.expedite_database_checks(|id| view.node(id).and_then(|(pool, _)| pool.headless_since()), now);
+        }
+    }
+
+    fn on_event(&mut self, event: Event, step: &mut Step<Event>) {
+        self.note_lateness(step.now);
+        let (monitor, now) = (&mut self.monitor, step.now);
+        match event {
+            Event::Traffic(TrafficFailure::Hard(node)) => monitor.on_suspicion(node, SuspicionCause::Gone, now),
+            Event::Traffic(TrafficFailure::Silent(node)) => monitor.on_suspicion(node, SuspicionCause::Silent, now),
+            Event::Traffic(TrafficFailure::Soft(node)) => monitor.on_broken_exchange(node, now),
+            Event::Hint(message) => match read_hint(&message) {
+                (nodes, true) => nodes.iter().for_each(|node| monitor.on_silence_hint(node, now)),
+                (nodes, false) => nodes.iter().for_each(|node| monitor.on_hint(node, now)),
+            },
+            Event::Checked(index, Ok(result)) => {
+                if let Some((node, suspicion)) = monitor.on_check_result(index, result, now) {
+                    self.apply_suspicion(node, suspicion, now);
+                }
+            }
+            Event::Resolved(number, query, Ok(lookup)) => {
+                let left_out = lookup.as_ref().map_or(0, |resolved| resolved.left_out);
+                let has_changed = monitor.on_name_resolved(number, lookup, now);
+                self.names_changed |= has_changed;
+                if has_changed && left_out > 0 {
+                    tracing::warn!(
+                        name = %query.name, left_out,
+                        "A host name has more than {ADDRESSES_PER_NODE_MAX} addresses; the others are not used"
+                    );
+                }
+            }
+            Event::Checked(index, Err(error)) => {
+                tracing::error!(error, "A health check ended without a result");
+                monitor.on_check_aborted(index, now);
+            }
+            Event::Resolved(number, _, Err(error)) => {
+                tracing::error!(error, "The lookup of a host name ended without a result");
+                monitor.on_lookup_aborted(number, now);
+            }
+        }
+    }
+
+    /// Starts everything that is due, and sends as many results to the view as its queue has room for.
+    fn advance(&mut self, step: &mut Step<Event>) -> Option<Instant> {
+        let now = step.now;
+        self.note_lateness(now);
+        let is_young = now.saturating_duration_since(self.started) < YOUNG;
+        if now.saturating_duration_since(self.swept) >= if is_young { SWEEP_EVERY_YOUNG } else { SWEEP_EVERY } {
+            self.swept = now;
+            self.run_periodic_tasks(now);
+        }
+        for hint in self.monitor.take_due_hints(now) {
+            self.context.link.iter().for_each(|link| send_hint(&**link, &hint));
+        }
+        while let Some(due) = self.monitor.take_due_check(now) {
+            let backend = self.setup.backend.clone();
+            step.spawn(async { Event::Checked(due.index, catch_panic(try_addresses_in_order(due, backend)).await) });
+        }
+        while let Some((number, query)) = self.monitor.take_due_name(now) {
+            let names = self.names.clone();
+            step.spawn(async move {
+                let lookup = catch_panic(resolve_name(&names, &query)).await;
+                Event::Resolved(number, query, lookup)
+            });
+        }
+        while self.monitor.has_output()
+            && let Ok(place) = self.context.view_events.try_reserve()
+            && let Some(output) = self.monitor.take_output()
+        {
+            place.send(output);
+        }
+        if !step.state.is_checked && self.monitor.is_first_round_done() {
+            self.context.state.update(|state| state.is_checked = true);
+        }
+        let next = if self.monitor.has_output() { Some(now) } else { self.monitor.next_due() };
+        let pause = next.map_or(PAUSE_MAX, |next| next.saturating_duration_since(now));
+        self.scheduled = now + pause.clamp(PAUSE_MIN, PAUSE_MAX);
+        Some(self.scheduled)
+    }
+}
+
+/// Returns the value of a channel if it has changed since the last call.
+fn take_change<T: Clone>(channel: &mut watch::Receiver<T>) -> Option<T> {
+    let value = channel.borrow_and_update();
+    value.has_changed().then(|| value.clone())
+}
+
+impl HealthChecks {
+    /// Notes if this peer has stalled, so that checks which timed out meanwhile do not count against their nodes.
+    fn note_lateness(&mut self, now: Instant) {
+        let scheduled = std::mem::replace(&mut self.scheduled, now);
+        if self.monitor.record_wakeup(scheduled, now) {
+            let late_ms = (now - scheduled).as_millis();
+            tracing::warn!(late_ms, "this peer was late itself; failed checks of this round are not counted");
+        }
+    }
+
+    /// Runs the periodic tasks of the monitor, saves changed host names, and checks nodes that workers suspect although
+    /// no message about them arrived here.
+    fn run_periodic_tasks(&mut self, now: Instant) {
+        self.monitor.run_periodic_tasks(now);
+        if std::mem::take(&mut self.names_changed) {
+            self.setup.saved_names.send_replace(Arc::new(self.monitor.names_to_save()));
+        }
+        let view = self.context.view.load();
+        for node in view.pools().flat_map(|pool| pool.machines()) {
+            if node.live.is_suspect() && !self.monitor.is_suspected(node.key) {
+                let cause = if node.live.is_silent() { SuspicionCause::Silent } else { SuspicionCause::Gone };
+                self.monitor.on_suspicion(node.key, cause, now);
+            }
+            if node.is_endpoint() && node.is_unobserved_for(UNOBSERVED_MAX, now) {
+                self.monitor.observe_machine(node.key, now);
+            }
+        }
+    }
+}
+
+/// Resolves the host name of a node, or the instances of a service.
+async fn resolve_name(names: &NameResolver, query: &NameQuery) -> Result<ResolvedName, NameError> {
+    if query.is_service { names.resolve_service(&query.name).await } else { names.resolve_uncached(&query.name).await }
+}
+
+#[cfg(test)]
+mod tests;

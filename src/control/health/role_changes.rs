@@ -1,0 +1,60 @@
+//! Reports role changes of PostgreSQL servers as events: a new primary, or several servers that claim to be primary.
+
+use std::collections::BTreeMap;
+
+use crate::context::PeerContext;
+use crate::model::{Event, EventKind, NodeId, PoolName};
+use crate::supervise::{ChildSpec, next_change};
+use crate::sys;
+use crate::view::View;
+
+/// The last reported primary of each PostgreSQL pool, and the last reported servers that all claimed to be primary.
+#[derive(Debug, Default)]
+struct ReportedRoles {
+    primaries: BTreeMap<PoolName, NodeId>,
+    rivals: BTreeMap<PoolName, Vec<NodeId>>,
+}
+
+impl ReportedRoles {
+    /// Returns the role changes of PostgreSQL servers in this view, each with an event ID that is the same at every
+    /// peer. The first known primary of a pool is not a change.
+    fn find_role_changes(&mut self, view: &View) -> Vec<(String, EventKind)> {
+        let mut news = Vec::new();
+        self.primaries.retain(|pool, _| view.pool(pool).is_some());
+        self.rivals.retain(|pool, _| view.pool(pool).is_some());
+        for of in view.pools() {
+            let (pool, timeline) = (&of.pool.name, of.timeline().unwrap_or_default());
+            if let Some(primary) = of.primary() {
+                let node = &primary.node.id;
+                let before = self.primaries.insert(pool.clone(), node.clone()).filter(|before| before != node);
+                news.extend(before.map(|before| {
+                    let id = format!("primary-{pool}-{timeline}-{node}");
+                    (id, EventKind::PrimaryChanged { pool: pool.clone(), node: node.clone(), timeline, before })
+                }));
+            }
+            let rivals: Vec<NodeId> = of.rival_primaries().iter().map(|node| node.node.id.clone()).collect();
+            if rivals.is_empty() {
+                self.rivals.remove(pool);
+            } else if self.rivals.insert(pool.clone(), rivals.clone()).as_ref() != Some(&rivals) {
+                let names: Vec<&str> = rivals.iter().map(NodeId::as_str).collect();
+                let id = format!("rivals-{pool}-{timeline}-{}", names.join("-"));
+                news.push((id, EventKind::PrimariesRival { pool: pool.clone(), nodes: rivals, timeline }));
+            }
+        }
+        news
+    }
+}
+
+/// Returns the child that reports role changes of PostgreSQL servers.
+pub fn role_changes_child(context: &PeerContext) -> ChildSpec {
+    ChildSpec::task("database-roles", context.clone(), |PeerContext { own, view, events, .. }| async move {
+        let (mut roles, mut reported) = (view.roles(), ReportedRoles::default());
+        loop {
+            roles.borrow_and_update();
+            for (id, happened) in reported.find_role_changes(&view.load()) {
+                events.push(Event { id, at_ms: sys::wall_now_ms(), peer: own.id.clone(), happened });
+            }
+            next_change(&mut roles).await;
+        }
+    })
+}

@@ -1,0 +1,234 @@
+//! Problems of single nodes. Nodes of a pool that have the same problem are one problem.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use super::address_name::format_address_name;
+use super::names::{advise_check, join_names, place};
+use super::now::Now;
+use super::problem::{Problem, ProblemCode};
+use crate::catalog::ManagedState;
+use crate::model::{AdminState, RegionName, RunState, Verdict};
+use crate::report::format_count;
+use crate::view::{NodeView, PoolView, View};
+
+/// Time without a response after which a node is out of reach if connections of this peer to it fail. Until then, it
+/// may only be restarting.
+const UNREACHABLE_AFTER: Duration = Duration::from_secs(5);
+
+/// Returns whether the node is supposed to serve traffic.
+pub fn is_enabled(node: &NodeView) -> bool {
+    node.node.admin == AdminState::Enabled && node.node.run == RunState::Running
+}
+
+/// Returns true if the node is supposed to serve traffic, and is down or unknown.
+pub fn is_unexpectedly_down(node: &NodeView) -> bool {
+    matches!(node.state.verdict, Verdict::Down | Verdict::Unknown) && is_enabled(node)
+}
+
+/// Returns true if a peer has as many connections to the node as it may have.
+pub fn is_full(view: &View, node: &NodeView) -> bool {
+    let max = node.node.max_connections.get();
+    // Most nodes have few connections, and the sum is quick to read.
+    node.live.in_flight_everywhere() >= max && view.highest_in_flight_at_one_peer(node) >= max
+}
+
+/// Finds the problems of the nodes of a pool.
+pub fn node_problems(view: &View, pool: &PoolView, managed: &ManagedState, now: Now) -> Vec<Problem> {
+    let nodes = || pool.nodes.iter().map(|node| &**node);
+    let mut problems = Vec::new();
+    for (region, down) in by_region(nodes().filter(|node| is_unexpectedly_down(node))) {
+        problems.push(nodes_down(pool, region, &down, |node| view.verdict_reason(pool, node)));
+    }
+    let groups = nodes().filter(|node| node.is_group() && node.is_usable());
+    let machines = groups.flat_map(|node| pool.endpoints_of_node(node)).map(|machine| &**machine);
+    for (region, down) in by_region(machines.filter(|machine| machine.state.verdict == Verdict::Down)) {
+        problems.push(addresses_down(pool, region, &down));
+    }
+    let usable = || pool.machines().map(|node| &**node).filter(|node| node.is_usable());
+    let silent: Vec<_> = usable().filter(|node| node.live.is_not_responding()).collect();
+    let since_ms = silent.iter().filter_map(|node| node.live.unresponsive_since()).min().map(|since| now.ms_at(since));
+    problems.extend(NOT_RESPONDING.of(pool, silent, |_| None).map(|problem| Problem { since_ms, ..problem }));
+    // A node that does not respond at all is reported as such.
+    let excluded = usable().filter(|node| node.live.is_excluded() && !node.live.is_not_responding());
+    problems.extend(EXCLUDED.of(pool, excluded, |_| None));
+    problems.extend(OUT_OF_REACH.of(pool, usable().filter(|node| is_out_of_reach(node, now.at)), |_| None));
+    let former = nodes().filter(|node| node.node.admin == AdminState::Enabled && pool.is_outdated_primary(node));
+    problems.extend(FORMER_PRIMARY.of(pool, former, |_| None));
+    let full = nodes().filter(|node| node.is_usable() && is_full(view, node));
+    let limit = |node: &NodeView| {
+        Some(format!("a peer has {}, the maximum", format_count(node.node.max_connections.get(), "connection")))
+    };
+    problems.extend(FULL.of(pool, full, limit));
+    problems.extend(draining_nodes(pool, managed));
+    problems
+}
+
+fn by_region<'v>(nodes: impl Iterator<Item = &'v NodeView>) -> BTreeMap<Option<&'v RegionName>, Vec<&'v NodeView>> {
+    let mut regions: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for node in nodes {
+        regions.entry(node.node.region.as_ref()).or_default().push(node);
+    }
+    regions
+}
+
+/// Describes the nodes of a pool in a region that are down or unknown. `reason` of a node may be empty.
+pub fn nodes_down(
+    pool: &PoolView,
+    region: Option<&RegionName>,
+    down: &[&NodeView],
+    reason: impl Fn(&NodeView) -> String,
+) -> Problem {
+    let all = pool.nodes.iter().filter(|node| is_enabled(node) && node.node.region.as_ref() == region).count();
+    let is_unknown = |node: &&NodeView| node.state.verdict == Verdict::Unknown;
+    let with_reason = |node: &&NodeView| match (reason(node), is_unknown(node)) {
+        (_, true) => format!("{} (unknown)", node.node.id),
+        (reason, false) if reason.is_empty() => node.node.id.to_string(),
+        (reason, false) => format!("{} ({reason})", node.node.id),
+    };
+    let message = format!(
+        "{} of {} of {} {} {}: {}.",
+        down.len(),
+        format_count(all, "node"),
+        place(&pool.pool.name, region),
+        is_or_are(down),
+        if down.iter().any(is_unknown) { "unavailable" } else { "down" },
+        join_names(down.iter().map(with_reason), down.len())
+    );
+    outage(ProblemCode::NodesMissing, message, (pool, region), down)
+}
+
+/// Describes the addresses that are down although their node is usable, because its host name has others.
+pub fn addresses_down(pool: &PoolView, region: Option<&RegionName>, down: &[&NodeView]) -> Problem {
+    let groups = pool.nodes.iter().filter(|node| node.is_usable() && node.node.region.as_ref() == region);
+    let all = groups.filter(|node| node.is_group()).flat_map(|node| pool.endpoints_of_node(node)).count();
+    let message = format!(
+        "{} of {all} addresses of host names in {} {} down: {}.",
+        down.len(),
+        place(&pool.pool.name, region),
+        is_or_are(down),
+        join_names(down.iter().map(|machine| machine_name(machine)), down.len())
+    );
+    outage(ProblemCode::AddressesMissing, message, (pool, region), down)
+}
+
+fn outage(
+    code: ProblemCode,
+    message: String,
+    (pool, region): (&PoolView, Option<&RegionName>),
+    down: &[&NodeView],
+) -> Problem {
+    let advice = down.first().map(|node| advise_check(&node.node.id)).unwrap_or_default();
+    let of = down.iter().map(|node| machine_name(node)).collect();
+    Problem { region: region.cloned(), of, ..Problem::new(code, message, advice).in_pool(&pool.pool.name) }
+}
+
+fn is_or_are(nodes: &[&NodeView]) -> &'static str {
+    if nodes.len() == 1 { "is" } else { "are" }
+}
+
+/// Returns the id of a node, with the address if the node has several and this is one of them.
+fn machine_name(machine: &NodeView) -> String {
+    let id = &machine.node.id;
+    machine.endpoint_address().map_or_else(|| id.to_string(), |address| format_address_name(id, address))
+}
+
+/// Returns whether a node is up for other peers, and this peer no longer reaches it. A node that this peer has never
+/// reached may be in a network that is closed to it on purpose.
+fn is_out_of_reach(node: &NodeView, now: Instant) -> bool {
+    let live = &node.live;
+    let has_just_responded =
+        || live.last_response().is_some_and(|last| now.saturating_duration_since(last) < UNREACHABLE_AFTER);
+    // Only other peers check this node regularly.
+    let fails_requests =
+        node.observation.vote.is_none() && live.is_suspect() && !live.is_silent() && !has_just_responded();
+    node.observation.reached_before && (node.is_out_of_reach() || fails_requests)
+}
+
+fn draining_nodes(pool: &PoolView, managed: &ManagedState) -> Option<Problem> {
+    let draining =
+        || pool.nodes.iter().map(|node| &**node).filter(|node| matches!(node.node.admin, AdminState::Draining { .. }));
+    let progress = |node: &NodeView| {
+        let by = managed.nodes.get(&node.node.id).filter(|drain| !drain.by.is_empty());
+        let by = by.map_or(String::new(), |drain| format!(", started by {}", drain.by));
+        Some(format_count(node.live.in_flight_everywhere(), "active request") + &by)
+    };
+    let problem = DRAINING.of(pool, draining(), progress)?;
+    let since_ms = draining().filter_map(|node| managed.nodes.get(&node.node.id)).map(|drain| drain.at_ms).min();
+    Some(Problem { since_ms, ..problem })
+}
+
+/// The words for a state of nodes.
+struct NodeTrouble {
+    code: ProblemCode,
+    /// The end of a sentence about one node.
+    one: &'static str,
+    /// The end of a sentence about several nodes.
+    many: &'static str,
+    advice: &'static str,
+}
+
+const NOT_RESPONDING: NodeTrouble = NodeTrouble {
+    code: ProblemCode::NodesNotResponding,
+    one: "does not respond to requests",
+    many: "do not respond to requests",
+    advice: "Restart the program of the node.",
+};
+const EXCLUDED: NodeTrouble = NodeTrouble {
+    code: ProblemCode::NodesExcluded,
+    one: "fails requests and is excluded",
+    many: "fail requests and are excluded",
+    advice: "Find the cause in the log of the node.",
+};
+const OUT_OF_REACH: NodeTrouble = NodeTrouble {
+    code: ProblemCode::NodesOutOfReach,
+    one: "is up for other peers, but this peer cannot reach it",
+    many: "are up for other peers, but this peer cannot reach them",
+    advice: "Check the network between this peer and the node.",
+};
+const FORMER_PRIMARY: NodeTrouble = NodeTrouble {
+    code: ProblemCode::FormerPrimary,
+    one: "still acts as the primary, although another node was promoted later",
+    many: "still act as the primary, although another node was promoted later",
+    advice: "Turn it into a replica (pg_rewind, pg_basebackup), or stop it. It gets no connections.",
+};
+const FULL: NodeTrouble = NodeTrouble {
+    code: ProblemCode::NodesFull,
+    one: "is full",
+    many: "are full",
+    advice: "Add nodes to the pool, or raise `max_connections`.",
+};
+const DRAINING: NodeTrouble = NodeTrouble {
+    code: ProblemCode::NodesDraining,
+    one: "is draining",
+    many: "are draining",
+    advice: "Undrain the node when the work on it is done.",
+};
+
+impl NodeTrouble {
+    /// Describes the nodes of a pool that have this trouble, each with its `detail`; `None` if there are none.
+    fn of<'v>(
+        &self,
+        pool: &PoolView,
+        nodes: impl IntoIterator<Item = &'v NodeView>,
+        detail: impl Fn(&NodeView) -> Option<String>,
+    ) -> Option<Problem> {
+        let (nodes, name, Self { one, many, .. }) = (Vec::from_iter(nodes), &pool.pool.name, self);
+        let with_detail = |node: &&NodeView| {
+            machine_name(node) + &detail(node).map(|detail| format!(" ({detail})")).unwrap_or_default()
+        };
+        let message = match nodes[..] {
+            [] => return None,
+            [node] => {
+                let detail = detail(node).map(|detail| format!(": {detail}")).unwrap_or_default();
+                format!("Node {} of pool {name} {one}{detail}.", machine_name(node))
+            }
+            _ => {
+                let names = join_names(nodes.iter().map(with_detail), nodes.len());
+                format!("{} nodes of pool {name} {many}: {names}.", nodes.len())
+            }
+        };
+        let of = nodes.into_iter().map(machine_name).collect();
+        Some(Problem { of, ..Problem::new(self.code, message, self.advice).in_pool(name) })
+    }
+}

@@ -1,0 +1,121 @@
+//! Problems of peers and electors.
+
+use std::collections::BTreeSet;
+
+use super::leader::join_ids;
+use super::names::join_names;
+use super::now::Now;
+use super::problem::{Problem, ProblemCode};
+use crate::catalog::{AppliedCatalog, describe_few_electors, electors_without_votes};
+use crate::model::{PeerId, PeerState};
+use crate::state::State;
+
+/// Finds the problems of the other peers, of the electors, and of the catalog of this peer.
+pub fn peer_problems(state: &State, now: Now) -> Vec<Problem> {
+    let problems = [missing_peers(state, now), lost_votes(state), few_electors(state), catalog_behind(&state.applied)];
+    problems.into_iter().flatten().collect()
+}
+
+/// Finds the peers that should be running and are not: unreachable peers, and also electors that shut down cleanly,
+/// because their votes are missing.
+fn missing_peers(state: &State, now: Now) -> Option<Problem> {
+    let votes = |id: &PeerId| state.election.electors.as_ref().is_some_and(|electors| electors.contains(id));
+    let stopped = state.peers.iter().filter(|row| row.state == PeerState::Dead && votes(&row.id));
+    let missing: BTreeSet<PeerId> =
+        state.lost_peers(now.at).into_iter().chain(stopped.map(|row| row.id.clone())).collect();
+    if missing.is_empty() {
+        return None;
+    }
+    let heard = state.peers.iter().filter(|row| missing.contains(&row.id)).map(|row| row.heard).min();
+    let mut problem = peers_missing(missing.iter().map(PeerId::to_string).collect());
+    if missing.len() > 1 && !state.peers.iter().any(|row| row.state == PeerState::Alive) {
+        problem.advice = "This peer reaches no other one, and may be cut off. Check the network of its machine.".into();
+    }
+    Some(Problem { since_ms: heard.map(|heard| now.ms_at(heard)), ..problem })
+}
+
+/// Describes peers that should be running and are not.
+pub fn peers_missing(peers: Vec<String>) -> Problem {
+    let names = join_names(&peers, peers.len());
+    let (message, advice) = match peers.len() {
+        1 => (
+            format!("Peer {names} has stopped or is unreachable."),
+            "Check its machine and network, and start it again.",
+        ),
+        count => (
+            format!("{count} peers have stopped or are unreachable: {names}."),
+            "Check their machines and network, and start them again.",
+        ),
+    };
+    Problem { of: peers, ..Problem::new(ProblemCode::PeersMissing, message, advice) }
+}
+
+/// Finds the electors that are running and do not vote.
+fn lost_votes(state: &State) -> Option<Problem> {
+    let lost = electors_without_votes(&state.members.own().id, &state.election, &state.peers);
+    let (electors, they, have) = if lost.len() == 1 { ("Elector", "it", "has") } else { ("Electors", "they", "have") };
+    (!lost.is_empty()).then(|| {
+        let names = join_ids(&lost);
+        let message = format!(
+            "{electors} {names} lost the record of votes. Until {they} {have} heard from all others, {they} cannot \
+                vote."
+        );
+        let advice = "Start all other electors, or remove those that are lost for good.";
+        Problem::new(ProblemCode::VotesLost, message, advice)
+    })
+}
+
+/// Finds that there are too few electors, although enough peers are running.
+fn few_electors(state: &State) -> Option<Problem> {
+    state.election.committed?;
+    let message = describe_few_electors(&state.members.own().id, state.election.electors.as_ref()?, &state.peers)?;
+    Some(Problem::new(ProblemCode::FewElectors, message, "With three electors, one of them may fail."))
+}
+
+/// Describes an error of the disk of this peer.
+pub fn disk_failing(error: &str) -> Problem {
+    let message = format!("This peer cannot write to its disk, so it does not vote: {}.", error.trim_end_matches('.'));
+    Problem::new(ProblemCode::DiskFailing, message, "Free some space on the disk, or replace it.")
+}
+
+/// Describes the latest catalog if this peer cannot use it, and names the one that it keeps; `None` if it can. The
+/// number of the latest change is not known, because only a usable catalog has it.
+fn catalog_behind(applied: &AppliedCatalog) -> Option<Problem> {
+    let why = applied.behind.as_ref()?.why.trim_end_matches('.');
+    let kept = match applied.last_change_number() {
+        Some(revision) => format!("revision {revision}"),
+        None => "the one in its settings file".to_owned(),
+    };
+    let message = format!("This peer cannot use the latest revision of the catalog, and keeps {kept}: {why}.");
+    Some(Problem::new(ProblemCode::CatalogBehind, message, "Update this peer to the version of the others."))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::catalog::{CatalogSource, Etag, JsonObject, RejectedCatalog};
+    use crate::model::Revision;
+
+    #[test]
+    fn a_peer_that_cannot_use_the_latest_catalog_names_the_one_that_it_keeps() {
+        let desired = Arc::new(JsonObject::new());
+        let (revision, etag) = (Revision::new(5).unwrap(), Etag::of(&desired));
+        for (source, expected) in [
+            (
+                CatalogSource::Committed { revision, body: Arc::default(), etag },
+                "and keeps revision 5: unknown strategy.",
+            ),
+            (CatalogSource::File { desired }, "and keeps the one in its settings file: unknown strategy."),
+        ] {
+            let behind = RejectedCatalog { revision: Revision::new(57).unwrap(), why: "unknown strategy".to_owned() };
+            let mut applied =
+                AppliedCatalog { source, catalog: Arc::default(), warnings: Arc::default(), behind: Some(behind) };
+            let message = catalog_behind(&applied).unwrap().message;
+            assert!(message.ends_with(expected) && !message.contains("57"), "{message}");
+            applied.behind = None;
+            assert_eq!(catalog_behind(&applied), None);
+        }
+    }
+}

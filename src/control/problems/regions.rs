@@ -1,0 +1,114 @@
+//! Regions that are full, or whose traffic is shifted.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use super::problem::{Problem, ProblemCode, Severity};
+use crate::catalog::{ManagedShift, ManagedState};
+use crate::model::RegionName;
+use crate::view::{NodeView, PoolView, View};
+
+/// The status of the nodes that a region's pools have in other regions, so that no text promises their help
+/// where there is none.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum OtherRegionsStatus {
+    /// The pools have no nodes in other regions.
+    Missing,
+    /// None of the nodes in other regions is usable.
+    Down,
+    /// At least one node in another region is usable.
+    Usable,
+}
+
+impl OtherRegionsStatus {
+    /// Returns the status of the nodes in other regions that could serve the requests of `region`.
+    pub fn from_view(view: &View, region: &RegionName) -> Self {
+        let is_here = |node: &Arc<NodeView>| view.region_of(&node.node) == region;
+        let has_nodes_here = |pool: &Arc<PoolView>| pool.nodes.iter().any(is_here);
+        // The clients of a region without nodes use any pool.
+        let is_empty = !view.pools().any(has_nodes_here);
+        let pools = view.pools().filter(|pool| is_empty || has_nodes_here(pool));
+        let elsewhere = pools.flat_map(|pool| &pool.nodes).filter(|node| !is_here(node));
+        elsewhere.fold(Self::Missing, |found, node| match found {
+            Self::Usable => found,
+            _ if node.is_usable() => Self::Usable,
+            _ => Self::Down,
+        })
+    }
+}
+
+/// Finds the regions that get nearly as many requests as their capacity or more, and those that are shifted.
+pub fn region_problems(view: &View, managed: &ManagedState, now: Instant) -> Vec<Problem> {
+    // A region without a usable node is down, and not full.
+    let is_served = |region: &RegionName| {
+        let mut nodes = view.pools().flat_map(|pool| &pool.nodes);
+        nodes.any(|node| node.is_usable() && view.region_of(&node.node) == region)
+    };
+    let others = |region: &RegionName| OtherRegionsStatus::from_view(view, region);
+    let full = view.region_loads(now).into_iter().filter(|(region, load)| !load.accepts_guests && is_served(region));
+    let full = full.map(|(region, load)| region_full(&region, (load.demand, load.capacity), others(&region)));
+    full.chain(managed.shifts.iter().map(|(region, shift)| region_shifted(region, shift, others(region)))).collect()
+}
+
+fn region_full(region: &RegionName, (demand, capacity): (f64, f64), others: OtherRegionsStatus) -> Problem {
+    let is_over = demand > capacity;
+    let (severity, state) = if is_over { (Severity::Warning, "full") } else { (Severity::Notice, "nearly full") };
+    let effect = match (is_over, others) {
+        (true, OtherRegionsStatus::Usable) => "The others go to other regions if these have room. ",
+        (true, OtherRegionsStatus::Missing | OtherRegionsStatus::Down) => "The others are rejected. ",
+        (false, OtherRegionsStatus::Usable | OtherRegionsStatus::Down) => "It takes no requests of other regions. ",
+        (false, OtherRegionsStatus::Missing) => "",
+    };
+    let message = format!("Region {region} is {state}: it gets {demand:.0} requests/s and can serve {capacity:.0}.");
+    let advice = format!("{effect}Add nodes to the region, or raise its capacity if the nodes can do more.");
+    Problem { severity, region: Some(region.clone()), ..Problem::new(ProblemCode::RegionFull, message, advice) }
+}
+
+fn region_shifted(region: &RegionName, shift: &ManagedShift, others: OtherRegionsStatus) -> Problem {
+    let ManagedShift { to, stays_percent, by, why, at_ms, until_ms, .. } = shift;
+    let to = to.as_ref().map_or_else(|| "to other regions".to_owned(), |to| format!("to region {to}"));
+    let part = if *stays_percent == 0 { String::new() } else { format!(", {stays_percent} % stays") };
+    let by = if by.is_empty() { String::new() } else { format!(" by {by}") };
+    let why = if why.is_empty() { String::new() } else { format!(": {why}") };
+    let message = match others {
+        OtherRegionsStatus::Usable => format!("Traffic of region {region} is shifted {to}{by}{part}{why}."),
+        OtherRegionsStatus::Missing | OtherRegionsStatus::Down => {
+            format!("Traffic of region {region} was shifted{by}, but stays there: no other region can serve it.")
+        }
+    };
+    let problem = Problem::new(ProblemCode::RegionShifted, message, "Return the traffic when the region is ready.");
+    Problem { region: Some(region.clone()), since_ms: Some(*at_ms), until_ms: *until_ms, ..problem }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn no_problem_promises_the_help_of_regions_that_cannot_help() {
+        let region: RegionName = "us".parse().unwrap();
+        for (demand, others, expected) in [
+            (130.0, OtherRegionsStatus::Usable, "The others go to other regions if these have room. Add nodes"),
+            (130.0, OtherRegionsStatus::Down, "The others are rejected. Add nodes"),
+            (130.0, OtherRegionsStatus::Missing, "The others are rejected. Add nodes"),
+            (110.0, OtherRegionsStatus::Usable, "It takes no requests of other regions. Add nodes"),
+            (110.0, OtherRegionsStatus::Missing, "Add nodes"),
+        ] {
+            let advice = region_full(&region, (demand, 120.0), others).advice;
+            assert!(advice.starts_with(expected), "{demand} {others:?}: {advice}");
+        }
+        let shift = json!({
+            "kind": "drill", "begun": 1, "to": "eu", "stays_percent": 20, "at_ms": 5, "step_ms": 5,
+            "by": "ada", "why": "new disks",
+        });
+        let shift = serde_json::from_value(shift).unwrap();
+        for (others, expected) in [
+            (OtherRegionsStatus::Usable, "is shifted to region eu by ada, 20 % stays: new disks."),
+            (OtherRegionsStatus::Down, "was shifted by ada, but stays there: no other region can serve it."),
+        ] {
+            assert_eq!(region_shifted(&region, &shift, others).message, format!("Traffic of region us {expected}"));
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! The time since which a peer has seen each problem.
+
+use std::collections::HashMap;
+
+use super::problem::{Problem, ProblemCode};
+
+/// Difference up to which two beginnings are the same. One that is computed from two clocks varies a little.
+const JITTER_MS: u64 = 1_000;
+/// Time for which a load below the limit does not count as a new beginning.
+const LOAD_PAUSE_MS: u64 = 30_000;
+
+/// The problems that were seen last, by their kind and by each affected node or peer. A problem without such, or whose
+/// source knows its beginning, has its key instead.
+#[derive(Debug, Default)]
+pub struct StartTimes(HashMap<(ProblemCode, String), Period>);
+
+/// The first and the last time at which a problem was seen, in milliseconds since 1970.
+#[derive(Clone, Copy, Debug)]
+struct Period {
+    since_ms: u64,
+    seen_ms: u64,
+}
+
+impl StartTimes {
+    /// Notes all current problems and sets the beginning of each: that of its first node or peer. Forgets problems that
+    /// have ended.
+    pub fn update(&mut self, problems: &mut [Problem], now_ms: u64) {
+        for problem in problems {
+            let began = Period { since_ms: problem.since_ms.unwrap_or(now_ms), seen_ms: now_ms };
+            let is_one = problem.of.is_empty() || problem.since_ms.is_some();
+            let names = if is_one { vec![problem.key()] } else { problem.of.clone() };
+            let starts = names.into_iter().map(|name| {
+                let period = self.0.entry((problem.code, name)).or_insert(began);
+                period.seen_ms = now_ms;
+                if problem.since_ms.is_some_and(|known| known.abs_diff(period.since_ms) > JITTER_MS) {
+                    *period = began;
+                }
+                period.since_ms
+            });
+            problem.since_ms = starts.min();
+        }
+        self.0.retain(|(code, _), period| match code {
+            ProblemCode::NodesFull | ProblemCode::PoolFull | ProblemCode::RegionFull => {
+                period.seen_ms + LOAD_PAUSE_MS >= now_ms
+            }
+            _ => period.seen_ms == now_ms,
+        });
+    }
+
+    /// Returns the time since which a node is down; `None` if that was not seen.
+    pub fn down_since_ms(&self, node: &str) -> Option<u64> {
+        self.0.get(&(ProblemCode::NodesMissing, node.to_owned())).map(|period| period.since_ms)
+    }
+
+    /// Notes that a node which is down has been so since an earlier time.
+    pub fn backdate_outage(&mut self, node: &str, at_ms: u64) {
+        if let Some(period) = self.0.get_mut(&(ProblemCode::NodesMissing, node.to_owned())) {
+            period.since_ms = period.since_ms.min(at_ms);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_problem_begins_with_its_first_node_and_again_after_a_pause() {
+        let problem = |code, of: &[&str]| Problem {
+            of: of.iter().map(ToString::to_string).collect(),
+            ..Problem::new(code, "", "")
+        };
+        let (down, full) = (|of| problem(ProblemCode::NodesMissing, of), || problem(ProblemCode::RegionFull, &[]));
+        let mut times = StartTimes::default();
+        for (now_ms, mut problems, expected) in [
+            (1_000, vec![down(&["a"]), full()], &[1_000, 1_000][..]),
+            (2_000, vec![down(&["b", "a"])], &[1_000]),
+            (3_000, vec![down(&["b"])], &[2_000]),
+            (4_000, Vec::new(), &[]),
+            // The load was below the limit only for a moment.
+            (5_000, vec![down(&["b"]), full()], &[5_000, 1_000]),
+            (5_001 + LOAD_PAUSE_MS, Vec::new(), &[]),
+            (60_000, vec![Problem { since_ms: Some(7), ..down(&["a"]) }, full()], &[7, 60_000]),
+            (61_000, vec![Problem { since_ms: Some(9), ..down(&["a", "b"]) }], &[7]),
+            (62_000, vec![Problem { since_ms: Some(60_500), ..down(&["b"]) }], &[60_500]),
+        ] {
+            times.update(&mut problems, now_ms);
+            assert_eq!(problems.iter().flat_map(|problem| problem.since_ms).collect::<Vec<_>>(), expected, "{now_ms}");
+        }
+    }
+}

@@ -1,0 +1,189 @@
+//! Speed tests as a part. It runs the scheduled and requested tests of a peer one at a time. While its peer is the
+//! leader, it also grants the slots for the tests of all peers.
+
+mod requests;
+mod running_test;
+mod schedule;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::handle::{ANSWER_LIMIT, SpeedHandle, SpeedPartRequest};
+use super::messages::{SpeedTestRequest, SpeedTestResponse};
+use super::queue::{QueueAction, TestQueue, TestRequest};
+use super::results::report_latencies_through;
+use super::schedule::TestSchedule;
+use super::setup::SpeedSetup;
+use super::slots::{SLOT_LASTS, SlotFence, SlotResponse, SpeedTestSlots, TestTarget};
+use crate::context::PeerContext;
+use crate::link::ReceivedMessage;
+use crate::model::{PeerId, SpeedTestResult, Term};
+use crate::part::{Part, Step};
+use crate::sys::{self, Rng};
+use crate::view::View;
+use running_test::RunningTest;
+
+/// Interval at which scheduled speed tests become due, and at which the latencies through nodes reach the view.
+const SCHEDULE_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval at which a new leader repeats its request to peers that have not reported their running speed test.
+const REQUEST_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Interval at which the queue is looked at, whose tests may wait for a slot or for their client.
+const QUEUE_INTERVAL: Duration = Duration::from_millis(250);
+
+pub(super) struct SpeedTests {
+    context: PeerContext,
+    handle: SpeedHandle,
+    setup: SpeedSetup,
+    queue: TestQueue,
+    schedule: TestSchedule,
+    /// Source of the current schedule: the view, and the interval for speed tests of links between peers.
+    followed: Option<(Arc<View>, Option<Duration>)>,
+    fence: SlotFence,
+    /// Slots for speed tests that this peer grants as the leader; `None` if it is not the leader.
+    slots: Option<SpeedTestSlots>,
+    request_slot_at: Instant,
+    running: Option<RunningTest>,
+    schedule_at: Instant,
+    /// Start time of this part, in milliseconds since 1970. With the number of tests since then, it makes the ids of
+    /// test results.
+    began_ms: u64,
+    tests: u64,
+    rng: Rng,
+}
+
+pub(super) enum SpeedEvent {
+    Request(SpeedPartRequest),
+    /// A message of another peer during the test of a link.
+    Message(ReceivedMessage),
+    /// Response of the leader to a request for a speed test slot, with the time of the request.
+    Slot(SlotResponse, Instant),
+    Measured(Box<Result<SpeedTestResult, String>>),
+    /// Running speed tests of another peer with their remaining milliseconds, requested as the leader of this term.
+    Measures(Term, PeerId, Vec<(TestTarget, u64)>),
+}
+
+type SpeedStep = Step<SpeedEvent>;
+
+impl Part for SpeedTests {
+    const NAME: &'static str = "speed";
+    type Setup = (SpeedHandle, SpeedSetup);
+    type Event = SpeedEvent;
+
+    async fn start(context: PeerContext, (handle, setup): Self::Setup) -> Result<Self, String> {
+        Ok(Self {
+            context,
+            handle,
+            setup,
+            queue: TestQueue::default(),
+            schedule: TestSchedule::default(),
+            followed: None,
+            fence: SlotFence::default(),
+            slots: None,
+            request_slot_at: sys::now(),
+            running: None,
+            schedule_at: sys::now(),
+            began_ms: sys::wall_now_ms(),
+            tests: 0,
+            rng: Rng::new(),
+        })
+    }
+
+    fn on_wake(&mut self, step: &mut SpeedStep) {
+        if self.followed.is_none() {
+            step.perform(
+                self.handle.results.clone().restore_from(self.setup.history.clone(), self.context.own.id.clone()),
+            );
+        }
+        self.update_leader_slots(&step.state, step.now);
+    }
+
+    fn on_event(&mut self, event: SpeedEvent, step: &mut SpeedStep) {
+        let now = step.now;
+        match event {
+            SpeedEvent::Request(request) => self.handle_request(request, step),
+            SpeedEvent::Message(message) => self.handle_link_message(message),
+            SpeedEvent::Measures(term, peer, measures) => {
+                if let Some(slots) = self.slots.as_mut().filter(|slots| slots.term() == term) {
+                    let measures = measures.into_iter().map(|(subject, ms)| (subject, Duration::from_millis(ms)));
+                    slots.add_report(&peer, measures.collect(), now);
+                }
+            }
+            SpeedEvent::Slot(slot, requested_at) => {
+                // A late slot, or one of an earlier leader, may belong to another peer by now.
+                let is_late = now.saturating_duration_since(requested_at) > ANSWER_LIMIT * 2;
+                let slot = match slot {
+                    SlotResponse::Given { term, .. } if is_late || !self.fence.accepts_term(term) => {
+                        SlotResponse::Unsettled
+                    }
+                    slot => slot,
+                };
+                let request = self.queue.handle_slot_response(&slot, now);
+                if let (Some(request), SlotResponse::Given { term, number }) = (request, slot) {
+                    self.start_test(request, (term, number), requested_at + SLOT_LASTS, step);
+                }
+            }
+            SpeedEvent::Measured(result) => self.finish_test(*result, step),
+        }
+    }
+
+    fn advance(&mut self, step: &mut SpeedStep) -> Option<Instant> {
+        self.start_due_work(step);
+        Some(self.schedule_at.min(step.now + QUEUE_INTERVAL))
+    }
+}
+
+impl SpeedTests {
+    /// Queues the speed tests that are due, and takes the next action of the queue.
+    fn start_due_work(&mut self, step: &mut SpeedStep) {
+        let now = step.now;
+        if self.schedule_at <= now {
+            self.schedule_at = now + SCHEDULE_INTERVAL;
+            self.update_schedule(&step.state, now);
+            report_latencies_through(&self.context, &step.state);
+            for subject in self.schedule.take_due_tests(now, &mut self.rng) {
+                let request = TestRequest { id: self.next_test_id(), subject: subject.clone(), size: None };
+                if !self.queue.enqueue_test(request, false, now) {
+                    self.schedule.reschedule_test(&subject, None, now, &mut self.rng);
+                }
+            }
+        }
+        if self.request_slot_at <= now
+            && let Some(slots) = &mut self.slots
+        {
+            self.request_slot_at = now + REQUEST_INTERVAL;
+            let term = slots.term();
+            for peer in slots.unreported_peers(now).cloned() {
+                let handle = self.handle.clone();
+                step.spawn(async move {
+                    match handle.send_request(&peer, SpeedTestRequest::Measures { term }).await? {
+                        SpeedTestResponse::Measures(measures) => Some(SpeedEvent::Measures(term, peer, measures)),
+                        _ => None,
+                    }
+                });
+            }
+        }
+        let action = self.queue.next_action(now);
+        for subject in self.queue.take_missed_tests() {
+            self.schedule.reschedule_test(&subject, None, now, &mut self.rng);
+        }
+        match action {
+            Some(QueueAction::Take(subject)) => {
+                let handle = self.handle.clone();
+                step.spawn(async move { SpeedEvent::Slot(handle.request_slot(subject).await, now) });
+            }
+            Some(QueueAction::End) => {
+                // The task notices that the sender was dropped, and reports its end.
+                if let Some(running) = &mut self.running {
+                    running.canceler = None;
+                }
+            }
+            None => {}
+        }
+    }
+
+    fn next_test_id(&mut self) -> String {
+        self.tests += 1;
+        format!("{}-{}-{}", self.context.own.id, self.began_ms, self.tests)
+    }
+}

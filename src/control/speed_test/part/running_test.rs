@@ -1,0 +1,160 @@
+//! The running speed test of this peer. Starts it in a task of its own, and stores and publishes its result.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::{mpsc, oneshot, watch};
+
+use super::{SpeedEvent, SpeedStep, SpeedTests};
+use crate::link::{Channel, MessageTarget, ReceivedMessage};
+use crate::model::{NodeKey, NodeSpeed, SpeedTestPath, SpeedTestResult, Term};
+use crate::part::catch_panic;
+use crate::speed_test::assignment::plan_node_test;
+use crate::speed_test::node_test::context::NodeTestContext;
+use crate::speed_test::node_test::{NodeTestPlan, run_node_test};
+use crate::speed_test::peer_link::{LinkTestPlan, PartReceipt, run_link_test};
+use crate::speed_test::progress::{ProgressSender, SpeedTestProgress};
+use crate::speed_test::queue::TestRequest;
+use crate::speed_test::results::result_target;
+use crate::speed_test::slots::TestTarget;
+use crate::speed_test::thread::run_on_own_thread;
+use crate::wire::SpeedMessage;
+
+/// The error of a speed test that was canceled because no client waits for it anymore.
+const NOBODY_WAITS: &str = "canceled, because no client is waiting for the result";
+
+/// Capacity of the queue that carries receipts of another peer to the test that waits for them.
+const RECEIPTS_MAX: usize = 1_024;
+
+/// A speed test that is running on this peer.
+pub(super) struct RunningTest {
+    subject: TestTarget,
+    /// Address and server of the tested node when the test began.
+    placement: Option<NodeKey>,
+    slot: (Term, u64),
+    /// Time at which the test is over in any case.
+    until: Instant,
+    pub(super) progress: watch::Receiver<SpeedTestProgress>,
+    /// Cancels the test when it is dropped.
+    pub(super) canceler: Option<oneshot::Sender<()>>,
+    /// Queue for the receipts of the other peer during the test of a link.
+    receipts: mpsc::Sender<PartReceipt>,
+}
+
+impl SpeedTests {
+    /// Starts a speed test for which the leader has granted a slot.
+    pub(super) fn start_test(&mut self, request: TestRequest, slot: (Term, u64), until: Instant, step: &mut SpeedStep) {
+        let TestRequest { id, subject, size } = request;
+        let ((progress_sender, progress), (canceler, stop)) = (ProgressSender::new(), oneshot::channel());
+        let (receipts, mut received) = mpsc::channel(RECEIPTS_MAX);
+        let (own, mut placement) = (self.context.own.clone(), None);
+        match &subject {
+            TestTarget::Node(node) => {
+                let planned = plan_node_test(&self.context.view.load(), node, id, size, &own);
+                placement = planned.as_ref().ok().map(|(_, placement)| *placement);
+                let context = self.node_test_context();
+                step.spawn(measure(async move { measure_node(planned?.0, context, progress_sender, stop).await }));
+            }
+            TestTarget::Peer(to) => {
+                let member = step.state.members.others().find(|member| member.id == *to);
+                let path = self.context.link.clone().zip(member.map(|member| member.region.clone()));
+                let (to, size) = (to.clone(), size.unwrap_or_default());
+                step.spawn(measure(async move {
+                    let (link, region) = path.ok_or_else(|| format!("peer {to} is not reachable"))?;
+                    let plan = LinkTestPlan { id, own, to, region, size };
+                    tokio::select! {
+                        biased;
+                        _ = stop => Err(NOBODY_WAITS.to_owned()),
+                        result = run_link_test(&plan, &link, &mut received, &progress_sender) => Ok(result),
+                    }
+                }));
+            }
+        }
+        let canceler = Some(canceler);
+        self.running = Some(RunningTest { subject, placement, slot, until, progress, canceler, receipts });
+    }
+
+    fn node_test_context(&self) -> NodeTestContext {
+        let containers = self.setup.containers.clone();
+        NodeTestContext {
+            tls: self.setup.tls.load(),
+            allowed: Arc::new(self.setup.settings.borrow().allowed.clone()),
+            own: (self.setup.listens)(),
+            inside: Arc::new(move |node, measure| Box::pin(containers.clone().measure_inside(node, measure))),
+        }
+    }
+
+    /// Acknowledges each part of a test that another peer sends, and passes acknowledgements to the running test.
+    pub(super) fn handle_link_message(&self, ReceivedMessage { from, bytes, .. }: ReceivedMessage) {
+        match SpeedMessage::decode(&bytes) {
+            Ok(SpeedMessage::Part { test, number, .. }) => {
+                if let (Some(link), Ok(receipt)) = (&self.context.link, SpeedMessage::Heard { test, number }.encode()) {
+                    link.send(MessageTarget::Peer(from), Channel::Speed, receipt.into());
+                }
+            }
+            Ok(SpeedMessage::Heard { test, number }) => {
+                if let Some(running) = &self.running {
+                    let _ = running.receipts.try_send(PartReceipt { from, test, number });
+                }
+            }
+            Err(error) => tracing::debug!(peer = %from, %error, "Cannot decode a speed test message from another peer"),
+        }
+    }
+
+    /// Handles the end of a speed test: returns the slot, and stores and publishes the result.
+    pub(super) fn finish_test(&mut self, result: Result<SpeedTestResult, String>, step: &mut SpeedStep) {
+        let Some(RunningTest { subject: of, placement, slot: (term, number), .. }) = self.running.take() else {
+            return;
+        };
+        let (handle, now) = (self.handle.clone(), step.now);
+        step.perform(async move { handle.return_slot(term, number).await });
+        match &result {
+            Ok(result) => {
+                tracing::info!(
+                    of = ?result_target(result),
+                    latency_ms = result.latency_ms,
+                    download_mbps = result.download_mbps,
+                    upload_mbps = result.upload_mbps,
+                    failure = result.failure,
+                    "Speed test finished"
+                );
+                self.handle.results.push(result.clone());
+                self.setup.history.keep_speed_test(result.clone());
+                if let Some(key) = placement {
+                    let speed = NodeSpeed::from(result);
+                    self.context.state.update(|state| _ = Arc::make_mut(&mut state.report.speeds).insert(key, speed));
+                }
+            }
+            Err(why) => tracing::info!(?of, why, "Speed test not run"),
+        }
+        self.schedule.reschedule_test(&of, result.as_ref().ok(), now, &mut self.rng);
+        self.queue.finish_current_test(result, now);
+    }
+}
+
+/// Runs a test. Its panic ends only the test.
+async fn measure(test: impl Future<Output = Result<SpeedTestResult, String>>) -> SpeedEvent {
+    let result = catch_panic(test).await.unwrap_or_else(|panic| Err(format!("the test failed unexpectedly: {panic}")));
+    SpeedEvent::Measured(Box::new(result))
+}
+
+async fn measure_node(
+    plan: NodeTestPlan,
+    context: NodeTestContext,
+    progress: ProgressSender,
+    stop: oneshot::Receiver<()>,
+) -> Result<SpeedTestResult, String> {
+    // A measurement inside a container cannot be canceled. So the test always runs to its end, and the node keeps its
+    // slot until then.
+    let (_keeps_running, never_canceled) = oneshot::channel();
+    let stop = if plan.testing.way == SpeedTestPath::Container { never_canceled } else { stop };
+    let measured =
+        run_on_own_thread(move || async move { run_node_test(&plan, &context, &progress).await }, stop).await;
+    measured.map_err(|error| format!("cannot start a thread: {error}"))?.ok_or_else(|| NOBODY_WAITS.to_owned())
+}
+
+/// Returns the target of the running speed test, with the maximum time that the test still takes.
+pub(super) fn running_test_time_left(running: Option<&RunningTest>, now: Instant) -> Vec<(TestTarget, Duration)> {
+    let measured = running.map(|running| (running.subject.clone(), running.until.saturating_duration_since(now)));
+    measured.into_iter().collect()
+}

@@ -1,0 +1,38 @@
+//! The parts of a peer that speed tests use.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use tokio::sync::watch;
+
+use super::settings::Settings;
+use crate::containers::ContainerEngines;
+use crate::driver::MeasurementRequest;
+use crate::history::History;
+use crate::tls::NodeTlsCell;
+
+/// Everything that speed tests need beside the catalog.
+#[derive(Clone)]
+pub struct SpeedSetup {
+    /// Settings for speed tests, updated by a reload.
+    pub settings: watch::Receiver<Arc<Settings>>,
+    /// TLS settings for connections to nodes.
+    pub tls: NodeTlsCell,
+    /// Measures from inside the container of a node.
+    pub containers: ContainerEngines,
+    /// Stores the results, so that they survive a restart.
+    pub history: History,
+    /// Function that returns all addresses at which this peer listens, including its API.
+    pub listens: Arc<dyn Fn() -> Vec<SocketAddr> + Send + Sync>,
+}
+
+impl SpeedSetup {
+    /// Lets the drivers of this peer measure, also for other peers, only what its own speed tests may reach.
+    pub(super) fn guard_measurements(&self) {
+        let (settings, listens) = (self.settings.clone(), Arc::clone(&self.listens));
+        self.containers.executor().set_measurement_guard(Arc::new(move |measure: &MeasurementRequest| {
+            measure.path.starts_with('/').then_some(()).ok_or_else(|| "it is no path of a server".to_owned())?;
+            settings.borrow().allowed.allows(&measure.server.host, measure.target(), &listens())
+        }));
+    }
+}

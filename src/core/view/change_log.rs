@@ -1,0 +1,135 @@
+//! Reports the changes between two views: to the log, to the events, and to requests that wait for a node.
+
+use std::collections::{HashMap, HashSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use super::node_view::NodeView;
+use super::snapshot::{PoolView, View};
+use crate::model::bounds::VOTES_TOLD_MAX;
+use crate::model::{Event, EventKind, NodeKey, PeerVote, Verdict, VerdictChange};
+use crate::sys;
+use crate::telemetry::events::EventLog;
+
+/// Reports the changes of a new view: wakes queued requests, writes the log and records events.
+pub(super) fn log_changes_and_wake_queues(old: &View, new: &View, events: &EventLog) {
+    let (were, are) = (old.doubtful(), new.doubtful());
+    for peer in are.iter().filter(|peer| !were.contains(peer)) {
+        tracing::warn!(%peer, "Ignoring the health check results of a peer, because they differ from those of all \
+            other peers for most nodes. Check its network.");
+    }
+    for peer in were.iter().filter(|peer| !are.contains(peer)) {
+        tracing::info!(%peer, "Using the health check results of the peer again");
+    }
+    if !new.has_same_catalog_and_endpoints_as(old) {
+        log_catalog_change_and_wake_queues(old, new);
+        log_endpoint_changes(old, new);
+    }
+    let view = new;
+    for (old, new) in common_pools(old, new).filter(|(old, new)| !Arc::ptr_eq(old, new)) {
+        for (before, after) in common_nodes(old, new) {
+            let (was, is) = (before.state.verdict, after.state.verdict);
+            if was == is || after.is_former_endpoint() {
+                continue;
+            }
+            let (id, pool, why) = (&after.node.id, &new.pool.name, view.verdict_reason(new, after));
+            // Only a node whose host name stands for several machines has a state for each address.
+            let address = after.endpoint_address().map(tracing::field::display);
+            if is == Verdict::Down {
+                tracing::warn!(node = %id, address, %pool, was = was.name(), why, "node is down");
+            } else {
+                tracing::info!(node = %id, address, %pool, was = was.name(), why, "node is {}", is.name());
+            }
+            // A peer that has just started finds most nodes up, which is worth no event.
+            if !after.is_endpoint() && (before.was_judged || is != Verdict::Up) {
+                events.keep(verdict_event(view, new, after, was));
+            }
+            if before.usable_since.is_none() && after.usable_since.is_some() {
+                after.live.forget_response_time();
+            }
+        }
+        if !new.picks_like(old) {
+            new.live.wake_all();
+        }
+    }
+}
+
+/// Creates the event for a changed verdict, with the votes of all peers.
+fn verdict_event(view: &View, pool: &PoolView, node: &NodeView, was: Verdict) -> Event {
+    let (id, own, at_ms) = (&node.node.id, &view.members().own().id, sys::wall_now_ms());
+    let votes = view.opinions(id).into_iter().flatten().filter_map(|opinion| {
+        let counts = opinion.counts();
+        Some(PeerVote { by: opinion.peer, vote: opinion.heard.vote?, counts })
+    });
+    let judged = VerdictChange {
+        node: id.clone(),
+        pool: pool.pool.name.clone(),
+        region: view.region_of(&node.node).clone(),
+        was,
+        verdict: node.state.verdict,
+        found: node.observation.last_result.clone(),
+        votes: votes.take(VOTES_TOLD_MAX).collect(),
+    };
+    let id = format!("{own}-{id}-{}-{at_ms}", judged.verdict.name());
+    Event { id, at_ms, peer: own.clone(), happened: EventKind::VerdictChanged(judged) }
+}
+
+/// Wakes the requests that wait for a pool that was removed, and logs the number of added and removed nodes.
+fn log_catalog_change_and_wake_queues(old: &View, new: &View) {
+    for gone in old.pools().filter(|old| new.pool(&old.pool.name).is_none()) {
+        gone.live.wake_all();
+    }
+    let nodes = |view: &View| view.pools().map(|pool| pool.nodes.len()).sum::<usize>();
+    let keys = |view: &View| view.pools().flat_map(|pool| &pool.nodes).map(|node| node.key).collect::<HashSet<_>>();
+    if new.has_same_catalog_as(old) {
+        // Only the machines behind host names have changed.
+        return;
+    }
+    let (were, are) = (keys(old), keys(new));
+    let (added, removed) = (are.difference(&were).count(), were.difference(&are).count());
+    tracing::info!(
+        pools = new.pools().count(),
+        nodes = nodes(new),
+        added,
+        removed,
+        "Pools and nodes updated from the catalog"
+    );
+}
+
+/// Logs the nodes whose host names lead to other machines.
+fn log_endpoint_changes(old: &View, new: &View) {
+    for (old, new) in common_pools(old, new).filter(|(old, new)| !Arc::ptr_eq(old, new)) {
+        for (before, after) in common_nodes(old, new).filter(|(before, after)| before.is_group() || after.is_group()) {
+            let is_in = |address: &&SocketAddr, node: &NodeView| node.addresses.contains(address);
+            let added = after.addresses.iter().filter(|address| !is_in(address, before)).count();
+            let removed = before.addresses.iter().filter(|address| !is_in(address, after)).count();
+            if added + removed > 0 {
+                tracing::info!(
+                    node = %after.node.id, pool = %new.pool.name, addresses = after.addresses.len(), added, removed,
+                    "The addresses of a host name have changed"
+                );
+            }
+        }
+    }
+}
+
+/// Iterates over the pools that exist in both views.
+fn common_pools<'v>(old: &'v View, new: &'v View) -> impl Iterator<Item = (&'v Arc<PoolView>, &'v Arc<PoolView>)> {
+    new.pools().filter_map(|new| Some((old.pool(&new.pool.name)?, new)))
+}
+
+/// Iterates over the nodes that exist in both pools.
+fn common_nodes<'v>(
+    old: &'v PoolView,
+    new: &'v PoolView,
+) -> impl Iterator<Item = (&'v Arc<NodeView>, &'v Arc<NodeView>)> {
+    // Only a new catalog or another DNS response changes the places of nodes. In that case they are found by key.
+    let (old, new) = (old.nodes_and_endpoints(), new.nodes_and_endpoints());
+    let moved = old.len() != new.len() || old.iter().zip(new).any(|(a, b)| a.key != b.key);
+    let by_key: HashMap<NodeKey, &Arc<NodeView>> =
+        if moved { old.iter().map(|node| (node.key, node)).collect() } else { HashMap::new() };
+    new.iter().enumerate().filter_map(move |(at, after)| {
+        let before = if moved { by_key.get(&after.key).copied() } else { old.get(at) };
+        Some((before?, after))
+    })
+}

@@ -1,0 +1,282 @@
+//! Tracks the addresses of an engine's containers with its list and its events.
+//!
+//! An engine may give the address of a stopped container to the next one that starts. So the end of a container must be
+//! noticed at once.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::time::{Duration, Instant};
+
+use futures_util::StreamExt;
+use tokio::time::{sleep, sleep_until};
+
+use super::Docker;
+use super::client::{CONTAINERS_MAX, ContainerEvent, DockerError};
+use super::container::{Container, ContainerPhase};
+use crate::location::{ContainerAddresses, ContainerLocation};
+use crate::model::NodeId;
+use crate::sys;
+
+/// Interval between complete lists, which show changes without events.
+const LIST_INTERVAL: Duration = Duration::from_secs(5);
+/// Delay before the second list, because events shortly before the first one may have been missed.
+const SECOND_LIST_DELAY: Duration = Duration::from_millis(250);
+/// Delay before another connection to an engine that does not respond.
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
+/// Time for which a former address of a container is remembered. Another container usually gets it next.
+const FORMER_ADDRESS_LIFETIME: Duration = Duration::from_secs(60);
+/// Maximum number of former locations of one container.
+const LOCATIONS_MAX: usize = 8;
+
+/// The current and recent containers of nodes on an engine.
+#[derive(Debug, Default)]
+struct TrackedContainers(BTreeMap<String, TrackedContainer>);
+
+#[derive(Debug)]
+struct TrackedContainer {
+    placed: ContainerLocation,
+    runs: bool,
+    is_removed: bool,
+    /// Time at which the container left each location in [`ContainerLocation::before`].
+    left: Vec<Instant>,
+}
+
+impl TrackedContainer {
+    fn new(node: NodeId, shares_network: bool) -> Self {
+        let location = ContainerAddresses::default();
+        let (before, is_current, located_at) = (Vec::new(), true, None);
+        let placed = ContainerLocation { node, location, before, shares_network, is_current, located_at };
+        Self { placed, runs: false, is_removed: false, left: Vec::new() }
+    }
+
+    /// Sets the current location. It is empty if the container has stopped.
+    fn set_location(&mut self, location: ContainerAddresses, now: Instant) {
+        if self.placed.location != location {
+            let before = std::mem::replace(&mut self.placed.location, location);
+            if before != ContainerAddresses::default() {
+                self.placed.before.push(before);
+                self.left.push(now);
+            }
+        }
+    }
+
+    /// Removes former locations that are too old or too many. `is_listed` is true if the engine still has the
+    /// container.
+    fn expire_locations(&mut self, now: Instant, is_listed: bool) {
+        let is_old = |left: &Instant| now.saturating_duration_since(*left) >= FORMER_ADDRESS_LIFETIME;
+        let old = self.left.iter().take_while(|left| is_old(left)).count();
+        // The node of a stopped container is still expected at its last location, so that one is kept.
+        let reserved = usize::from(is_listed && !self.runs);
+        let old = old.min(self.left.len().saturating_sub(reserved));
+        let old = old.max(self.left.len().saturating_sub(LOCATIONS_MAX));
+        self.left.drain(..old);
+        self.placed.before.drain(..old);
+        // Another program may use a published port by now. An address on a network of the engine can only belong to
+        // another container.
+        let was_old = self.left.iter().take_while(|left| is_old(left)).count();
+        self.placed.before.iter_mut().take(was_old).for_each(|before| before.published.clear());
+    }
+}
+
+impl TrackedContainers {
+    /// Applies a complete list.
+    fn apply_list(&mut self, containers: Vec<Container>, now: Instant) {
+        // If the list is full, containers that are missing may still be running.
+        let is_whole = containers.len() < CONTAINERS_MAX;
+        let is_gone = |seen: &TrackedContainer| is_whole || seen.is_removed;
+        let mut gone: BTreeSet<String> =
+            self.0.iter().filter(|(_, seen)| is_gone(seen)).map(|(id, _)| id.clone()).collect();
+        for Container { id, node, location, state, shares_network, .. } in containers {
+            gone.remove(&id);
+            let seen = self.0.entry(id).or_insert_with(|| TrackedContainer::new(node, shares_network));
+            seen.runs = state == ContainerPhase::Up;
+            seen.placed.is_current = true;
+            // A stopped container has no addresses, even if the list has some.
+            seen.set_location(if seen.runs { location } else { ContainerAddresses::default() }, now);
+        }
+        for id in &gone {
+            self.mark_stopped(id, now);
+        }
+        self.0.iter_mut().for_each(|(id, seen)| seen.expire_locations(now, !gone.contains(id)));
+        self.0.retain(|id, seen| !gone.contains(id) || !seen.left.is_empty());
+    }
+
+    /// Applies an event. Returns false if a new list is needed to see the change.
+    fn try_apply_event(
+        &mut self,
+        event: Option<&ContainerEvent>,
+        publish: &(dyn Fn(Vec<ContainerLocation>) + Send + Sync),
+    ) -> bool {
+        if let Some(removed) = event.filter(|event| event.is_removed).and_then(|event| self.0.get_mut(&event.id)) {
+            removed.is_removed = true;
+        }
+        let Some(ended) = event.filter(|event| event.has_ended) else { return false };
+        if self.mark_stopped(&ended.id, sys::now()) {
+            publish(self.list_locations());
+        }
+        true
+    }
+
+    /// Notes that a container has stopped. Returns true if it was running before.
+    fn mark_stopped(&mut self, id: &str, now: Instant) -> bool {
+        let Some(seen) = self.0.get_mut(id) else { return false };
+        seen.set_location(ContainerAddresses::default(), now);
+        std::mem::take(&mut seen.runs)
+    }
+
+    /// Notes that the engine does not respond, so that containers may restart unnoticed. Returns true if that is news.
+    fn mark_outdated(&mut self) -> bool {
+        let were_current = self.0.values_mut().map(|seen| std::mem::take(&mut seen.placed.is_current));
+        were_current.fold(false, |is_any, was_current| is_any | was_current)
+    }
+
+    fn list_locations(&self) -> Vec<ContainerLocation> {
+        self.0.values().map(|seen| seen.placed.clone()).collect()
+    }
+}
+
+impl Docker {
+    /// Publishes the locations of containers while the future is polled.
+    pub(super) async fn watch_containers(&self, publish: &(dyn Fn(Vec<ContainerLocation>) + Send + Sync)) {
+        let mut tracked = TrackedContainers::default();
+        loop {
+            let Err(error) = self.watch_engine(&mut tracked, publish).await;
+            tracing::debug!(%error, "Cannot follow the containers of the Docker engine; trying again");
+            // A proxy of the engine may reject the request for events, or close idle connections.
+            let is_changed = match self.list_once().await {
+                Ok(containers) => {
+                    tracked.apply_list(containers, sys::now());
+                    true
+                }
+                Err(_) => tracked.mark_outdated(),
+            };
+            if is_changed {
+                publish(tracked.list_locations());
+            }
+            sleep(RECONNECT_DELAY).await;
+        }
+    }
+
+    async fn list_once(&self) -> Result<Vec<Container>, DockerError> {
+        self.connect().await?.list_all().await
+    }
+
+    /// Publishes the locations of containers until the engine fails.
+    async fn watch_engine(
+        &self,
+        tracked: &mut TrackedContainers,
+        publish: &(dyn Fn(Vec<ContainerLocation>) + Send + Sync),
+    ) -> Result<std::convert::Infallible, DockerError> {
+        let client = self.connect().await?;
+        let mut events = pin!(client.events());
+        let mut list_at = sys::now();
+        let mut is_first = true;
+        loop {
+            tokio::select! {
+                biased;
+                Some(event) = events.next() => {
+                    let event = event?;
+                    if !tracked.try_apply_event(event.as_ref(), publish) {
+                        list_at = sys::now();
+                    }
+                }
+                () = sleep_until(list_at.into()) => {
+                    let mut listing = pin!(client.list_all());
+                    let mut meanwhile = Vec::new();
+                    // A busy engine needs time for a list, and the end of a container must be noticed meanwhile.
+                    let containers = loop {
+                        tokio::select! {
+                            biased;
+                            Some(event) = events.next() => {
+                                let event = event?;
+                                tracked.try_apply_event(event.as_ref(), publish);
+                                meanwhile.push(event);
+                            }
+                            containers = &mut listing => break containers,
+                        }
+                    };
+                    let containers = match containers {
+                        Ok(containers) => containers,
+                        // The events continue, and are better than no information.
+                        Err(error) => {
+                            tracing::debug!(%error, "Cannot list the containers of the Docker engine; trying again");
+                            list_at = sys::now() + RECONNECT_DELAY;
+                            continue;
+                        }
+                    };
+                    tracked.apply_list(containers, sys::now());
+                    // The list may be older than these events.
+                    for event in meanwhile.iter().flatten().filter(|event| event.has_ended) {
+                        tracked.mark_stopped(&event.id, sys::now());
+                    }
+                    publish(tracked.list_locations());
+                    let wait = if std::mem::take(&mut is_first) { SECOND_LIST_DELAY } else { LIST_INTERVAL };
+                    list_at = sys::now() + if meanwhile.is_empty() { wait } else { Duration::ZERO };
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::location::NetworkAddress;
+
+    fn container(id: &str, node: &str, ip: Option<&str>) -> Container {
+        let network = |ip: &str| NetworkAddress { ip: ip.parse().unwrap(), prefix: 16, gateway: None };
+        Container {
+            id: id.to_owned(),
+            name: id.to_owned(),
+            node: node.parse().unwrap(),
+            intent: None,
+            before: None,
+            created_s: 0,
+            state: if ip.is_some() { ContainerPhase::Up } else { ContainerPhase::Ended },
+            is_healthy: None,
+            shares_network: false,
+            location: ContainerAddresses { networks: ip.map(network).into_iter().collect(), published: Vec::new() },
+        }
+    }
+
+    fn describe(tracked: &TrackedContainers) -> Vec<String> {
+        let ip =
+            |location: &ContainerAddresses| location.networks.first().map_or("-".to_owned(), |at| at.ip.to_string());
+        let before = |of: &ContainerLocation| of.before.iter().map(ip).collect::<Vec<_>>().join(",");
+        let line = |of: &ContainerLocation| format!("{} {} {}", of.node, ip(&of.location), before(of));
+        tracked.list_locations().iter().map(line).collect()
+    }
+
+    #[test]
+    fn earlier_addresses_of_a_container_are_remembered_for_a_minute() {
+        let (now, mut tracked) = (sys::now(), TrackedContainers::default());
+        tracked.apply_list(vec![container("1", "fr", Some("10.1.0.2")), container("2", "de", Some("10.1.0.3"))], now);
+        assert_eq!(describe(&tracked), ["fr 10.1.0.2 ", "de 10.1.0.3 "]);
+        assert!(tracked.mark_stopped("1", now) && !tracked.mark_stopped("1", now) && !tracked.mark_stopped("9", now));
+        assert_eq!(describe(&tracked), ["fr - 10.1.0.2", "de 10.1.0.3 "]);
+        let later = now + LIST_INTERVAL;
+        tracked.apply_list(vec![container("1", "fr", None), container("2", "de", Some("10.1.0.2"))], later);
+        assert_eq!(describe(&tracked), ["fr - 10.1.0.2", "de 10.1.0.2 10.1.0.3"]);
+        tracked.apply_list(vec![container("1", "fr", Some("10.1.0.3"))], later + LIST_INTERVAL);
+        assert_eq!(
+            describe(&tracked),
+            ["fr 10.1.0.3 10.1.0.2", "de - 10.1.0.3,10.1.0.2"],
+            "the other container was removed"
+        );
+        let are_current = |tracked: &TrackedContainers| tracked.list_locations().iter().all(|of| of.is_current);
+        assert!(are_current(&tracked) && tracked.mark_outdated() && !tracked.mark_outdated());
+        assert!(!are_current(&tracked), "the engine does not respond");
+        tracked
+            .apply_list(vec![container("1", "fr", Some("10.1.0.3"))], later + LIST_INTERVAL + FORMER_ADDRESS_LIFETIME);
+        assert_eq!(describe(&tracked), ["fr 10.1.0.3 "]);
+        let stopped = later + LIST_INTERVAL + FORMER_ADDRESS_LIFETIME;
+        for time in [Duration::ZERO, FORMER_ADDRESS_LIFETIME, 2 * FORMER_ADDRESS_LIFETIME] {
+            tracked.apply_list(vec![container("1", "fr", None)], stopped + time);
+            assert_eq!(
+                describe(&tracked),
+                ["fr - 10.1.0.3"],
+                "the container may start again, and no other one has its address"
+            );
+        }
+    }
+}

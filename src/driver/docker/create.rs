@@ -1,0 +1,241 @@
+//! Creation of containers.
+
+use std::fmt::Display;
+
+use serde_json::{Value, json};
+
+use super::super::effect::{Effect, EffectError};
+use super::super::location::ContainerAddresses;
+use super::super::owner::ContainerOwner;
+use super::Docker;
+use super::client::DockerClient;
+use super::container::{self, Container, ContainerPhase, NodeContainers};
+use super::registry_login::read_registry_login;
+use super::settings::{DockerSettings, DockerSettingsError, PublishMode};
+use super::template::ContainerTemplate;
+
+/// The parsed templates of the settings.
+#[derive(Debug)]
+pub(super) struct ContainerTexts {
+    command: Vec<ContainerTemplate>,
+    environment: Vec<(String, ContainerTemplate)>,
+    labels: Vec<(String, ContainerTemplate)>,
+}
+
+impl ContainerTexts {
+    pub(super) fn from_settings(settings: &DockerSettings) -> Result<Self, DockerSettingsError> {
+        let read = |key: String, text: &str| {
+            text.parse::<ContainerTemplate>().map_err(|error| DockerSettingsError { key, why: error.to_string() })
+        };
+        let command = settings.command.iter().enumerate();
+        let named = |key: &str, texts: &std::collections::BTreeMap<String, String>| {
+            let texts = texts.iter();
+            let read = texts.map(|(name, text)| Ok((name.clone(), read(format!("{key}.{name}"), text)?)));
+            read.collect::<Result<Vec<_>, DockerSettingsError>>()
+        };
+        Ok(Self {
+            command: command.map(|(at, word)| read(format!("command[{at}]"), word)).collect::<Result<_, _>>()?,
+            environment: named("environment", &settings.environment)?,
+            labels: named("labels", &settings.labels)?,
+        })
+    }
+}
+
+impl ContainerTexts {
+    /// Returns the environment values for this effect. Values that cannot be filled in are left out.
+    pub(super) fn environment_values(&self, effect: &Effect) -> impl Iterator<Item = String> {
+        self.environment.iter().filter_map(|(_, value)| value.fill(effect).ok())
+    }
+
+    /// Returns whether containers get the region of their node, for example to choose a VPN server.
+    pub(super) fn use_region(&self) -> bool {
+        self.command.iter().chain(self.environment.iter().map(|(_, value)| value)).any(ContainerTemplate::uses_region)
+    }
+}
+
+impl Docker {
+    /// Returns the plan's own container. Creates it if necessary, with a label that names the previous one.
+    pub(super) async fn ensure_own_container(
+        &self,
+        client: &DockerClient<'_>,
+        effect: &Effect,
+        containers: &NodeContainers,
+        previous: Option<&Container>,
+    ) -> Result<Container, EffectError> {
+        if let Some(own) = containers.own.iter().find(|own| own.state != ContainerPhase::Going) {
+            return Ok(own.clone());
+        }
+        // These are being removed. An earlier removal may not have finished.
+        self.remove_all(client, &containers.own.iter().collect::<Vec<_>>()).await?;
+        let first_name = container::container_name(effect);
+        let cannot = |why: &dyn Display| EffectError::new(format!("cannot create container {first_name}: {why}"));
+        let mut name = first_name.clone();
+        let previous_id = previous.map(|previous| previous.id.as_str());
+        let body = build_create_request(&self.settings, &self.texts, effect, previous_id, &self.owner)
+            .map_err(|why| cannot(&why))?;
+        let mut created = client.create(&name, &body).await;
+        if matches!(&created, Err(error) if error.is_not_found())
+            && matches!(client.has_image(&self.settings.image).await, Ok(false))
+        {
+            let image = &self.settings.image;
+            if !self.settings.pull {
+                let engine = &self.settings.engine;
+                return Err(cannot(&format!(
+                    "the Docker engine at {engine} has no image {image}; pull it on this machine, or set pull = true"
+                )));
+            }
+            let cannot_pull = |why: &dyn Display| cannot(&format!("cannot pull image {image}: {why}"));
+            let login = match &self.settings.registry_login_file {
+                Some(file) => read_registry_login(file, image).await.map_err(|why| cannot_pull(&why))?,
+                None => None,
+            };
+            client.pull(image, login.as_deref()).await.map_err(|error| cannot_pull(&error))?;
+            created = client.create(&name, &body).await;
+        }
+        if matches!(&created, Err(error) if error.is_conflict()) {
+            // An earlier request may have created the container, and its response was lost.
+            let own = (Some(effect.node.id.clone()), Some(effect.intent));
+            let details = client.inspect(&name).await.map_err(|error| cannot(&error))?;
+            created = match details.filter(|details| details.made_for == own) {
+                Some(details) => Ok(details.id),
+                // The name belongs to a container of a user or of another cluster.
+                None => {
+                    name = format!("{name}.{}", self.owner.cluster_id());
+                    client.create(&name, &body).await
+                }
+            };
+        }
+        let id = created.map_err(|error| cannot(&error))?;
+        Ok(Container {
+            id,
+            name,
+            node: effect.node.id.clone(),
+            intent: Some(effect.intent),
+            before: previous.map(|previous| previous.id.clone()),
+            created_s: 0,
+            location: ContainerAddresses::default(),
+            shares_network: false,
+            state: ContainerPhase::New,
+            is_healthy: None,
+        })
+    }
+}
+
+/// Returns the request that creates the container for an effect, with a label that has the id of the previous one.
+/// Returns an error if a template cannot be filled in.
+fn build_create_request(
+    settings: &DockerSettings,
+    texts: &ContainerTexts,
+    effect: &Effect,
+    previous_id: Option<&str>,
+    owner: &ContainerOwner,
+) -> Result<Value, String> {
+    let command: Vec<String> = texts.command.iter().map(|word| word.fill(effect)).collect::<Result<_, _>>()?;
+    let variable = |(name, value): &(String, ContainerTemplate)| Ok(format!("{name}={}", value.fill(effect)?));
+    let environment: Vec<String> = texts.environment.iter().map(variable).collect::<Result<_, String>>()?;
+    let mut labels = container::container_labels(effect, previous_id, owner);
+    for (name, text) in &texts.labels {
+        labels.insert(name.clone(), text.fill(effect)?);
+    }
+    let port = format!("{}/tcp", settings.port);
+    let mut body = json!({
+        "Image": settings.image,
+        "Env": environment,
+        "Labels": labels,
+        "ExposedPorts": { (port.as_str()): {} },
+        "HostConfig": host_config(settings, &port),
+    });
+    if !command.is_empty() {
+        body["Cmd"] = json!(command);
+    }
+    // Old engines accept only one network here. The others are connected before the start.
+    if let Some(network) = settings.networks.first() {
+        body["NetworkingConfig"] = json!({ "EndpointsConfig": { (network.as_str()): {} } });
+    }
+    Ok(body)
+}
+
+/// Returns the host configuration. It has no restart policy, because the cluster decides if and where a node is started
+/// again.
+fn host_config(settings: &DockerSettings, port: &str) -> Value {
+    let device = |path| json!({ "PathOnHost": path, "PathInContainer": path, "CgroupPermissions": "rwm" });
+    let devices: Vec<Value> = settings.devices.iter().map(device).collect();
+    let mut config = json!({ "Devices": devices, "CapAdd": settings.capabilities });
+    if let Some(bytes) = settings.memory_max_bytes {
+        config["Memory"] = json!(bytes);
+        // Memory and swap together. By default, the engine allows as much swap again.
+        config["MemorySwap"] = json!(bytes);
+    }
+    if let Some(network) = settings.networks.first() {
+        config["NetworkMode"] = json!(network);
+    }
+    if let PublishMode::At(ip) = settings.publish {
+        // Without a port, the engine selects a free one.
+        config["PortBindings"] = json!({ port: [{ "HostIp": ip, "HostPort": "" }] });
+    }
+    config
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{effect, owner, server};
+    use super::*;
+    use crate::effect::DriverAction;
+
+    #[test]
+    fn containers_with_the_region_in_their_command_or_environment_may_use_it() {
+        let plain = DockerSettings::of_image("exit-node:1", 8000);
+        let uses_region = |settings: &DockerSettings| ContainerTexts::from_settings(settings).unwrap().use_region();
+        assert!(!uses_region(&DockerSettings { command: vec!["--name".into(), "{node}".into()], ..plain.clone() }));
+        assert!(uses_region(&DockerSettings { command: vec!["--exit={region}".into()], ..plain.clone() }));
+        let environment = [("COUNTRY".to_owned(), "{region}".to_owned())].into();
+        assert!(uses_region(&DockerSettings { environment, ..plain }));
+    }
+
+    #[test]
+    fn a_create_request_has_all_settings_and_the_labels_of_the_plan() {
+        let mut settings = DockerSettings::of_image("exit-node:1", 8000);
+        settings.command = vec!["--name".into(), "{node}".into()];
+        settings.environment.insert("VPN".into(), "{server.host}".into());
+        settings.labels.insert("team".into(), "{pool}".into());
+        settings.networks = vec!["vpn".into(), "metrics".into()];
+        settings.publish = PublishMode::At("127.0.0.1".parse().unwrap());
+        settings.devices = vec!["/dev/net/tun".into()];
+        settings.capabilities = vec!["NET_ADMIN".into()];
+        settings.memory_max_bytes = Some(64 << 20);
+        let mut effect = effect(DriverAction::Switch, 42);
+        effect.to = Some(server("vpn-3", "10.0.0.3:51820", &[]));
+        let texts = ContainerTexts::from_settings(&settings).unwrap();
+        let body = build_create_request(&settings, &texts, &effect, None, &owner("ams-1", 7)).unwrap();
+        let body = serde_json::to_value(&body).unwrap();
+        let expected = serde_json::json!({
+            "Image": "exit-node:1",
+            "Cmd": ["--name", "us-1"],
+            "Env": ["VPN=10.0.0.3"],
+            "ExposedPorts": {"8000/tcp": {}},
+            "Labels": {
+                "team": "exits",
+                "evenkeel.node": "us-1",
+                "evenkeel.intent": "i42",
+                "evenkeel.before": "",
+                "evenkeel.term": "3",
+                "evenkeel.pool": "exits",
+                "evenkeel.region": "us",
+                "evenkeel.server": "vpn-3",
+                "evenkeel.cluster": "07".repeat(16),
+                "evenkeel.peer": "ams-1",
+                "evenkeel.data_dir": "8:1:/var/lib/evenkeel/ams-1",
+            },
+            "HostConfig": {
+                "Memory": 67_108_864,
+                "MemorySwap": 67_108_864,
+                "Devices": [{"PathOnHost": "/dev/net/tun", "PathInContainer": "/dev/net/tun", "CgroupPermissions": "rwm"}],
+                "CapAdd": ["NET_ADMIN"],
+                "NetworkMode": "vpn",
+                "PortBindings": {"8000/tcp": [{"HostIp": "127.0.0.1", "HostPort": ""}]},
+            },
+            "NetworkingConfig": {"EndpointsConfig": {"vpn": {}}},
+        });
+        assert_eq!(body, expected);
+    }
+}

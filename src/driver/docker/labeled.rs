@@ -1,0 +1,202 @@
+//! Follows the containers that users start with a label, so that they get traffic. Nothing here changes a container.
+
+use std::collections::{BTreeMap, HashMap};
+use std::convert::Infallible;
+use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
+use std::time::{Duration, Instant};
+
+use futures_util::StreamExt;
+use serde_json::{Value, json};
+use tokio::time::{sleep, sleep_until};
+
+use super::api_types::{ContainerStatus, ContainerSummary};
+use super::client::{DockerClient, DockerError, encode_filters};
+use super::container::{NODE_LABEL, is_container_id, read_health, read_name};
+use super::settings::EngineAddress;
+use super::wire::DockerTransport;
+use crate::sys::{self, NameResolver};
+
+/// Interval at which the containers are listed without an event.
+const LIST_INTERVAL: Duration = Duration::from_secs(10);
+const RECONNECT_DELAY: Duration = Duration::from_millis(500);
+/// Time after which a container that has survived its stop signal counts as running again.
+const STOPPING_MAX: Duration = Duration::from_secs(300);
+/// The events after which the list may be different.
+const EVENTS: [&str; 8] = ["start", "kill", "die", "destroy", "pause", "unpause", "rename", "health_status"];
+/// Signals that reload most programs and stop some, by their names and numbers.
+const RELOAD_SIGNALS: [(&str, &str); 4] = [("HUP", "1"), ("USR1", "10"), ("USR2", "12"), ("WINCH", "28")];
+
+/// Containers by their ids.
+type Containers = BTreeMap<String, LabeledContainer>;
+
+/// A container that has one of the requested labels.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct LabeledContainer {
+    /// Id that the engine has given to the container.
+    pub id: String,
+    /// Name of the container.
+    pub name: String,
+    /// Image of the container, as the user has named it.
+    pub image: String,
+    /// Creation time, in seconds since 1970.
+    pub created_s: i64,
+    /// All labels of the container.
+    pub labels: HashMap<String, String>,
+    /// True if the container runs, and its stop has not begun.
+    pub is_running: bool,
+    /// Result of the container's own health check, false until it first succeeds; `None` if it has none.
+    pub is_healthy: Option<bool>,
+    /// True if the container uses the network of its machine.
+    pub has_host_network: bool,
+    /// Address of the container by the name of each of its networks.
+    pub networks: BTreeMap<String, IpAddr>,
+    /// The TCP ports that the container exposes or publishes, sorted.
+    pub ports: Vec<ContainerPort>,
+}
+
+/// A TCP port of a container.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub struct ContainerPort {
+    /// The port inside the container.
+    pub inner: u16,
+    /// The address on the machine at which the port is published.
+    pub published: Option<SocketAddr>,
+}
+
+impl LabeledContainer {
+    /// Reads an entry of the list; `None`: a driver is responsible for the container.
+    fn from_summary(summary: ContainerSummary) -> Option<Self> {
+        let id = summary.id.filter(|id| is_container_id(id))?;
+        let networks = summary.network_settings.and_then(|settings| settings.networks).unwrap_or_default();
+        let networks = networks.into_iter().filter_map(|(name, of)| {
+            Some((name, [of.ip_address, of.global_ipv6_address].iter().flatten().find_map(|ip| ip.parse().ok())?))
+        });
+        let ports = summary.ports.unwrap_or_default().into_iter();
+        let ports = ports.filter(|port| matches!(port.protocol.as_deref(), None | Some("" | "tcp"))).map(|port| {
+            // Podman names no address if the port is published on all of them.
+            let ip = port.ip.and_then(|ip| ip.parse().ok()).unwrap_or(IpAddr::from([0; 4]));
+            let public = port.public_port.filter(|port| *port != 0);
+            ContainerPort { inner: port.private_port, published: public.map(|port| SocketAddr::new(ip, port)) }
+        });
+        let mut ports: Vec<_> = ports.collect();
+        ports.sort_unstable();
+        Some(Self {
+            name: read_name(summary.names, &id),
+            id,
+            image: summary.image.unwrap_or_default(),
+            created_s: summary.created.unwrap_or_default(),
+            labels: summary.labels.filter(|labels| !labels.contains_key(NODE_LABEL))?,
+            is_running: matches!(summary.state, Some(ContainerStatus::Running)),
+            is_healthy: read_health(summary.health, summary.status.as_deref()),
+            has_host_network: summary.host_config.and_then(|config| config.network_mode).as_deref() == Some("host"),
+            networks: networks.collect(),
+            ports,
+        })
+    }
+}
+
+/// Publishes the containers that have one of `labels` whenever they may have changed, or the error of the engine, while
+/// the future is polled.
+pub async fn watch_labeled(
+    engine: EngineAddress,
+    labels: &[&str],
+    publish: impl Fn(Result<Vec<LabeledContainer>, String>) + Sync,
+) {
+    let wire = DockerTransport::new(engine, NameResolver::from_system_files());
+    loop {
+        let Err(error) = watch_engine(&wire, labels, &publish).await;
+        publish(Err(error.to_string()));
+        sleep(RECONNECT_DELAY).await;
+    }
+}
+
+async fn watch_engine(
+    wire: &DockerTransport,
+    labels: &[&str],
+    publish: &(impl Fn(Result<Vec<LabeledContainer>, String>) + Sync),
+) -> Result<Infallible, DockerError> {
+    let client = DockerClient::connect(wire, ()).await?;
+    // The engine may respond to the request for events after the first list, and must include those in between.
+    let filters = encode_filters(&json!({ "type": ["container"], "event": EVENTS }));
+    let mut events = pin!(client.stream_events(format!("since={}&filters={filters}", sys::wall_now_ms() / 1_000)));
+    let mut stopping: HashMap<String, Instant> = HashMap::new();
+    let mut containers = list_containers(&client, labels, &Containers::new()).await?;
+    let mut lists_at = sys::now() + LIST_INTERVAL;
+    loop {
+        stopping.retain(|_, since| sys::now() < *since + STOPPING_MAX);
+        let current = |of: &LabeledContainer| LabeledContainer {
+            is_running: of.is_running && !stopping.contains_key(&of.id),
+            ..of.clone()
+        };
+        publish(Ok(containers.values().map(current).collect()));
+        loop {
+            let event = tokio::select! {
+                biased;
+                Some(event) = events.next() => event?,
+                () = sleep_until(lists_at.into()) => match list_containers(&client, labels, &containers).await {
+                    Ok(listed) => {
+                        (containers, lists_at) = (listed, sys::now() + LIST_INTERVAL);
+                        break;
+                    }
+                    // An engine that shuts down takes no requests, but still reports the stops of its containers.
+                    Err(error) => {
+                        publish(Err(error.to_string()));
+                        lists_at = sys::now() + RECONNECT_DELAY;
+                        continue;
+                    }
+                },
+            };
+            let (id, attributes) = (event["Actor"]["ID"].as_str().unwrap_or_default(), &event["Actor"]["Attributes"]);
+            if !is_container_id(id) || labels.iter().all(|label| attributes[label].is_null()) {
+                continue;
+            }
+            lists_at = lists_at.min(sys::now());
+            if event["Action"] == "start" {
+                stopping.remove(id);
+            } else if event["Action"] == "kill" && is_stop_signal(&client, id, &attributes["signal"]).await {
+                stopping.insert(id.to_owned(), sys::now());
+                break;
+            }
+        }
+    }
+}
+
+async fn list_containers(
+    client: &DockerClient<'_, ()>,
+    labels: &[&str],
+    before: &Containers,
+) -> Result<Containers, DockerError> {
+    let mut containers = Containers::new();
+    for label in labels {
+        let listed = client.list_summaries(&json!({ "label": [label] })).await?;
+        let listed = listed.into_iter().filter_map(LabeledContainer::from_summary);
+        // A proxy of the engine may ignore the filter.
+        containers.extend(listed.filter(|of| of.labels.contains_key(*label)).map(|of| (of.id.clone(), of)));
+    }
+    // Once its tag has moved to a newer image, the list has only the id of a container's image.
+    for container in containers.values_mut().filter(|container| container.image.starts_with("sha256:")) {
+        container.image = match before.get(&container.id) {
+            Some(known) => known.image.clone(),
+            None => read_config(client, &container.id, "Image").await?,
+        };
+    }
+    Ok(containers)
+}
+
+/// Returns true if the signal in an event begins the stop of a container.
+async fn is_stop_signal(client: &DockerClient<'_, ()>, id: &str, signal: &Value) -> bool {
+    let Some((name, number)) = RELOAD_SIGNALS.iter().find(|(_, number)| signal == number) else { return true };
+    // An engine that takes no requests is shutting down.
+    let Ok(stop_signal) = read_config(client, id, "StopSignal").await else { return true };
+    [*name, *number].contains(&stop_signal.to_ascii_uppercase().trim_start_matches("SIG"))
+}
+
+/// Returns a text of the configuration of a container. It is empty if it is not set, or if the container is gone.
+async fn read_config(client: &DockerClient<'_, ()>, id: &str, key: &str) -> Result<String, DockerError> {
+    match client.read::<Value>(&format!("/containers/{id}/json")).await {
+        Ok(details) => Ok(details["Config"][key].as_str().unwrap_or_default().to_owned()),
+        Err(error) if error.is_not_found() => Ok(String::new()),
+        Err(error) => Err(error),
+    }
+}

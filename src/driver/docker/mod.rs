@@ -1,0 +1,522 @@
+//! The driver for nodes that are containers of a Docker engine.
+//!
+//! A switch creates a new container for the node, stops the existing ones and starts the new one. It can be undone
+//! until it is made permanent. The whole state is in the labels and states of the containers. So a peer may exit at any
+//! point and get the same request again: it looks at the containers and does the rest.
+//!
+//! A new container is created before any other is stopped. So an error, such as a missing image, does not interrupt the
+//! node. And the label of the new container can name the previous one while that is still running.
+
+mod api_types;
+mod client;
+mod container;
+mod container_watch;
+mod create;
+mod labeled;
+mod probe;
+mod registry_login;
+mod settings;
+mod template;
+#[cfg(test)]
+mod tests;
+mod usage;
+mod wire;
+
+use std::fmt::{self, Display};
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use async_trait::async_trait;
+use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
+use tokio::time::{sleep, timeout};
+
+use super::container_measurement::{MeasurementRequest, MeasurementResult};
+use super::effect::{Driver, DriverAction, Effect, EffectError, EffectResult, NodeUsage};
+use super::location::ContainerLocation;
+use super::owner::ContainerOwner;
+use crate::model::{NodeId, PoolName};
+use crate::sys::{self, NameResolver};
+use client::{DockerClient, DockerError, NodeScope};
+use container::{Container, ContainerDetails, ContainerPhase, NodeContainers, PreviousContainer, StartProgress};
+use create::ContainerTexts;
+use usage::UsageSamples;
+use wire::DockerTransport;
+
+pub use labeled::{ContainerPort, LabeledContainer, watch_labeled};
+pub use settings::{DockerSettings, DockerSettingsError, EngineAddress, EngineAddressError, PublishMode};
+pub use template::{ContainerTemplate, ContainerTemplateError};
+
+/// Time that a container without a health check must run to count as started. A container that does not work mostly
+/// exits at once.
+const RUNS_FOR_MIN: Duration = Duration::from_secs(1);
+/// Interval between checks of a container that is starting or being removed.
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// Minimum timeout of the last check, even if the deadline has passed.
+const LAST_CHECK_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+/// Maximum time to wait for the end of a removal that another client started.
+const REMOVAL_TIME_MAX: Duration = Duration::from_secs(30);
+/// Maximum time to measure the usage of all nodes. It is shorter than the time that callers wait, so that a container
+/// that does not respond does not hide the others.
+const USAGE_TIME_MAX: Duration = Duration::from_secs(2);
+/// Maximum time to wait for the id of the cluster.
+const CLUSTER_TIME_MAX: Duration = Duration::from_secs(10);
+/// Maximum number of container names in a message.
+const LISTED_NAMES_MAX: usize = 4;
+/// Maximum number of concurrent requests to an engine for one effect.
+const REQUESTS_AT_ONCE_MAX: usize = 8;
+
+/// The driver for the containers of one Docker engine.
+pub struct Docker {
+    settings: DockerSettings,
+    texts: ContainerTexts,
+    wire: DockerTransport,
+    names: NameResolver,
+    cpu_samples: Mutex<UsageSamples>,
+    owner: ContainerOwner,
+}
+
+/// The treatment of an unhealthy container. It is accepted if it was already running before an undo.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum UnhealthyPolicy {
+    Fails,
+    Passes,
+}
+
+impl Docker {
+    /// Creates a driver. It labels its containers with their owner, and ignores those of other clusters. It does not
+    /// connect to the engine yet, which may start later than the peer.
+    pub fn new(settings: DockerSettings, owner: ContainerOwner) -> Result<Self, DockerSettingsError> {
+        if let Some(fault) = settings.faults().into_iter().next() {
+            return Err(fault);
+        }
+        let texts = ContainerTexts::from_settings(&settings)?;
+        let names = NameResolver::from_system_files();
+        let wire = DockerTransport::new(settings.engine.clone(), names.clone());
+        Ok(Self { settings, texts, wire, names, cpu_samples: Mutex::default(), owner })
+    }
+
+    async fn connect(&self) -> Result<DockerClient<'_>, DockerError> {
+        DockerClient::connect(&self.wire, NodeScope { port: self.settings.port, owner: &self.owner }).await
+    }
+
+    /// Waits until the peer knows its cluster. A new member may get requests of the leader a moment earlier.
+    async fn wait_for_cluster(&self) -> Result<(), EffectError> {
+        let deadline = sys::now() + CLUSTER_TIME_MAX;
+        while (self.owner.cluster)().is_none() {
+            if sys::now() >= deadline {
+                return Err(EffectError::new(
+                    "this peer has not received the catalog of its cluster yet; try again later",
+                ));
+            }
+            sleep(CHECK_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    async fn list_containers(&self, client: &DockerClient<'_>, effect: &Effect) -> Result<NodeContainers, EffectError> {
+        let containers = client.list_node_containers(&effect.node.id).await;
+        let containers = containers
+            .map_err(|error| request_error(format_args!("containers of node {}", effect.node.id), "listed", &error))?;
+        Ok(NodeContainers::new(containers, effect.intent))
+    }
+
+    async fn switch(&self, client: &DockerClient<'_>, effect: &Effect) -> Result<EffectResult, EffectError> {
+        let containers = self.list_containers(client, effect).await?;
+        let own = self.ensure_own_container(client, effect, &containers, containers.current_container()).await?;
+        let running_others: Vec<&Container> = containers.other_running_containers().collect();
+        self.stop_all(client, &running_others).await?;
+        let done = self.start_own_container(client, &own).await?;
+        let stopped = join_names(&running_others);
+        Ok(if stopped.is_empty() {
+            done
+        } else {
+            EffectResult { note: format!("{}; {stopped} stopped", done.note), ..done }
+        })
+    }
+
+    async fn start(&self, client: &DockerClient<'_>, effect: &Effect) -> Result<EffectResult, EffectError> {
+        let containers = self.list_containers(client, effect).await?;
+        let mut others = containers.other_running_containers().filter(|container| !container.is_of_previous_cluster());
+        if let Some(container) = others.next() {
+            let node = &effect.node.id;
+            return Err(EffectError::new(format!(
+                "cannot start node {node}: its container {} is already running on the Docker engine at {}; stop the \
+                    node first",
+                container.name, self.settings.engine
+            )));
+        }
+        let all = client.list_all().await.map_err(|error| request_error("containers of nodes", "listed", &error))?;
+        let is_replaced = |container: &&Container| {
+            container.state == ContainerPhase::Up
+                && container.is_of_previous_cluster()
+                && (container.node == effect.node.id || is_started_by_scaling(&container.node, &effect.node.pool))
+        };
+        let previous: Vec<&Container> = all.iter().filter(is_replaced).collect();
+        let own = self.ensure_own_container(client, effect, &containers, None).await?;
+        self.stop_all(client, &previous).await?;
+        self.remove_all(client, &previous).await?;
+        self.start_own_container(client, &own).await
+    }
+
+    async fn undo(&self, client: &DockerClient<'_>, effect: &Effect) -> Result<EffectResult, EffectError> {
+        let containers = self.list_containers(client, effect).await?;
+        // If the node has no address, the plan was to start it, so there is no previous container to restore.
+        let before =
+            if effect.node.address.is_some() { containers.previous_container() } else { PreviousContainer::Nothing };
+        // The plan's containers are removed last. Until the previous container is running again, their labels name it.
+        for own in containers.own.iter().filter(|own| own.state == ContainerPhase::Up) {
+            client.kill(&own.id).await.map_err(|error| container_error(own, "stopped", &error))?;
+        }
+        let restored = match &before {
+            PreviousContainer::Nothing => {
+                Ok(EffectResult { address: None, note: "there was no previous container".to_owned() })
+            }
+            PreviousContainer::Container(before) => {
+                let unhealthy =
+                    if before.state == ContainerPhase::Up { UnhealthyPolicy::Passes } else { UnhealthyPolicy::Fails };
+                self.start_container(client, before, unhealthy, false).await
+            }
+        };
+        let removed = self.remove_all(client, &containers.own.iter().collect::<Vec<_>>()).await;
+        let done = restored?;
+        removed.map(|()| done)
+    }
+
+    async fn finish(&self, client: &DockerClient<'_>, effect: &Effect) -> Result<EffectResult, EffectError> {
+        let containers = self.list_containers(client, effect).await?;
+        let earlier: Vec<&Container> = containers.earlier_containers().collect();
+        if containers.own.is_empty() && !earlier.is_empty() {
+            return Err(EffectError::new(format!(
+                "cannot remove the old containers of node {}: the new container of plan {} does not exist on the \
+                    Docker engine at {}",
+                effect.node.id, effect.intent, self.settings.engine
+            )));
+        }
+        self.remove_all(client, &earlier).await?;
+        Ok(EffectResult { address: None, note: removal_note(&earlier) })
+    }
+
+    async fn stop(&self, client: &DockerClient<'_>, effect: &Effect) -> Result<EffectResult, EffectError> {
+        let containers = self.list_containers(client, effect).await?;
+        let all: Vec<&Container> = containers.own.iter().chain(&containers.other_containers).collect();
+        let up: Vec<&Container> =
+            all.iter().copied().filter(|container| container.state == ContainerPhase::Up).collect();
+        self.stop_all(client, &up).await?;
+        self.remove_all(client, &all).await?;
+        Ok(EffectResult { address: None, note: removal_note(&all) })
+    }
+
+    /// Starts the plan's own container, and returns the new address of the node.
+    async fn start_own_container(
+        &self,
+        client: &DockerClient<'_>,
+        own: &Container,
+    ) -> Result<EffectResult, EffectError> {
+        // A running container was connected to all networks before its start.
+        if own.state != ContainerPhase::Up && self.settings.networks.len() > 1 {
+            let details = client.inspect(&own.id).await.map_err(|error| container_error(own, "inspected", &error))?;
+            let details = details.ok_or_else(|| self.unexpected_removal_error(own))?;
+            for network in details.missing_networks(&self.settings.networks) {
+                let joined = client.connect_network(network, &own.id).await;
+                joined.map_err(|error| container_error(own, &format!("connected to network {network}"), &error))?;
+            }
+        }
+        self.start_container(client, own, UnhealthyPolicy::Fails, true).await
+    }
+
+    /// Starts a container, waits until it is ready, and returns the address of the node. `must_have_address` is true if
+    /// the container was created from the settings, and so must have an address.
+    async fn start_container(
+        &self,
+        client: &DockerClient<'_>,
+        container: &Container,
+        unhealthy: UnhealthyPolicy,
+        must_have_address: bool,
+    ) -> Result<EffectResult, EffectError> {
+        let deadline = sys::now() + self.settings.start_timeout;
+        let was_up = container.state == ContainerPhase::Up;
+        if !was_up {
+            client
+                .start(&container.id, deadline)
+                .await
+                .map_err(|error| container_error(container, "started", &error))?;
+        }
+        let (details, mut note) = self.wait_until_ready(client, container, unhealthy, deadline).await?;
+        let address = details.node_address(self.settings.publish, &self.settings.networks, self.settings.port);
+        if address.is_none() {
+            if must_have_address {
+                let end = match self.settings.publish {
+                    PublishMode::Nowhere => "is not reachable on any Docker network".to_owned(),
+                    PublishMode::At(ip) => format!("is not published at {ip}"),
+                };
+                return Err(EffectError::new(format!(
+                    "container {} is running on the Docker engine at {}, but its port {} {end}",
+                    container.name, self.settings.engine, self.settings.port
+                )));
+            }
+            // An operator created the container, and has set the address of the node.
+            note.push_str(", at the previous address of the node");
+        }
+        let how = if was_up { "was already running" } else { "was started" };
+        Ok(EffectResult { address, note: format!("container {} {how} and {note}", container.name) })
+    }
+
+    /// Waits until a container is running and healthy. Returns its details with a short description of its state.
+    async fn wait_until_ready(
+        &self,
+        client: &DockerClient<'_>,
+        container: &Container,
+        unhealthy: UnhealthyPolicy,
+        deadline: Instant,
+    ) -> Result<(ContainerDetails, String), EffectError> {
+        let mut ran: Option<(String, Instant)> = None;
+        loop {
+            // If the engine does not respond now, it may do so at the next attempt.
+            let left = deadline.saturating_duration_since(sys::now()).max(LAST_CHECK_TIMEOUT_MIN);
+            let waits_for = match client.inspect_within(&container.id, left).await {
+                Ok(None) => return Err(self.unexpected_removal_error(container)),
+                Ok(Some(details)) => match details.start_progress() {
+                    StartProgress::Healthy => return Ok((details, "is healthy".to_owned())),
+                    StartProgress::Runs { since } => {
+                        let now = sys::now();
+                        match &ran {
+                            Some((started, from)) if *started == since => {
+                                if now.saturating_duration_since(*from) >= RUNS_FOR_MIN {
+                                    return Ok((details, "runs".to_owned()));
+                                }
+                            }
+                            _ => ran = Some((since, now)),
+                        }
+                        "it has only just started".to_owned()
+                    }
+                    StartProgress::Unhealthy if unhealthy == UnhealthyPolicy::Passes => {
+                        return Ok((details, "is unhealthy, as before".to_owned()));
+                    }
+                    StartProgress::Unhealthy => {
+                        return Err(self.startup_error(client, container, "it is unhealthy").await);
+                    }
+                    StartProgress::Ended(how) => return Err(self.startup_error(client, container, &how).await),
+                    StartProgress::Waiting(why) => why,
+                },
+                Err(error) => error.to_string(),
+            };
+            if sys::now() >= deadline {
+                let seconds = self.settings.start_timeout.as_secs();
+                let why = format!("it is not ready after {seconds} s (start_timeout): {waits_for}");
+                return Err(self.startup_error(client, container, &why).await);
+            }
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    fn unexpected_removal_error(&self, container: &Container) -> EffectError {
+        let Container { name, .. } = container;
+        EffectError::new(format!(
+            "container {name} was removed from the Docker engine at {} before it was ready; do not remove containers \
+                of nodes by hand",
+            self.settings.engine
+        ))
+    }
+
+    /// Creates the error for a container that does not run properly, with the end of its log.
+    async fn startup_error(&self, client: &DockerClient<'_>, container: &Container, why: &str) -> EffectError {
+        let end = client.read_log_tail(&container.id).await;
+        let end =
+            end.map_or_else(|| "its log is empty or cannot be read".to_owned(), |end| format!("end of its log: {end}"));
+        EffectError::new(format!(
+            "container {} on the Docker engine at {}: {why}; {end}",
+            container.name, self.settings.engine
+        ))
+    }
+
+    async fn stop_all(&self, client: &DockerClient<'_>, containers: &[&Container]) -> Result<(), EffectError> {
+        run_all(containers.iter().map(|container| self.stop_one(client, container)).collect()).await
+    }
+
+    async fn stop_one(&self, client: &DockerClient<'_>, container: &Container) -> Result<(), EffectError> {
+        let stopped = client.stop(&container.id, self.settings.stop_timeout).await;
+        stopped.map_err(|error| container_error(container, "stopped", &error))
+    }
+
+    async fn remove_all(&self, client: &DockerClient<'_>, containers: &[&Container]) -> Result<(), EffectError> {
+        run_all(containers.iter().map(|container| self.remove_one(client, container)).collect()).await
+    }
+
+    /// Removes a container and waits until it is gone. Volumes of a container that an operator created are kept.
+    async fn remove_one(&self, client: &DockerClient<'_>, container: &Container) -> Result<(), EffectError> {
+        let removed = match client.remove(&container.id, container.before.is_some()).await {
+            // Another client is removing the container.
+            Err(error) if error.is_conflict() => wait_until_removed(client, container, error).await,
+            result => result,
+        };
+        removed.map_err(|error| container_error(container, "removed", &error))
+    }
+
+    async fn measure_usage(&self) -> Result<Vec<NodeUsage>, DockerError> {
+        let deadline = sys::now() + USAGE_TIME_MAX;
+        let client = self.connect().await?;
+        let mut running = client.list_running().await?;
+        // One container per node. During a switch, it is the one of the later plan.
+        running.sort_by(|a, b| (&a.node, b.intent, b.created_s).cmp(&(&b.node, a.intent, a.created_s)));
+        running.dedup_by(|earlier, later| {
+            let is_same = earlier.node == later.node;
+            if is_same {
+                // The node may be reachable at the other container, for example if the later one only runs a single
+                // command.
+                later.location.networks.append(&mut earlier.location.networks);
+                later.location.published.append(&mut earlier.location.published);
+            }
+            is_same
+        });
+        let requests: Vec<_> = {
+            let (cpu_samples, now) = (self.cpu_samples.lock().unwrap_or_else(PoisonError::into_inner), sys::now());
+            running.iter().map(|container| (container, cpu_samples.needs_cpu_limit(&container.id, now))).collect()
+        };
+        // All at once, because engines before Docker 24 need up to a second for each response.
+        let requests = requests.into_iter().map(async |(container, lacks_limit)| {
+            let config = if lacks_limit { client.host_config(&container.id, deadline).await } else { None };
+            (client.stats(&container.id, deadline).await, config)
+        });
+        let (responses, configs): (Vec<_>, Vec<_>) = join_all(requests).await.into_iter().unzip();
+        let now = sys::now();
+        let mut cpu_samples = self.cpu_samples.lock().unwrap_or_else(PoisonError::into_inner);
+        cpu_samples.retain_containers(&running.iter().map(|container| container.id.as_str()).collect());
+        for (container, config) in running.iter().zip(&configs) {
+            if let Some(config) = config {
+                cpu_samples.set_cpu_limit(&container.id, config, now);
+            }
+        }
+        let usages = running.iter().zip(responses).map(|(container, stats)| NodeUsage {
+            node: container.node.clone(),
+            cpu_percent: stats.as_ref().and_then(|stats| cpu_samples.update_cpu_percent(&container.id, stats, now)),
+            memory_mb: stats.as_ref().and_then(usage::memory_mb),
+            is_healthy: container.is_healthy,
+            location: Some(container.location.clone()),
+        });
+        Ok(usages.collect())
+    }
+}
+
+#[async_trait]
+impl Driver for Docker {
+    async fn act(&self, effect: &Effect) -> Result<EffectResult, EffectError> {
+        if effect.action == DriverAction::Probe {
+            return self.probe(effect.to.as_ref()).await;
+        }
+        let client = self.connect().await.map_err(|error| {
+            EffectError::new(format!("action {} of node {} failed: {error}", effect.action, effect.node.id))
+        })?;
+        self.wait_for_cluster().await?;
+        match effect.action {
+            DriverAction::Switch => self.switch(&client, effect).await,
+            DriverAction::Finish => self.finish(&client, effect).await,
+            DriverAction::Undo => self.undo(&client, effect).await,
+            DriverAction::Start => self.start(&client, effect).await,
+            DriverAction::Stop => self.stop(&client, effect).await,
+            DriverAction::Probe => Ok(EffectResult::default()),
+        }
+    }
+
+    async fn measure_inside(
+        &self,
+        node: &NodeId,
+        measure: &MeasurementRequest,
+    ) -> Result<Option<MeasurementResult>, EffectError> {
+        let cannot = |error: DockerError| {
+            EffectError::new(format!("cannot run a speed test in the container of node {node}: {error}"))
+        };
+        let client = self.connect().await.map_err(cannot)?;
+        let mut running = client.list_node_containers(node).await.map_err(cannot)?;
+        running.retain(|container| container.state == ContainerPhase::Up);
+        // During a switch, this is the container of the later plan.
+        let Some(container) = running.into_iter().max_by_key(|container| (container.intent, container.created_s))
+        else {
+            return Ok(None);
+        };
+        let limit = Duration::from_secs(u64::from(measure.within_s)) + CHECK_INTERVAL;
+        let printed = client.run_command(&container.id, &measure.command(), limit).await.map_err(cannot)?;
+        measure.read(&printed).map(Some).map_err(EffectError::new)
+    }
+
+    fn secrets(&self, effect: &Effect) -> Vec<String> {
+        self.texts.environment_values(effect).collect()
+    }
+
+    fn ignores_regions(&self) -> bool {
+        !self.texts.use_region()
+    }
+
+    async fn watch_locations(&self, publish: &(dyn Fn(Vec<ContainerLocation>) + Send + Sync)) {
+        self.watch_containers(publish).await;
+    }
+
+    async fn usage(&self) -> Result<Vec<NodeUsage>, EffectError> {
+        let cannot =
+            |why: &dyn Display| EffectError::new(format!("cannot read the CPU and memory usage of containers: {why}"));
+        let measured = timeout(USAGE_TIME_MAX + CHECK_INTERVAL, self.measure_usage()).await;
+        let late = |_| {
+            cannot(&format!(
+                "the Docker engine at {} did not respond within {} s",
+                self.settings.engine,
+                USAGE_TIME_MAX.as_secs()
+            ))
+        };
+        measured.map_err(late)?.map_err(|error| cannot(&error))
+    }
+}
+
+impl fmt::Debug for Docker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Docker").field("settings", &self.settings).finish_non_exhaustive()
+    }
+}
+
+/// Returns true if scaling has started this node for the pool. If that was in a previous cluster, the catalog does not
+/// know the node, so that nobody would stop it.
+fn is_started_by_scaling(node: &NodeId, pool: &PoolName) -> bool {
+    let id = node.as_str().strip_prefix(pool.as_str()).and_then(|plan| plan.strip_prefix("-i"));
+    id.is_some_and(|plan| plan.bytes().all(|byte| byte.is_ascii_digit()))
+}
+
+/// Waits until a container is gone that another client is removing.
+async fn wait_until_removed(
+    client: &DockerClient<'_>,
+    container: &Container,
+    conflict: DockerError,
+) -> Result<(), DockerError> {
+    let deadline = sys::now() + REMOVAL_TIME_MAX;
+    while client.inspect(&container.id).await?.is_some() {
+        if sys::now() >= deadline {
+            return Err(conflict);
+        }
+        sleep(CHECK_INTERVAL).await;
+    }
+    Ok(())
+}
+
+/// Runs all futures, some of them concurrently, and returns the first error.
+async fn run_all<F: Future<Output = Result<(), EffectError>>>(requests: Vec<F>) -> Result<(), EffectError> {
+    let outcomes: Vec<_> = stream::iter(requests).buffer_unordered(REQUESTS_AT_ONCE_MAX).collect().await;
+    outcomes.into_iter().collect()
+}
+
+fn request_error(subject: impl Display, done: &str, error: &DockerError) -> EffectError {
+    EffectError::new(format!("{subject} cannot be {done}: {error}"))
+}
+
+fn container_error(container: &Container, done: &str, error: &DockerError) -> EffectError {
+    request_error(format_args!("container {}", container.name), done, error)
+}
+
+fn join_names(containers: &[&Container]) -> String {
+    let names: Vec<&str> = containers.iter().take(LISTED_NAMES_MAX).map(|container| container.name.as_str()).collect();
+    match containers.len().saturating_sub(LISTED_NAMES_MAX) {
+        0 => names.join(", "),
+        more => format!("{} and {more} more", names.join(", ")),
+    }
+}
+
+fn removal_note(containers: &[&Container]) -> String {
+    if containers.is_empty() { "nothing to remove".to_owned() } else { format!("{} removed", join_names(containers)) }
+}

@@ -1,0 +1,492 @@
+//! Carries out the effects that leaders request, each one once, and rejects requests of former leaders.
+//!
+//! Each request runs in a task of its own, so its caller may cancel it at any time. Requests for the same node are
+//! processed one at a time. Each one reads the [fence](super::fence) of the node, writes changes to disk, and only then
+//! starts an effect or responds. The effect itself runs in a separate task, while further requests get the response
+//! that it is running. Its result is processed like another request.
+//!
+//! Three responses may be sent before the term is on disk, and guarantee nothing: there are too many requests, the disk
+//! fails, or the disk is too slow for the maximum response time. After the last one, no effect of that request starts.
+//! Any other response to a term guarantees that no effect of an earlier term starts from then on.
+//!
+//! Probes are fenced like all other effects. They change nothing, so they run beside other effects, but the same server
+//! is probed only once at a time for a node. The result of a probe is not written to disk. It is kept in memory for a
+//! short time and returned once; after that, a request starts a new probe. A failed cleanup ([`is_retryable`]) is also
+//! reported once before it is retried, so that the leader learns of the failure.
+
+mod fence_store;
+mod nodes;
+mod running_effect;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::future::poll_fn;
+use std::path::PathBuf;
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex as StdMutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, oneshot, watch};
+use tokio::time::timeout;
+
+use nodes::{ExecutorNodeState, ExecutorNodeStates, FenceState, NODES_REMEMBERED_MAX, UNDELIVERED_MAX};
+use running_effect::{EffectKey, RequestCaller, RunningEffect};
+
+use super::container_measurement::{MeasurementGuard, MeasurementRequest};
+use super::describe::DriverQueries;
+use super::effect::{Driver, DriverAction, Drivers, Effect, EffectError, EffectResult};
+use super::fence::{Fence, FenceDecision, is_retryable, sanitize_result};
+use super::order::{DriverStatus, ExecutorRequest, ExecutorResponse};
+use crate::model::{DriverName, NodeId, Term, sanitize_line};
+use crate::sys::{self, Rng};
+
+/// Maximum time for a response, even if the disk is slow.
+const RESPONSE_TIME_MAX: Duration = Duration::from_secs(1);
+/// Maximum time to wait for the result of an effect, before the response is that it is running.
+const EFFECT_WAITED_FOR: Duration = Duration::from_millis(500);
+/// Part of [`RESPONSE_TIME_MAX`] that is kept free, so that a known result is still returned in time.
+const ANSWER_SPARE: Duration = Duration::from_millis(100);
+/// Maximum number of concurrent effects.
+const EFFECTS_MAX: usize = 16;
+/// Maximum number of concurrent requests, including those that wait for their turn at a node.
+const ORDERS_MAX: usize = 64;
+/// Maximum number of concurrent probes. They have a limit of their own, so that probes that hang do not block effects.
+const PROBES_MAX: usize = 32;
+/// Maximum number of concurrent measurements inside nodes. They may take minutes, and must not block effects.
+const MEASURES_MAX: usize = 8;
+
+/// Carries out the effects that leaders request. Cheap to clone; all clones are the same executor. Effects run on the
+/// runtime that calls [`Executor::order`].
+///
+/// Only one executor may use the folder at a time. When the last clone is dropped, running effects continue, but their
+/// results are not written to disk. The next executor of the folder finds them as started, as after a crash.
+#[derive(Clone, Debug)]
+pub struct Executor(pub(super) Arc<ExecutorInner>);
+
+#[derive(Debug)]
+pub(crate) struct ExecutorInner {
+    folder: PathBuf,
+    pub(crate) drivers: watch::Sender<Arc<Drivers>>,
+    queries: DriverQueries,
+    nodes: StdMutex<ExecutorNodeStates>,
+    rng: StdMutex<Rng>,
+    orders: Arc<Semaphore>,
+    effects: Arc<Semaphore>,
+    probes: Arc<Semaphore>,
+    measures: Semaphore,
+    may_measure: GuardCell,
+    cleaned: StdMutex<Option<Instant>>,
+}
+
+/// The function that decides which measurements are allowed, once it is set.
+#[derive(Default)]
+struct GuardCell(OnceLock<Arc<MeasurementGuard>>);
+
+impl fmt::Debug for GuardCell {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Guard").field(&self.0.get().is_some()).finish()
+    }
+}
+
+/// The next step of a request after its turn at a node.
+enum RequestStep {
+    Respond(ExecutorResponse),
+    /// Wait for the result of a running effect.
+    Await(Arc<RunningEffect>),
+    /// Do nothing, because the caller no longer waits.
+    Gone,
+}
+
+impl Executor {
+    /// Creates an executor with these drivers. It stores its state in this folder, which is created when needed.
+    pub fn new(drivers: BTreeMap<DriverName, Arc<dyn Driver>>, folder: PathBuf, rng: Rng) -> Self {
+        Self(Arc::new(ExecutorInner {
+            folder,
+            drivers: watch::Sender::new(Arc::new(drivers)),
+            queries: DriverQueries::default(),
+            nodes: StdMutex::default(),
+            rng: StdMutex::new(rng),
+            orders: Arc::new(Semaphore::new(ORDERS_MAX)),
+            effects: Arc::new(Semaphore::new(EFFECTS_MAX)),
+            probes: Arc::new(Semaphore::new(PROBES_MAX)),
+            measures: Semaphore::new(MEASURES_MAX),
+            may_measure: GuardCell::default(),
+            cleaned: StdMutex::default(),
+        }))
+    }
+
+    /// Sets the function that decides which measurements are allowed from inside the nodes of this executor. Until
+    /// then, none are. Only the first call has an effect.
+    pub fn set_measurement_guard(&self, guard: Arc<MeasurementGuard>) {
+        // An error means that the function is already set.
+        let _ = self.0.may_measure.0.set(guard);
+    }
+
+    /// Returns true if the executor has any driver.
+    pub fn has_drivers(&self) -> bool {
+        !self.0.drivers.borrow().is_empty()
+    }
+
+    /// Replaces the drivers. Running effects continue with the driver that started them.
+    pub fn set_drivers(&self, drivers: BTreeMap<DriverName, Arc<dyn Driver>>) {
+        self.0.drivers.send_replace(Arc::new(drivers));
+    }
+
+    /// Returns the nodes of one driver, without waiting for other drivers. Returns `None` if there is no driver with
+    /// this name.
+    pub async fn query_driver(&self, name: &DriverName) -> Option<DriverStatus> {
+        let drivers = Arc::clone(&self.0.drivers.borrow());
+        Some(self.0.queries.query_driver(name, drivers.get(name)?).await)
+    }
+
+    /// Handles a request. Responds within about a second, or three seconds for [`ExecutorRequest::Describe`]. The
+    /// future may be dropped at any time: an effect that has started continues, and one that has not does not start.
+    pub async fn order(&self, request: ExecutorRequest) -> ExecutorResponse {
+        if request == ExecutorRequest::Describe {
+            self.0.clean_up_files_if_due();
+            let drivers = Arc::clone(&self.0.drivers.borrow());
+            return ExecutorResponse::Described(self.0.queries.query_all(&drivers).await);
+        }
+        if let ExecutorRequest::Measure { node, measure } = &request {
+            return self.0.measure_inside(node, measure).await;
+        }
+        let Ok(permit) = Arc::clone(&self.0.orders).try_acquire_owned() else {
+            return unable_response(format!(
+                "this peer is busy: {ORDERS_MAX} commands for drivers are waiting; try again later"
+            ));
+        };
+        let (sender, response) = oneshot::channel();
+        let is_settled = Arc::new(AtomicBool::new(false));
+        let caller = RequestCaller { reply: sender, is_settled: Arc::clone(&is_settled) };
+        let inner = Arc::clone(&self.0);
+        tokio::spawn(async move {
+            let _permit = permit;
+            inner.process_request(request, caller).await;
+        });
+        match timeout(RESPONSE_TIME_MAX, response).await {
+            Ok(Ok(response)) => response,
+            Ok(Err(_)) => {
+                unable_response("this peer is shutting down, or the command failed unexpectedly; try again".to_owned())
+            }
+            // The effect started at the last moment.
+            Err(_) if is_settled.swap(true, Ordering::AcqRel) => ExecutorResponse::Running,
+            Err(_) => unable_response("the disk of this peer is too slow; try again".to_owned()),
+        }
+    }
+}
+
+impl ExecutorInner {
+    /// Measures with the first driver that has the node.
+    async fn measure_inside(&self, node: &NodeId, measure: &MeasurementRequest) -> ExecutorResponse {
+        // The requesting peer has checked the target against its own settings. The settings of this peer decide what
+        // may be reached from here.
+        let may = self
+            .may_measure
+            .0
+            .get()
+            .map_or(Err("this peer cannot run speed tests inside containers".to_owned()), |may| may(measure));
+        if let Err(why) = may {
+            return ExecutorResponse::Failed { why: sanitize_line(&why) };
+        }
+        let Ok(_permit) = self.measures.acquire().await else { return ExecutorResponse::Measured(None) };
+        let drivers = Arc::clone(&self.drivers.borrow());
+        let mut failed = None;
+        for driver in drivers.values() {
+            match driver.measure_inside(node, measure).await {
+                Ok(Some(measured)) => return ExecutorResponse::Measured(Some(measured)),
+                Ok(None) => {}
+                Err(EffectError { why }) => failed = Some(why),
+            }
+        }
+        failed.map_or(ExecutorResponse::Measured(None), |why| ExecutorResponse::Failed { why: sanitize_line(&why) })
+    }
+
+    async fn process_request(self: Arc<Self>, request: ExecutorRequest, caller: RequestCaller) {
+        let latest = sys::now() + RESPONSE_TIME_MAX - ANSWER_SPARE;
+        let id = match &request {
+            ExecutorRequest::Describe | ExecutorRequest::Measure { .. } => return,
+            ExecutorRequest::Act { effect, .. } => &effect.node.id,
+            ExecutorRequest::Fence { node, .. } => node,
+        };
+        let Some(node) = lock(&self.nodes).get_or_create(id) else {
+            let why = format!(
+                "this peer is busy: the results for {NODES_REMEMBERED_MAX} nodes are not on disk yet; try again later"
+            );
+            let _ = caller.reply.send(unable_response(why));
+            return;
+        };
+        let mut turn = node.lock().await;
+        // A caller that waited too long has received the response that nothing was done.
+        if caller.reply.is_closed() {
+            return;
+        }
+        let step = match request {
+            ExecutorRequest::Describe | ExecutorRequest::Measure { .. } => return,
+            ExecutorRequest::Act { driver, effect } => {
+                self.process_effect(&node, &mut turn, &driver, *effect, &caller).await
+            }
+            ExecutorRequest::Fence { node, term, challenge } => {
+                RequestStep::Respond(self.process_confirmation(&mut turn, &node, term, challenge).await)
+            }
+        };
+        drop(turn);
+        match step {
+            RequestStep::Gone => {}
+            RequestStep::Respond(response) => {
+                let _ = caller.reply.send(response);
+            }
+            RequestStep::Await(running_effect) => {
+                let until = latest.min(sys::now() + EFFECT_WAITED_FOR);
+                running_effect.send_result_or_running(caller.reply, until).await;
+            }
+        }
+    }
+
+    /// Processes a request for an effect.
+    async fn process_effect(
+        self: &Arc<Self>,
+        shared: &Arc<Mutex<ExecutorNodeState>>,
+        state: &mut ExecutorNodeState,
+        driver: &DriverName,
+        effect: Effect,
+        caller: &RequestCaller,
+    ) -> RequestStep {
+        let before = match self.load_fence(state, &effect.node.id, Some(effect.term)).await {
+            Ok(fence) => fence.clone(),
+            Err(response) => return RequestStep::Respond(response),
+        };
+        let key = EffectKey::from_effect(&effect);
+        let mut fence = before.clone();
+        fence.raise_term(effect.term);
+        let is_probe = effect.action == DriverAction::Probe;
+        let current = match is_probe {
+            true => state.probes.iter().find(|probe| probe.key == key).cloned(),
+            false => state.current.clone(),
+        };
+        let step = match fence.decide_effect(&effect, current.is_some()) {
+            FenceDecision::Respond(response) => match (response, current) {
+                (ExecutorResponse::Running, Some(running_effect)) if running_effect.key == key => {
+                    RequestStep::Await(running_effect)
+                }
+                (response, _) => RequestStep::Respond(response),
+            },
+            FenceDecision::Run { again } => {
+                match (state.undelivered_result(&key), self.reserve_driver(driver, is_probe)) {
+                    (Some(running_effect), _) => RequestStep::Await(running_effect),
+                    (None, Err(response)) => RequestStep::Respond(response),
+                    (None, Ok((driver, permit))) => {
+                        fence.record_start(effect.intent, effect.action);
+                        if let Err(why) = self.save_fence_if_changed(state, &before, fence).await {
+                            return RequestStep::Respond(unable_response(why));
+                        }
+                        if !caller.disable_cancel_if_waiting() {
+                            return RequestStep::Gone;
+                        }
+                        let effect = Effect { again: again || effect.again, ..effect };
+                        return RequestStep::Await(
+                            self.start_effect(shared, state, key, (driver, effect, permit)).await,
+                        );
+                    }
+                }
+            }
+        };
+        if let RequestStep::Respond(ExecutorResponse::Stale { .. }) = step {
+            warn_of_stale_request(&effect.node.id, effect.term, fence.term(), Some(&effect));
+        }
+        match self.save_fence_if_changed(state, &before, fence).await {
+            Ok(()) => step,
+            Err(why) => RequestStep::Respond(unable_response(why)),
+        }
+    }
+
+    /// Processes the confirmation of a leader that its term is valid for the node.
+    async fn process_confirmation(
+        &self,
+        state: &mut ExecutorNodeState,
+        id: &NodeId,
+        term: Term,
+        challenge: u64,
+    ) -> ExecutorResponse {
+        let before = match self.load_fence(state, id, None).await {
+            Ok(fence) => Some(fence.clone()),
+            Err(ExecutorResponse::NoFence { challenge: current }) if current == challenge => None,
+            Err(response) => return response,
+        };
+        let Some(before) = before else {
+            let fence = Fence::new(id.clone(), term);
+            return match self.save_fence(state, fence).await {
+                Ok(()) => {
+                    tracing::info!(node = %id, %term, "Created the missing plan state of a node again, with the \
+                        current term of the leader");
+                    ExecutorResponse::Fenced
+                }
+                Err(why) => unable_response(why),
+            };
+        };
+        // The node was fenced before, and the response was lost.
+        let mut fence = before.clone();
+        fence.raise_term(term);
+        if fence.term() > term {
+            warn_of_stale_request(id, term, fence.term(), None);
+            return fence.stale_response();
+        }
+        self.save_fence_if_changed(state, &before, fence)
+            .await
+            .map_or_else(unable_response, |()| ExecutorResponse::Fenced)
+    }
+
+    /// Returns the driver, and a permit for another effect.
+    fn reserve_driver(
+        &self,
+        driver: &DriverName,
+        is_probe: bool,
+    ) -> Result<(Arc<dyn Driver>, OwnedSemaphorePermit), ExecutorResponse> {
+        let drivers = Arc::clone(&self.drivers.borrow());
+        let found = drivers.get(driver).cloned();
+        let found = found.ok_or_else(|| {
+            unable_response(format!("this peer has no driver {driver}; add a [[driver]] with this name to its file"))
+        })?;
+        let (permits, most, of) = match is_probe {
+            true => (&self.probes, PROBES_MAX, "probes"),
+            false => (&self.effects, EFFECTS_MAX, "driver actions"),
+        };
+        let permit = Arc::clone(permits).try_acquire_owned();
+        let permit = permit
+            .map_err(|_| unable_response(format!("this peer is busy: {most} {of} are running; try again later")))?;
+        Ok((found, permit))
+    }
+
+    /// Starts an effect. When this returns, the driver has been called, so later requests for the node come after that.
+    async fn start_effect(
+        self: &Arc<Self>,
+        shared: &Arc<Mutex<ExecutorNodeState>>,
+        state: &mut ExecutorNodeState,
+        key: EffectKey,
+        (driver, effect, permit): (Arc<dyn Driver>, Effect, OwnedSemaphorePermit),
+    ) -> Arc<RunningEffect> {
+        tracing::info!(
+            node = %effect.node.id,
+            intent = %effect.intent,
+            term = %effect.term,
+            action = %effect.action,
+            again = effect.again,
+            "Driver action started"
+        );
+        let running_effect = Arc::new(RunningEffect {
+            key,
+            intent: effect.intent,
+            outcome: watch::Sender::new(None),
+            ended: OnceLock::new(),
+            is_delivered: AtomicBool::new(false),
+        });
+        match effect.action {
+            DriverAction::Probe => state.probes.push(Arc::clone(&running_effect)),
+            _ => state.current = Some(Arc::clone(&running_effect)),
+        }
+        let (first_poll, first_poll_done) = oneshot::channel();
+        let id = effect.node.id.clone();
+        let mut secrets = driver.secrets(&effect);
+        secrets.retain(|secret| !effect.is_public_text(secret));
+        let act = tokio::spawn(async move {
+            let _permit = permit;
+            let mut act = pin!(driver.act(&effect));
+            let first = poll_fn(|context| Poll::Ready(act.as_mut().poll(context))).await;
+            let _ = first_poll.send(());
+            match first {
+                Poll::Ready(outcome) => outcome,
+                Poll::Pending => act.await,
+            }
+        });
+        let (executor, shared, effect) = (Arc::downgrade(self), Arc::clone(shared), Arc::clone(&running_effect));
+        tokio::spawn(async move {
+            let outcome = match act.await {
+                Ok(outcome) => sanitize_result(outcome, &secrets),
+                Err(error) if error.is_panic() => {
+                    Err(EffectError::new("the driver failed unexpectedly (panic); see the log of the peer"))
+                }
+                // The runtime is shutting down, so it is unknown how much was done.
+                Err(_) => return,
+            };
+            Self::finish_effect(&executor, &shared, &id, &effect, outcome).await;
+        });
+        // The channel is closed if the driver panicked at once. The panic becomes the result of the effect.
+        let _ = first_poll_done.await;
+        running_effect
+    }
+
+    async fn finish_effect(
+        executor: &Weak<Self>,
+        shared: &Mutex<ExecutorNodeState>,
+        id: &NodeId,
+        running_effect: &Arc<RunningEffect>,
+        outcome: Result<EffectResult, EffectError>,
+    ) {
+        let intent = running_effect.intent;
+        let action = match running_effect.key {
+            EffectKey::Step(_, action) => action,
+            EffectKey::Probe(_) => DriverAction::Probe,
+        };
+        match &outcome {
+            Ok(done) => tracing::info!(node = %id, %intent, %action, note = done.note, "Driver action finished"),
+            Err(failed) => tracing::warn!(node = %id, %intent, %action, why = failed.why, "Driver action failed"),
+        }
+        // If this executor is gone, another one may use the folder by now.
+        let Some(executor) = executor.upgrade() else { return };
+        let mut state = shared.lock().await;
+        if let FenceState::Whole { fence: before, .. } = &state.memory {
+            let before = before.clone();
+            let mut fence = before.clone();
+            fence.record_result(intent, action, &outcome);
+            if let Err(error) = executor.save_fence_if_changed(&mut state, &before, fence.clone()).await {
+                tracing::error!(
+                    node = %id, %intent, %action, error,
+                    "Cannot save the result of a driver action to disk. It is lost if this peer stops."
+                );
+                state.memory = FenceState::Whole { fence, on_disk: false };
+            }
+        }
+        match action {
+            DriverAction::Probe => state.probes.retain(|probe| !Arc::ptr_eq(probe, running_effect)),
+            _ => state.current = None,
+        }
+        let is_known = action != DriverAction::Probe && (outcome.is_ok() || !is_retryable(action));
+        if !is_known {
+            if state.undelivered.len() == UNDELIVERED_MAX {
+                state.undelivered.pop_front();
+            }
+            state.undelivered.push_back(Arc::clone(running_effect));
+        }
+        let _ = running_effect.ended.set(sys::now());
+        running_effect.outcome.send_replace(Some(match outcome {
+            Ok(done) => ExecutorResponse::Done(done),
+            Err(EffectError { why }) => ExecutorResponse::Failed { why },
+        }));
+    }
+}
+
+fn warn_of_stale_request(node: &NodeId, term: Term, highest: Term, effect: Option<&Effect>) {
+    let intent = effect.map(|effect| tracing::field::display(effect.intent));
+    let action = effect.map(|effect| tracing::field::display(effect.action));
+    if term < highest {
+        tracing::warn!(%node, %term, %highest, intent, action, "Rejected a driver action from an earlier term: \
+            another leader was elected since");
+    } else {
+        tracing::warn!(%node, %term, %highest, intent, action, "Rejected a driver action of an earlier plan: the node \
+            has a newer plan");
+    }
+}
+
+fn unable_response(why: String) -> ExecutorResponse {
+    ExecutorResponse::Unable { why }
+}
+
+/// Locks a mutex, even after a panic in another thread. The values are consistent after each statement, so a panic does
+/// not damage them.
+fn lock<T>(mutex: &StdMutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,54 @@
+//! The open listeners of a peer.
+
+use crate::model::{ListenerName, ListenerRole, PoolName};
+use crate::proxy::access_log::AccessLog;
+use crate::proxy::{FailureCounts, ListenerCounts};
+use crate::supervise::next_change;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tokio::sync::watch;
+
+/// A listener of the peer, bound to its address.
+#[derive(Clone, Debug)]
+pub struct BoundListener {
+    /// Name of the listener.
+    pub name: ListenerName,
+    /// Actual address of the listener, never with port 0.
+    pub address: SocketAddr,
+    /// Name of the listener's protocol: `http` or `tcp`, and with TLS `https` or `tls`.
+    pub protocol: &'static str,
+    /// Pool that receives the listener's traffic.
+    pub pool: PoolName,
+    /// Role of the PostgreSQL servers that receive the listener's traffic; `None`: any node receives it.
+    pub role: Option<ListenerRole>,
+    /// Maximum number of client connections that the listener accepts at the same time.
+    pub connections_max: u32,
+    /// Counters of the listener's traffic.
+    pub(crate) counts: Arc<ListenerCounts>,
+    /// Counters of failures in the listener's traffic.
+    pub(crate) failures: Arc<FailureCounts>,
+    /// Access log of the listener; `None`: its traffic is not logged.
+    pub(crate) log: Option<Arc<AccessLog>>,
+}
+
+/// The listeners of a peer, which a reload may change.
+#[derive(Clone, Debug)]
+pub struct BoundListeners(watch::Receiver<Arc<[BoundListener]>>);
+
+impl BoundListeners {
+    /// Returns the current listeners.
+    pub fn now(&self) -> Arc<[BoundListener]> {
+        Arc::clone(&self.0.borrow())
+    }
+
+    /// Waits until the listeners change. Never returns if the peer is gone.
+    pub async fn changed(&mut self) {
+        next_change(&mut self.0).await;
+    }
+}
+
+impl From<watch::Receiver<Arc<[BoundListener]>>> for BoundListeners {
+    fn from(listeners: watch::Receiver<Arc<[BoundListener]>>) -> Self {
+        Self(listeners)
+    }
+}

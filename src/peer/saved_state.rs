@@ -1,0 +1,116 @@
+//! Reads what a peer has saved in its data folder.
+
+use super::session_cookie_keys::{load_or_create_own_cookie_key, shared_cookie_keys};
+use super::settings::Settings;
+use super::start_error::PeerStartError;
+use crate::alert::OWN_ALERTS;
+use crate::catalog::{self, AppliedCatalog, CatalogBody, ManagedAlerts, NodeContainer, VersionStore};
+use crate::discovery::{DISCOVERED, Reports};
+use crate::election::{CommittedValue, ElectionStore};
+use crate::health::{HOST_ADDRESSES, SavedHostAddresses};
+use crate::keys::KeyRing;
+use crate::model::NodeId;
+use crate::proxy::{CookieKeys, CookieKeysCell};
+use crate::secrets::{SecretTable, load_secrets};
+use crate::sys::DataFolder;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The state that a peer has saved in its data folder.
+pub(super) struct SavedState {
+    /// The data folder. It is locked for as long as something may write to it.
+    pub(super) folder: DataFolder,
+    pub(super) store: Arc<ElectionStore>,
+    pub(super) versions: VersionStore,
+    /// The containers of nodes in the last committed catalog, also if the peer serves that of its settings file.
+    pub(super) containers: Arc<BTreeMap<NodeId, NodeContainer>>,
+    pub(super) cookie_keys: CookieKeysCell,
+    /// The key of this peer for session cookies, if its settings have none for all peers.
+    pub(super) own_cookie_key: Option<KeyRing>,
+    /// The last addresses of host names.
+    pub(super) names: Arc<SavedHostAddresses>,
+    /// The alerts that this peer has raised itself.
+    pub(super) alerts: Arc<ManagedAlerts>,
+    pub(super) secrets: SecretTable,
+    /// The last instances that the sources of all peers have found.
+    pub(super) discovered: Reports,
+}
+
+impl SavedState {
+    /// Opens the data folder of a peer, and reads the saved state and the catalog to begin with. Blocks.
+    pub(super) fn load(settings: &Settings) -> Result<(Self, AppliedCatalog), PeerStartError> {
+        let folder = DataFolder::open_and_lock(&settings.data_dir)?;
+        if let Some(failing) = folder.disk_error() {
+            tracing::error!(
+                failing,
+                "Cannot write to the data folder. This peer serves traffic, but it does not vote and saves nothing."
+            );
+        }
+        let store = ElectionStore::new(folder.create_subfolder("election"));
+        let store = match folder.disk_error() {
+            None => store,
+            Some(failing) => store.into_read_only(failing),
+        };
+        let committed = load_committed_value(&store);
+        let applied = initial_catalog(settings, committed.as_ref());
+        let containers = match applied.managed() {
+            Some(managed) => managed.containers.clone(),
+            None => {
+                let body = committed.and_then(|committed| CatalogBody::parse(&committed.ok()?.value.body).ok());
+                body.unwrap_or_default().managed.containers
+            }
+        };
+        let containers = Arc::new(containers);
+        let shared = shared_cookie_keys(settings.cluster.as_ref());
+        let own_cookie_key = shared.is_none().then(|| load_or_create_own_cookie_key(&folder)).flatten();
+        let keys = shared.or(own_cookie_key.as_ref()).ok_or(PeerStartError::NoRandom)?;
+        let cookie_keys = CookieKeysCell::from(CookieKeys::from_key_ring(keys));
+        let versions = VersionStore::new(folder.create_subfolder("catalog"));
+        let (names, alerts) = (Arc::new(HOST_ADDRESSES.load(&folder)), Arc::new(OWN_ALERTS.load(&folder)));
+        let (secrets, discovered) = (load_secrets(&folder), DISCOVERED.load(&folder));
+        Ok((
+            Self {
+                folder,
+                store: Arc::new(store),
+                versions,
+                containers,
+                cookie_keys,
+                own_cookie_key,
+                names,
+                alerts,
+                secrets,
+                discovered,
+            },
+            applied,
+        ))
+    }
+}
+
+/// Reads the last value that this peer knows to be committed; `None`: there is none. Blocks.
+fn load_committed_value(store: &ElectionStore) -> Option<Result<CommittedValue, String>> {
+    let entry = store.load().ballot.committed?;
+    Some(store.read(entry.hash).map(|value| CommittedValue { entry, value }))
+}
+
+/// Returns the catalog that a peer serves from its start: the last one that it knows to be committed, or else that of
+/// its settings file. A cluster of one that follows its settings file serves the file at once, with the committed
+/// changes by operators on top. Blocks.
+fn initial_catalog(settings: &Settings, committed: Option<&Result<CommittedValue, String>>) -> AppliedCatalog {
+    let of_file = AppliedCatalog::from_file(Arc::clone(&settings.desired), Arc::new(settings.catalog.clone()));
+    let Some(committed) = committed else { return of_file };
+    let read = committed.as_ref().map_err(Clone::clone).and_then(|committed| {
+        if settings.follow_file && settings.cluster.is_none() {
+            catalog::load_with_file(committed, &settings.desired)
+        } else {
+            catalog::load_committed(committed)
+        }
+    });
+    read.unwrap_or_else(|why| {
+        tracing::error!(
+            why,
+            "Cannot use the saved catalog of the cluster. This peer uses its settings file until it gets the catalog \
+                from another peer."
+        );
+        of_file
+    })
+}

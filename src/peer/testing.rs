@@ -1,0 +1,75 @@
+//! Handles of a peer whose parts do not run, for tests.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+
+use tokio::sync::{mpsc, watch};
+
+use super::ConsensusHandles;
+use crate::addresses::AddressHandle;
+use crate::alert::{AlertHandle, Notifier, Receivers};
+use crate::catalog::{CatalogFile, CatalogHandle, CatalogSetup};
+use crate::certificates::CertificateHandle;
+use crate::containers::ContainerEngines;
+use crate::context::PeerContext;
+use crate::driver::Executor;
+use crate::failover::failover_child;
+use crate::history::History;
+use crate::secrets::{SecretTable, Secrets};
+use crate::speed_test::{self, SpeedSetup, speed_test_child};
+use crate::supervise::ChildSpec;
+use crate::sys::{DataFolder, Rng};
+use crate::tls::{CertificateList, ClientConfigs, NodeTlsCell};
+
+/// Returns handles whose requests fail at once, except writes to the catalog: they wait while its child exists.
+pub(crate) fn consensus_handles(context: &PeerContext, folder: &Path) -> (ConsensusHandles, ChildSpec) {
+    let tls: NodeTlsCell = ClientConfigs::trusting([]).unwrap().into();
+    let (catalog, catalog_child) = CatalogHandle::new(context, CatalogSetup::in_folder(folder, mpsc::channel(1).0));
+    let executor = Executor::new(BTreeMap::new(), folder.join("driver"), Rng::from_seed(1));
+    let containers = ContainerEngines::new(context, executor.clone());
+    let history = History::new(context.own.id.clone(), context.events.clone(), None);
+    let setup = SpeedSetup {
+        settings: watch::channel(Arc::new(speed_test::Settings::default())).1,
+        tls: tls.clone(),
+        containers: containers.clone(),
+        history: history.clone(),
+        listens: Arc::new(Vec::new),
+    };
+    let (speed, _) = speed_test_child(&catalog, setup, mpsc::channel(1).1);
+    let (failover, _) = failover_child(&catalog, executor, tls.clone());
+    let secrets = Secrets::new(context, SecretTable::default(), Arc::new(|| true));
+    let certificates = CertificateHandle::new(secrets, tls.clone(), Default::default(), Arc::new(Default::default));
+    let alerts = AlertHandle {
+        failover: failover.clone(),
+        own: watch::Sender::default(),
+        current: Arc::default(),
+        telling: Notifier::new(Receivers::default(), tls),
+        history,
+        writer_pools: Arc::new(BTreeSet::new),
+        certificates: CertificateList::default(),
+        problems: Arc::new(Vec::new),
+    };
+    let file = CatalogFile::new(catalog.clone(), &Arc::default(), false);
+    let data_folder = DataFolder::open_and_lock(folder).unwrap();
+    let addresses = AddressHandle::new(context.own.id.clone(), &[], Default::default());
+    let (discovery, _) = crate::discovery::DiscoveryHandle::new(
+        context,
+        None,
+        (&[], &Default::default()),
+        (&data_folder, Default::default()),
+    );
+    let handles = ConsensusHandles {
+        catalog,
+        file,
+        failover,
+        containers,
+        speed,
+        alerts,
+        certificates,
+        addresses,
+        discovery,
+        data_folder,
+    };
+    (handles, catalog_child)
+}

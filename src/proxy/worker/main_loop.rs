@@ -1,0 +1,155 @@
+//! The main loop of a worker, which follows the phase of the traffic, and its background tasks.
+
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::runtime::LocalOptions;
+use tokio::sync::oneshot;
+use tokio::task::spawn_local;
+use tokio::time::{sleep, sleep_until};
+
+use super::Worker;
+use super::accept::WorkerListeners;
+use super::context::{TrafficPhase, WorkerContext};
+use super::moved_addresses::end_moved_connections;
+use crate::drains::DrainDeadlines;
+use crate::sys;
+
+/// Interval at which idle connections are checked.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Interval at which a worker that shuts down checks whether its old connections have ended.
+const RELIEF_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Runs worker number `index` until the peer ends. While the peer starts or serves, it also ends with its actor, which
+/// drops the sender of `is_alive`. Later it finishes its requests without the actor, because another process takes its
+/// place. It needs a thread of its own.
+pub(crate) fn run(index: usize, shared: WorkerContext, is_alive: oneshot::Receiver<()>) -> io::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build_local(LocalOptions::default())?;
+    let phase = shared.phase.clone();
+    let abandoned = async {
+        let _ = is_alive.await;
+        if !matches!(*phase.borrow(), TrafficPhase::Starting | TrafficPhase::Serving | TrafficPhase::Vacating) {
+            std::future::pending::<()>().await;
+        }
+    };
+    let ended = runtime.block_on(async {
+        tokio::select! {
+            ended = serve(index, shared) => ended,
+            () = abandoned => Ok(()),
+        }
+    });
+    // This closes the remaining connections. They are reset if the other side could mistake that for a normal end.
+    runtime.shutdown_background();
+    ended
+}
+
+async fn serve(index: usize, shared: WorkerContext) -> io::Result<()> {
+    let mut phase = shared.phase.clone();
+    let mut listeners = shared.listeners.clone();
+    let worker = Rc::new(Worker::new(shared));
+    let mut acceptors = WorkerListeners::new(index);
+    let mut announced = None;
+    spawn_local(close_unusable_connections(Rc::clone(&worker)));
+    spawn_local(end_moved_connections(Rc::clone(&worker)));
+    loop {
+        let now = *phase.borrow_and_update();
+        worker.phase.set(now);
+        match now {
+            TrafficPhase::Starting => {}
+            TrafficPhase::Serving | TrafficPhase::Vacating | TrafficPhase::HandingOver | TrafficPhase::Announcing => {
+                let listeners_now = Arc::clone(&listeners.borrow_and_update());
+                acceptors.update(&worker, &listeners_now)?;
+                if now == TrafficPhase::Vacating {
+                    worker.wake_tasks();
+                }
+            }
+            TrafficPhase::Finishing(_) => {
+                if announced.replace(now) != Some(now) {
+                    worker.drain.notify_waiters();
+                    spawn_local(report_when_connections_end(Rc::clone(&worker)));
+                }
+            }
+            TrafficPhase::HandedOver | TrafficPhase::Draining => {
+                acceptors.close();
+                if now == TrafficPhase::Draining {
+                    worker.drain.notify_waiters();
+                }
+                // HTTP/2 connections notify their clients immediately.
+                worker.wake_tasks();
+                let connections_ended = async {
+                    acceptors.wait_for_closing_accept_loops().await;
+                    while worker.connections.get() > 0 {
+                        worker.connection_ended.notified().await;
+                    }
+                };
+                tokio::select! {
+                    () = connections_ended => return Ok(()),
+                    changed = phase.changed() => match changed {
+                        Ok(()) => continue,
+                        Err(_) => return Ok(()),
+                    }
+                }
+            }
+            TrafficPhase::Ending => return Ok(()),
+        }
+        tokio::select! {
+            changed = phase.changed() => {
+                if changed.is_err() {
+                    return Ok(());
+                }
+            }
+            // If the peer is gone, `phase` reports that too. HTTP/2 connections notify their clients immediately.
+            Ok(()) = listeners.changed() => worker.wake_tasks(),
+            failed = acceptors.wait_for_failure() => return Err(io::Error::other(failed)),
+        }
+    }
+}
+
+/// Reports when all connections of a worker have ended that are open now.
+async fn report_when_connections_end(worker: Rc<Worker>) {
+    let next = worker.next_task.get();
+    while worker.wakers.borrow().keys().next().is_some_and(|oldest| *oldest < next) {
+        sleep(RELIEF_CHECK_INTERVAL).await;
+    }
+    worker.shared.relieved.send_modify(|count| *count += 1);
+}
+
+/// Closes idle connections that are no longer useful, and connections to nodes whose drain deadline has passed or whose
+/// role has changed. Runs after every change of the catalog and of roles, and at regular intervals.
+async fn close_unusable_connections(worker: Rc<Worker>) {
+    let mut catalogs = worker.shared.view.catalogs();
+    let mut roles = worker.shared.view.roles();
+    let mut relays = worker.shared.view.relay_check_requests();
+    let mut drains = DrainDeadlines::default();
+    loop {
+        let now = sys::now();
+        let view = worker.shared.view.load();
+        worker.idle.borrow_mut().close_unusable(now, &worker.shared.settings.idle, &view);
+        drains.update(&view);
+        worker.set_expired_drains(drains.expired_nodes(now));
+        let endings = view.pools().flat_map(|pool| pool.connection_closures());
+        let (ended, coming) = endings.partition::<Vec<_>, _>(|ending| ending.at.is_none_or(|at| at <= now));
+        worker.set_role_closures(ended);
+        drop(view);
+        // A worker without requests would keep the memory of an old view.
+        worker.with_view(|_| ());
+        let next = coming.iter().filter_map(|ending| ending.at).chain(drains.next_deadline(now)).min();
+        let sweep_at = now + SWEEP_INTERVAL;
+        let until = next.map_or(sweep_at, |next| next.min(sweep_at));
+        tokio::select! {
+            // The worker holds the cell, so the sender exists.
+            Ok(()) = catalogs.changed() => {}
+            Ok(()) = roles.changed() => {}
+            Ok(()) = relays.changed() => {
+                worker.may_give_up.set(*relays.borrow_and_update() > 0);
+                if worker.may_give_up.get() {
+                    worker.wake_tasks();
+                }
+            }
+            () = sleep_until(until.into()) => {}
+        }
+    }
+}
