@@ -197,7 +197,9 @@ fn large_transfers_use_bounded_memory() {
 fn stalled_clients_and_nodes_use_bounded_memory() {
     let node = TestNode::start("a");
     node.set_behavior("/stuck", Behavior { body_read: BodyRead::Never, ..Behavior::freeze() });
-    let mut peer = Peer::start(&settings_for(&[&node]));
+    // The memory for bodies that are read ahead has a limit of its own. How much of it these uploads would get in
+    // their first 50 ms depends on the speed of the machine.
+    let mut peer = Peer::start(&settings_for(&[&node]).pool_line("buffer = 0"));
     // The client advertises huge windows and reads nothing.
     let set_large_windows = |builder: &mut h2::client::Builder| {
         builder.initial_window_size(1 << 30).initial_connection_window_size(1 << 30).max_concurrent_streams(1_000);
