@@ -100,7 +100,7 @@ impl<'a> DnsExplanationResponse<'a> {
         let candidates = match pool {
             Some(name) => {
                 let view = answer.directory.view();
-                let nodes = view.pool(name).map(|pool| view.rank_machines(pool)).unwrap_or_default();
+                let nodes = view.pool(name).map(|pool| view.rank_instances(pool)).unwrap_or_default();
                 nodes.into_iter().map(|node| DnsCandidateResponse::from_node(node, answer)).collect()
             }
             None => {

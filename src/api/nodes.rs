@@ -248,7 +248,7 @@ impl<'a> NodeResponse<'a> {
         let (node, live) = (&view.node, &view.live);
         let score = view.health_score();
         let single = Some(view).filter(|view| view.resolves_differently_at_peers());
-        let addresses = pool.endpoints_of_node(view).map(|of| &**of).chain(single);
+        let addresses = pool.instances.behind(view).chain(single);
         Self {
             id: &node.id,
             pool: &pool.pool.name,

@@ -145,7 +145,7 @@ impl Attempts {
     /// attempt at a backup node follows, even if `retries` is used up: if all other nodes fail in the same way, health
     /// checks may not have noticed it.
     fn may_try_backup(&self, pool: &PoolView) -> bool {
-        let healthy = || pool.nodes.iter().filter(|node| is_healthy(node));
+        let healthy = || pool.instances.iter().filter(|node| is_healthy(node));
         pool.pool.retries > 0
             && healthy().any(|node| node.node.backup)
             && healthy().all(|node| self.nodes.contains_node(node) != node.node.backup)
@@ -157,7 +157,7 @@ impl Attempts {
         let is_left =
             |other: &NodeView| is_healthy(other) && other.key != node.node().key && !self.nodes.contains_node(other);
         // A connection that writes can only use the primary.
-        role != Some(ListenerRole::Writer) && node.pool().nodes.iter().any(|other| is_left(other))
+        role != Some(ListenerRole::Writer) && node.pool().instances.iter().any(|other| is_left(other))
     }
 
     /// Returns true if another healthy node can take the request or connection now, instead of `node`.
@@ -189,10 +189,9 @@ impl Attempts {
     }
 }
 
-/// Returns true if the node is healthy as far as this peer can tell. A host name with several addresses is no node that
-/// gets requests: each of its addresses is one.
+/// Returns true if an instance is healthy as far as this peer can tell.
 pub(crate) fn is_healthy(node: &NodeView) -> bool {
-    !node.is_group() && node.is_usable() && node.local() == LocalStatus::Admitted
+    node.is_usable() && node.local() == LocalStatus::Admitted
 }
 
 #[cfg(test)]
@@ -203,7 +202,7 @@ mod tests {
 
     use super::*;
     use crate::model::{
-        Catalog, Endpoint, Health, Member, Members, Node, NodeKey, Observation, Pool, PoolName, RegionName,
+        Catalog, Health, Instance, Member, Members, Node, NodeKey, Observation, Pool, PoolName, RegionName,
     };
     use crate::sys::{self, Rng};
     use crate::view::{Event, PickContext, View, ViewChanges, first_view};
@@ -352,8 +351,8 @@ mod tests {
     #[test]
     fn a_host_name_is_no_alternative_to_its_own_last_address() {
         let (id, name) = ("web".parse().unwrap(), "web.internal:80".parse().unwrap());
-        let endpoints = [1_u8, 2].map(|last| Endpoint { addresses: vec![([192, 0, 2, last], 80).into()], rank: None });
-        let [first, second] = endpoints.each_ref().map(|endpoint| endpoint.key(&id, &name));
+        let instances = [1_u8, 2].map(|last| Instance { addresses: vec![([192, 0, 2, last], 80).into()], rank: None });
+        let [first, second] = instances.each_ref().map(|instance| instance.key(&id, &name));
         let mut pool = Pool::new("web".parse().unwrap());
         pool.nodes = vec![Node::new(id.clone(), name.clone())];
         let own = Member { id: "own".parse().unwrap(), region: RegionName::default() };
@@ -367,7 +366,7 @@ mod tests {
             let observation = Observation { vote: Some(vote), reached_before: true, ..Observation::default() };
             Event::Observed { node, observation }
         };
-        let view = after(&view, vec![Event::Endpoints { node: NodeKey::of(&id, &name), endpoints: endpoints.into() }]);
+        let view = after(&view, vec![Event::Instances { node: NodeKey::of(&id, &name), instances: instances.into() }]);
         let pool_name = "web".parse().unwrap();
         for (vote, expected) in [(Health::Up, true), (Health::Down, false)] {
             let view = after(&view, vec![observed(first, Health::Up), observed(second, vote)]);

@@ -26,7 +26,7 @@ struct DrainDeadline {
 impl DrainDeadlines {
     /// Updates the drain deadlines of nodes from this view.
     pub(super) fn update(&mut self, view: &View) {
-        let nodes = || view.pools().flat_map(|pool| pool.nodes_and_endpoints());
+        let nodes = || view.pools().flat_map(|pool| pool.instances.with_nodes());
         let left = std::mem::take(&mut self.nodes);
         self.nodes.extend(nodes().filter_map(|node| {
             let (live, cut_at) = (Arc::clone(&node.live), node.drain_deadline()?);

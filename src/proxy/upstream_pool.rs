@@ -227,7 +227,7 @@ impl ConnectionPool {
             return;
         }
         let nodes =
-            view.pools().flat_map(|pool| pool.machines()).filter(|node| node.state.admin == AdminState::Enabled);
+            view.pools().flat_map(|pool| pool.instances.iter()).filter(|node| node.state.admin == AdminState::Enabled);
         let serving: HashSet<*const NodeActivity> = nodes.map(|node| Arc::as_ptr(&node.live)).collect();
         self.nodes.retain(|live, _| serving.contains(live));
         for shelf in self.nodes.values_mut() {

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use serde_json::json;
 
 use super::{handles, healthy_handles, json_of};
-use crate::model::{Endpoint, Health, Observation};
+use crate::model::{Health, Instance, Observation};
 use crate::sys;
 use crate::view::{Event, ViewChanges};
 
@@ -15,13 +15,14 @@ async fn a_node_lists_each_address_of_its_host_name() {
     let handles = handles();
     let view = handles.view.load();
     let web = view.node(&"web-1".parse().unwrap()).unwrap().1;
-    let endpoint = |last: u8| Endpoint { addresses: vec![([10, 0, 0, last], 8_001).into()], rank: None };
-    let endpoints = vec![endpoint(1), endpoint(2)];
+    let instance = |last: u8| Instance { addresses: vec![([10, 0, 0, last], 8_001).into()], rank: None };
+    let instances = vec![instance(1), instance(2)];
     let mut changes = ViewChanges::default();
-    changes.add(&view, Event::Endpoints { node: web.key, endpoints });
+    changes.add(&view, Event::Instances { node: web.key, instances });
     handles.view.store(Arc::new(view.with_changes(changes, sys::now())));
     let view = handles.view.load();
-    let second = view.pools().flat_map(|pool| pool.machines()).find(|node| node.addresses == endpoint(2).addresses);
+    let second =
+        view.pools().flat_map(|pool| pool.instances.iter()).find(|node| node.addresses == instance(2).addresses);
     second.unwrap().live.counts.requests.store(4, Relaxed);
 
     let (_, node) = json_of(&handles, "/api/v1/nodes/web-1").await;
@@ -45,12 +46,13 @@ async fn a_dead_address_of_a_host_name_makes_the_health_degraded() {
         changes.add(&view, event);
         handles.view.store(Arc::new(view.with_changes(changes, sys::now())));
     };
-    let endpoints = [1, 2].map(|last| Endpoint { addresses: vec![([10, 0, 0, last], 8_001).into()], rank: None });
+    let instances = [1, 2].map(|last| Instance { addresses: vec![([10, 0, 0, last], 8_001).into()], rank: None });
     let web = handles.view.load().node(&"web-1".parse().unwrap()).unwrap().1.key;
-    apply(Event::Endpoints { node: web, endpoints: endpoints.to_vec() });
-    for (endpoint, vote) in endpoints.iter().zip([Health::Up, Health::Down]) {
+    apply(Event::Instances { node: web, instances: instances.to_vec() });
+    for (instance, vote) in instances.iter().zip([Health::Up, Health::Down]) {
         let view = handles.view.load();
-        let machine = view.pools().flat_map(|pool| pool.machines()).find(|node| node.addresses == endpoint.addresses);
+        let machine =
+            view.pools().flat_map(|pool| pool.instances.iter()).find(|node| node.addresses == instance.addresses);
         let observation = Observation { vote: Some(vote), reached_before: true, ..Observation::default() };
         apply(Event::Observed { node: machine.unwrap().key, observation });
     }

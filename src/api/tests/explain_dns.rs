@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::dns::{DnsHandle, DnsServer, DnsSockets, DnsSources, NameSettings, Settings};
-use crate::model::Endpoint;
+use crate::model::Instance;
 
 /// Returns the handle to a DNS server without sockets. It answers for `edge.example` with the address of this peer, and
 /// for `nodes.example` with those of the pool `web`.
@@ -51,13 +51,13 @@ async fn each_address_of_a_host_name_is_explained() {
     let mut handles = handles();
     let view = handles.view.load();
     let (_, web) = view.node(&"web-1".parse().unwrap()).unwrap();
-    let endpoint = |last: u8| Endpoint { addresses: vec![([10, 0, 0, last], 8_001).into()], rank: None };
+    let instance = |last: u8| Instance { addresses: vec![([10, 0, 0, last], 8_001).into()], rank: None };
     let mut changes = ViewChanges::default();
-    changes.add(&view, Event::Endpoints { node: web.key, endpoints: vec![endpoint(1), endpoint(2)] });
+    changes.add(&view, Event::Instances { node: web.key, instances: vec![instance(1), instance(2)] });
     let resolved = view.with_changes(changes, sys::now());
     let observation = Observation { vote: Some(Health::Down), ..Observation::default() };
     let mut changes = ViewChanges::default();
-    let second = endpoint(2).key(&web.node.id, &web.node.address);
+    let second = instance(2).key(&web.node.id, &web.node.address);
     changes.add(&resolved, Event::Observed { node: second, observation });
     handles.view.store(Arc::new(resolved.with_changes(changes, sys::now())));
     handles.dns = Some(dns_handle(handles.context()));

@@ -135,7 +135,7 @@ impl Announcer {
             self.full_check_at = now + FULL_CHECK_INTERVAL;
         }
         let seen = self.seen.replace(Arc::clone(view));
-        let is_of_another = seen.as_ref().is_some_and(|seen| !view.has_same_catalog_and_endpoints_as(seen));
+        let is_of_another = seen.as_ref().is_some_and(|seen| !view.has_same_catalog_and_instances_as(seen));
         let all = all || is_of_another;
         if is_of_another {
             self.withdraw_removed_nodes(view, &mut reports);
@@ -147,7 +147,7 @@ impl Announcer {
             }
             for node in changed_nodes(pool, before.filter(|_| !all)) {
                 let report = (node.node.admin != AdminState::Disabled).then(|| node.own_report());
-                for key in std::iter::once(node.key).chain(node.address_key()) {
+                for key in node.keys() {
                     if self.announced.insert(key, report) != Some(report) {
                         reports.push((key, report));
                     }
@@ -159,8 +159,8 @@ impl Announcer {
 
     /// Withdraws the published reports on nodes that the catalog no longer has.
     fn withdraw_removed_nodes(&mut self, view: &View, reports: &mut Vec<ChangedReport>) {
-        let nodes = view.pools().flat_map(|pool| pool.nodes_and_endpoints());
-        let stay: HashSet<NodeKey> = nodes.flat_map(|node| [Some(node.key), node.address_key()]).flatten().collect();
+        let nodes = view.pools().flat_map(|pool| pool.instances.with_nodes());
+        let stay: HashSet<NodeKey> = nodes.flat_map(|node| node.keys()).collect();
         let mut gone: Vec<NodeKey> = self.announced.keys().filter(|node| !stay.contains(node)).copied().collect();
         // The order may depend only on the views. Otherwise simulations would not be repeatable.
         gone.sort_unstable();
@@ -173,13 +173,13 @@ impl Announcer {
 
 /// Returns the nodes of a pool that have changed since `before`, an earlier state of the pool.
 fn changed_nodes<'a>(pool: &'a PoolView, before: Option<&'a Arc<PoolView>>) -> impl Iterator<Item = &'a Arc<NodeView>> {
-    let before = before.into_iter().flat_map(|before| before.nodes_and_endpoints());
-    let pairs = pool.nodes_and_endpoints().iter().zip(before.map(Some).chain(std::iter::repeat(None)));
+    let before = before.into_iter().flat_map(|before| before.instances.with_nodes());
+    let pairs = pool.instances.with_nodes().iter().zip(before.map(Some).chain(std::iter::repeat(None)));
     pairs.filter(|(node, before)| before.is_none_or(|before| !Arc::ptr_eq(node, before))).map(|(node, _)| node)
 }
 
 fn active_requests(view: &View) -> Vec<(NodeKey, u32)> {
-    let nodes = view.pools().flat_map(|pool| pool.nodes_and_endpoints());
+    let nodes = view.pools().flat_map(|pool| pool.instances.with_nodes());
     nodes.map(|node| (node.key, node.live.in_flight())).filter(|(_, in_flight)| *in_flight > 0).collect()
 }
 
@@ -262,7 +262,7 @@ mod tests {
             let mut changes = ViewChanges::default();
             changes.add(&view, Event::Resolved { node, addresses: vec![([192, 0, 2, last], 80).into()] });
             view = Arc::new(view.with_changes(changes, now));
-            let address = view.node(&"web".parse().unwrap()).unwrap().1.address_key().unwrap();
+            let address = view.node(&"web".parse().unwrap()).unwrap().1.keys().nth(1).unwrap();
             let reports =
                 announcer.changed_reports(&view, now).0.into_iter().map(|(node, report)| (node, report.is_some()));
             announced.push((address, reports.collect::<Vec<_>>()));

@@ -282,8 +282,8 @@ fn evaluate_nodes(
             observed.push(down(affected()));
             continue;
         }
-        let endpoints = pool.endpoints_of_node(node).filter(|endpoint| endpoint.state.verdict == Verdict::Down);
-        let addresses = endpoints.filter_map(|endpoint| endpoint.endpoint_address());
+        let instances = pool.instances.of(node).filter(|instance| instance.state.verdict == Verdict::Down);
+        let addresses = instances.filter_map(NodeView::instance_address);
         observed.extend(addresses.map(|address| down(format_address_name(&node.node.id, address))));
         for row in &ROWS {
             let Some((value, position)) = (row.sees)(node, policy, inputs) else { continue };

@@ -90,10 +90,10 @@ fn describe_down_nodes(pool: &PoolView, region: Option<&RegionName>, affected: &
     let nodes: Vec<&NodeView> =
         pool.nodes.iter().map(|node| &**node).filter(|node| names.contains(node.node.id.as_str())).collect();
     let is_named = |machine: &&NodeView| {
-        let name = machine.endpoint_address().map(|address| format_address_name(&machine.node.id, address));
+        let name = machine.instance_address().map(|address| format_address_name(&machine.node.id, address));
         name.is_some_and(|name| names.contains(name.as_str()))
     };
-    let addresses: Vec<&NodeView> = pool.machines().map(|machine| &**machine).filter(is_named).collect();
+    let addresses: Vec<&NodeView> = pool.instances.iter().map(|machine| &**machine).filter(is_named).collect();
     // The result of a check may quote the node or a command, so it is not sent to receivers or kept in the catalog.
     let nodes = (!nodes.is_empty()).then(|| problems::nodes_down(pool, region, &nodes, |_| String::new()));
     let addresses = (!addresses.is_empty()).then(|| problems::addresses_down(pool, region, &addresses));

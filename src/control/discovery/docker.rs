@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use super::handle::DiscoveryHandle;
-use super::instance::{Instance, Listing, OwnPeer, Place, Site, Source, to_name};
+use super::instance::{ListedInstance, Listing, OwnPeer, Place, Site, Source, to_name};
 use crate::driver::{EngineAddress, LabeledContainer, watch_labeled};
 use crate::model::{HostPattern, PoolName, Weight};
 use crate::route::matches_pattern;
@@ -61,11 +61,12 @@ impl DockerSource {
     }
 
     /// Returns the instance of a container; `None`: it does not run, and claims nothing.
-    fn to_instance(&self, container: &LabeledContainer, own: &OwnPeer) -> Option<Instance> {
+    fn to_instance(&self, container: &LabeledContainer, own: &OwnPeer) -> Option<ListedInstance> {
         // Containers of different engines may have the same name.
         let id = to_name(&format!("{}-{}", container.name, container.id.get(..6).unwrap_or(&container.id))).ok()?;
         let place = self.read_labels(container, own);
-        (container.is_running || place.as_ref().is_ok_and(|of| of.site.is_some())).then_some(Instance { id, place })
+        (container.is_running || place.as_ref().is_ok_and(|of| of.site.is_some()))
+            .then_some(ListedInstance { id, place })
     }
 
     fn read_labels(&self, container: &LabeledContainer, own: &OwnPeer) -> Result<Place, String> {

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::handle::DiscoveryHandle;
-use super::instance::{Instance, Listing, Place, Source, read_parts, to_name};
+use super::instance::{ListedInstance, Listing, Place, Source, read_parts, to_name};
 use crate::model::{CommandName, NodeId, PoolName};
 use crate::settings::{Bool, SectionReader, SettingType, duration, section};
 use crate::sys;
@@ -73,9 +73,9 @@ impl ExecSource {
         let catalog = read_parts(json!({ "pool": [{ "name": pool, "node": nodes? }] }))?;
         let instances = catalog.nodes().map(|(_, node)| {
             let place = Place::new(pool.clone(), Some(node.address.clone()), node.region.clone());
-            Instance { id: node.id.clone(), place: Ok(Place { weight: node.weight.get(), ..place }) }
+            ListedInstance { id: node.id.clone(), place: Ok(Place { weight: node.weight.get(), ..place }) }
         });
-        let mut instances: Vec<Instance> = instances.collect();
+        let mut instances: Vec<ListedInstance> = instances.collect();
         instances.sort_unstable_by(|a, b| a.id.cmp(&b.id));
         Ok(Listing { instances, ..listing })
     }

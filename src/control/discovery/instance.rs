@@ -60,14 +60,14 @@ pub struct Listing {
     pub(super) renewed_ms: u64,
     /// Time for which the listing counts without a renewal; `None`: until the source replaces it.
     pub(super) ttl_ms: Option<u64>,
-    pub(super) instances: Vec<Instance>,
+    pub(super) instances: Vec<ListedInstance>,
     /// Servers with the keys of `[[server]]`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) servers: Vec<Value>,
 }
 
 impl Listing {
-    pub(super) fn new(source: Source, instances: Vec<Instance>, renewed_ms: u64) -> Self {
+    pub(super) fn new(source: Source, instances: Vec<ListedInstance>, renewed_ms: u64) -> Self {
         Self { source, renewed_ms, ttl_ms: None, instances, servers: Vec::new() }
     }
 
@@ -91,7 +91,7 @@ impl Listing {
 
 /// One address that a source has found, which becomes a node.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
-pub(super) struct Instance {
+pub(super) struct ListedInstance {
     pub(super) id: NodeId,
     /// The place of the instance, or the reason why it has none.
     pub(super) place: Result<Place, String>,

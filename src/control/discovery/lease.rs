@@ -176,7 +176,7 @@ fn lease_end(listing: &Listing, renewed: Instant, silent_since: Option<Instant>)
 
 #[cfg(test)]
 mod tests {
-    use super::super::instance::{Instance, Place};
+    use super::super::instance::{ListedInstance, Place};
     use super::*;
 
     #[test]
@@ -196,7 +196,7 @@ mod tests {
             ("other", None, 0, true, 9_000, true),
         ] {
             let (start, id) = (crate::sys::now(), "web-1".parse::<NodeId>().unwrap());
-            let instance = Instance { id: id.clone(), place: Ok(Place::new("web".parse().unwrap(), None, None)) };
+            let instance = ListedInstance { id: id.clone(), place: Ok(Place::new("web".parse().unwrap(), None, None)) };
             let ttl_ms = ttl_s.map(|seconds: u64| seconds * 1_000);
             let listing = Listing { ttl_ms, ..Listing::new(Source::Registered(id), vec![instance], 1) };
             let mut table = LeaseTable::new("own".parse().unwrap(), Reports::new(), start);

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use serde_json::json;
 
-use super::instance::{Instance, Place, Site, Source, read_parts};
+use super::instance::{ListedInstance, Place, Site, Source, read_parts};
 use super::lease::Lease;
 use crate::catalog::Discovered;
 use crate::model::{AdminState, Node, NodeAddress, NodeId, NodeOrigin, PeerId, PoolName, Revision, Weight};
@@ -90,7 +90,7 @@ fn decide<'a>(
 
 /// Returns each instance once, the oldest containers first. Several peers may read one engine, and a command may
 /// list an instance that has registered.
-fn distinct_instances<'a>(own: &PeerId, leases: &'a [Lease<'a>]) -> Vec<(&'a Lease<'a>, &'a Instance)> {
+fn distinct_instances<'a>(own: &PeerId, leases: &'a [Lease<'a>]) -> Vec<(&'a Lease<'a>, &'a ListedInstance)> {
     let mut all: Vec<_> = leases.iter().flat_map(|of| of.listing.instances.iter().map(move |one| (of, one))).collect();
     all.sort_by_key(|(lease, instance)| {
         let place = instance.place.as_ref().ok();
@@ -145,7 +145,7 @@ mod tests {
         let site = Some(Site { hosts, service: service.to_owned(), created_s, health_path: None });
         let address = (!flags.contains('s')).then(|| "10.0.0.1:80".parse().unwrap());
         let place = Place { site, is_local: flags.contains('l'), ..Place::new("wiki".parse().unwrap(), address, None) };
-        let instances = vec![Instance { id: id.parse().unwrap(), place: Ok(place) }];
+        let instances = vec![ListedInstance { id: id.parse().unwrap(), place: Ok(place) }];
         (peer.parse().unwrap(), Listing::new(Source::Docker(peer.parse().unwrap(), id.to_owned()), instances, 0))
     }
 

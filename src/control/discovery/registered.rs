@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use super::handle::{DiscoveryHandle, DiscoveryRequest};
-use super::instance::{Instance, Listing, Place, Source, to_name};
+use super::instance::{ListedInstance, Listing, Place, Source, to_name};
 use super::lease::TableFullError;
 use crate::model::{NodeId, PoolName, RegionName, Weight};
 use crate::sys;
@@ -51,7 +51,7 @@ impl DiscoveryHandle {
             is_draining,
             ..Place::new(pool, Some(address.into()), region.or_else(|| self.own.region.clone()))
         };
-        let instances = vec![Instance { id: id.clone(), place: Ok(place) }];
+        let instances = vec![ListedInstance { id: id.clone(), place: Ok(place) }];
         let listing = Listing::new(Source::Registered(id.clone()), instances, sys::wall_now_ms());
         self.put(Listing { ttl_ms: u64::try_from(ttl.as_millis()).ok(), ..listing })?;
         Ok(id)

@@ -219,7 +219,7 @@ impl Directory {
             Some(pool) => {
                 let Some(pool) = self.view.pool(pool) else { return RegionOutcome::NoAddress };
                 let own = self.view.regions().own();
-                let nodes = pool.machines().filter(|node| node.node.region.as_ref().unwrap_or(own) == region);
+                let nodes = pool.instances.iter().filter(|node| node.node.region.as_ref().unwrap_or(own) == region);
                 let nodes = nodes.filter(|node| has_address(first_address(node).as_slice()));
                 nodes.map(|node| self.rank_node(node, region).1.is_some()).collect()
             }
@@ -277,7 +277,7 @@ impl ListedName {
             PanicMode::Open => NodeRank::LastResort,
             PanicMode::Closed => NodeRank::OutOfReach,
         };
-        for node in pool.machines() {
+        for node in pool.instances.iter() {
             let region = node.node.region.as_ref().unwrap_or(view.regions().own());
             let (rank, _) = rank_node(node, region, dead);
             let target = WeightedTarget { region, rank, weight: node.effective_weight, latency: node.latency };

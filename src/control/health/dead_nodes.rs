@@ -35,7 +35,7 @@ pub fn dead_nodes_child(view: ViewCell) -> ChildSpec {
             let now_view = view.load();
             let down_before = std::mem::take(&mut down);
             for pool in now_view.pools() {
-                for node in pool.machines().filter(|node| !works(node)) {
+                for node in pool.instances.iter().filter(|node| !works(node)) {
                     let is_down = node.state.verdict == Verdict::Down;
                     let is_new = is_down && down.insert(node.key) && !down_before.contains(&node.key);
                     if node.live.in_flight() == 0 {

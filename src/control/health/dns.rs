@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use super::machines;
 use super::saved_names::SavedHostAddresses;
 use super::schedule::Schedule;
-use crate::model::{Endpoint, NodeAddress};
+use crate::model::{Instance, NodeAddress};
 use crate::sys::{NameError, ResolvedName, ServiceInstance};
 
 /// Number of DNS queries at the same time.
@@ -199,7 +199,7 @@ impl NameSchedule {
 
     /// Returns the machines to which a name leads by its last result; empty: it has not resolved yet. `port`: the port
     /// of the node, which SRV records replace. `uses_ipv6`: see [`machines::machines_of_host`].
-    pub(super) fn machines(&self, index: usize, port: u16, uses_ipv6: bool) -> Vec<Endpoint> {
+    pub(super) fn machines(&self, index: usize, port: u16, uses_ipv6: bool) -> Vec<Instance> {
         match &self.names[index] {
             Some(name) if name.query.is_service => machines::machines_of_service(&name.instances, uses_ipv6),
             Some(name) => machines::machines_of_host(&name.addresses, port, uses_ipv6),

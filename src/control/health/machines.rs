@@ -8,13 +8,13 @@ use std::collections::HashSet;
 use std::net::{IpAddr, SocketAddr};
 
 use crate::model::bounds::ADDRESSES_PER_NODE_MAX;
-use crate::model::{Endpoint, ServiceRank, Weight};
+use crate::model::{Instance, ServiceRank, Weight};
 use crate::sys::ServiceInstance;
 
 /// Returns the machines behind a host name. `uses_ipv6`: the family that counts if there are several of both.
-pub(super) fn machines_of_host(ips: &[IpAddr], port: u16, uses_ipv6: bool) -> Vec<Endpoint> {
+pub(super) fn machines_of_host(ips: &[IpAddr], port: u16, uses_ipv6: bool) -> Vec<Instance> {
     let machine =
-        |ips: &[IpAddr]| Endpoint { addresses: ips.iter().map(|ip| SocketAddr::new(*ip, port)).collect(), rank: None };
+        |ips: &[IpAddr]| Instance { addresses: ips.iter().map(|ip| SocketAddr::new(*ip, port)).collect(), rank: None };
     if ips.is_empty() {
         return Vec::new();
     }
@@ -28,7 +28,7 @@ pub(super) fn machines_of_host(ips: &[IpAddr], port: u16, uses_ipv6: bool) -> Ve
 
 /// Returns the machines of a service with SRV records. Those with the best priority are the main ones, and all others
 /// are backups.
-pub(super) fn machines_of_service(instances: &[ServiceInstance], uses_ipv6: bool) -> Vec<Endpoint> {
+pub(super) fn machines_of_service(instances: &[ServiceInstance], uses_ipv6: bool) -> Vec<Instance> {
     let best = instances.iter().map(|instance| instance.priority).min();
     let heaviest = instances.iter().map(|instance| instance.weight).max().unwrap_or_default().max(Weight::MAX);
     let mut known = HashSet::new();
@@ -38,7 +38,7 @@ pub(super) fn machines_of_service(instances: &[ServiceInstance], uses_ipv6: bool
         let weight = u16::try_from(scaled).ok().and_then(Weight::new).unwrap_or(Weight::DEFAULT);
         let rank = ServiceRank { weight, backup: Some(instance.priority) != best };
         let machines = machines_of_host(&instance.addresses, instance.port, uses_ipv6);
-        machines.into_iter().map(move |machine| Endpoint { rank: Some(rank), ..machine })
+        machines.into_iter().map(move |machine| Instance { rank: Some(rank), ..machine })
     });
     let machines = machines.filter(|machine| known.insert(machine.addresses.iter().min().copied()));
     // Each host can have as many addresses as a name, but the view uses only this number.
@@ -79,9 +79,9 @@ mod tests {
     }
 
     /// Formats machines as `address+address`, separated by spaces.
-    fn format(machines: &[Endpoint]) -> String {
+    fn format(machines: &[Instance]) -> String {
         let machine =
-            |machine: &Endpoint| machine.addresses.iter().map(SocketAddr::to_string).collect::<Vec<_>>().join("+");
+            |machine: &Instance| machine.addresses.iter().map(SocketAddr::to_string).collect::<Vec<_>>().join("+");
         machines.iter().map(machine).collect::<Vec<_>>().join(" ")
     }
 

@@ -203,9 +203,10 @@ fn select_checks(view: &View, filter: &NodeFilter) -> Vec<ManualCheck> {
     let mut jobs = Vec::new();
     for pool in view.pools() {
         for entry in pool.nodes.iter().filter(|entry| fits(&pool.pool, &entry.node)) {
-            let whole = (!entry.is_group()).then(|| (&entry.node, Vec::new()));
-            let machines = pool.endpoints_of_node(entry).map(|machine| (&machine.node, machine.addresses.clone()));
-            for (node, addresses) in whole.into_iter().chain(machines) {
+            for instance in pool.instances.of(entry) {
+                // The host name of a node that is its own instance is resolved again.
+                let addresses = instance.to_instance().map(|instance| instance.addresses).unwrap_or_default();
+                let node = &instance.node;
                 for check in pool.pool.checks_of(node) {
                     let (pool, addresses) = (Arc::clone(&pool.pool), addresses.clone());
                     jobs.push(ManualCheck { pool, node: node.clone(), addresses, check });

@@ -6,9 +6,9 @@ mod address_problems;
 mod addresses;
 mod change;
 mod claims;
-mod endpoints;
 mod failure_reports;
 mod families;
+mod instances;
 mod moves;
 mod node_check;
 mod output;
@@ -28,11 +28,11 @@ use super::replication_lag::PrimaryLog;
 use super::schedule::{LatenessDetector, Schedule};
 use crate::driver::AddressProblem;
 use crate::model::bounds::CHECKS_IN_FLIGHT_MAX;
-use crate::model::{Catalog, CheckTarget, Endpoint, Members, NodeAddress, NodeId, NodeKey, Observation, PoolName};
+use crate::model::{Catalog, CheckTarget, Instance, Members, NodeAddress, NodeId, NodeKey, Observation, PoolName};
 use crate::sys::Rng;
 use crate::view::observers::ObservedNode;
 use claims::AddressClaim;
-use endpoints::Expansion;
+use instances::Expansion;
 use node_check::{DatabaseStatus, FirstRoundStatus, NodeCheck, PAUSE_MIN};
 
 /// Checks with an interval of at least [`BATCHED_FROM`] begin only at multiples of this time. With thousands of nodes,
@@ -49,7 +49,7 @@ pub(super) struct SavedNodeState {
     pub(super) observation: Observation,
     pub(super) addresses: Vec<SocketAddr>,
     /// The machines behind its host name, if there are several.
-    pub(super) machines: Vec<(Endpoint, Observation)>,
+    pub(super) machines: Vec<(Instance, Observation)>,
 }
 
 /// The state of all nodes and their checks.

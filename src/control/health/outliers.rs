@@ -79,11 +79,11 @@ fn is_quiet(pool: &PoolView, traffic: &mut HashMap<PoolName, SeenTraffic>) -> bo
 /// far.
 fn update_hanging_nodes(pool: &PoolView, hanging: &mut HashSet<NodeKey>, now: Instant) {
     let mut has_hanging_nodes = false;
-    for node in pool.machines() {
+    for node in pool.instances.iter() {
         if !pool.pool.avoid_silent_nodes || node.live.is_probe_overdue(now) {
             node.live.end_hang();
         }
-        let (id, address) = (&node.node.id, node.endpoint_address().map(tracing::field::display));
+        let (id, address) = (&node.node.id, node.instance_address().map(tracing::field::display));
         if node.live.is_hanging() {
             has_hanging_nodes = true;
             if hanging.insert(node.key) {
@@ -110,17 +110,17 @@ fn update_excluded_nodes(
     let name = &pool.pool.name;
     if !pool.pool.avoid_failing_nodes {
         detectors.remove(name);
-        for node in pool.machines() {
+        for node in pool.instances.iter() {
             node.live.set_excluded(false);
         }
-        let changed = pool.machines().filter(|node| node.outlier_weight_factor() < 1.0);
+        let changed = pool.instances.iter().filter(|node| node.outlier_weight_factor() < 1.0);
         return changed.map(|node| view::Event::Share { node: node.key, share: 1.0 }).collect();
     }
-    let finished = pool.machines().map(|node| node.live.counts.finished_and_failed_requests().0).sum();
+    let finished = pool.instances.iter().map(|node| node.live.counts.finished_and_failed_requests().0).sum();
     if detectors.get(name).is_some_and(|detector| detector.needs_no_update(finished)) {
         return Vec::new();
     }
-    let figures: Vec<NodeStats<'_>> = (pool.machines())
+    let figures: Vec<NodeStats<'_>> = (pool.instances.iter())
         .map(|node| {
             let (finished, failed) = node.live.counts.finished_and_failed_requests();
             NodeStats {
@@ -138,9 +138,9 @@ fn update_excluded_nodes(
     let now = sys::now();
     let shares = detectors.entry(name.clone()).or_default().update(&figures, is_busy(pool), now);
     let mut changed = Vec::new();
-    for (node, given) in pool.machines().zip(shares) {
+    for (node, given) in pool.instances.iter().zip(shares) {
         if node.live.set_excluded(given.excluded_until.is_some()) {
-            let (id, address) = (&node.node.id, node.endpoint_address().map(tracing::field::display));
+            let (id, address) = (&node.node.id, node.instance_address().map(tracing::field::display));
             match given.excluded_until {
                 Some(until) => tracing::warn!(
                     node = %id, address, pool = %name, seconds = until.saturating_duration_since(now).as_secs(),
@@ -166,7 +166,7 @@ fn update_excluded_nodes(
 /// queued. Backup nodes count only if no other node is left.
 fn is_busy(pool: &PoolView) -> bool {
     let connections = |backup: bool| {
-        let nodes = pool.machines().filter(|node| node.node.backup == backup);
+        let nodes = pool.instances.iter().filter(|node| node.node.backup == backup);
         let serving = nodes.filter(|node| node.is_usable() && !node.live.is_avoided());
         serving.fold((0_u64, 0_u64), |(in_use, places), node| {
             (in_use + u64::from(node.live.slots_in_use()), places + u64::from(node.node.max_connections.get()))

@@ -238,12 +238,12 @@ impl HealthChecks {
             self.setup.saved_names.send_replace(Arc::new(self.monitor.names_to_save()));
         }
         let view = self.context.view.load();
-        for node in view.pools().flat_map(|pool| pool.machines()) {
+        for node in view.pools().flat_map(|pool| pool.instances.iter()) {
             if node.live.is_suspect() && !self.monitor.is_suspected(node.key) {
                 let cause = if node.live.is_silent() { SuspicionCause::Silent } else { SuspicionCause::Gone };
                 self.monitor.on_suspicion(node.key, cause, now);
             }
-            if node.is_endpoint() && node.is_unobserved_for(UNOBSERVED_MAX, now) {
+            if node.is_unobserved_for(UNOBSERVED_MAX, now) {
                 self.monitor.observe_machine(node.key, now);
             }
         }

@@ -40,12 +40,11 @@ pub fn node_problems(view: &View, pool: &PoolView, managed: &ManagedState, now: 
     for (region, down) in by_region(nodes().filter(|node| is_unexpectedly_down(node))) {
         problems.push(nodes_down(pool, region, &down, |node| view.verdict_reason(pool, node)));
     }
-    let groups = nodes().filter(|node| node.is_group() && node.is_usable());
-    let machines = groups.flat_map(|node| pool.endpoints_of_node(node)).map(|machine| &**machine);
+    let machines = nodes().filter(|node| node.is_usable()).flat_map(|node| pool.instances.behind(node));
     for (region, down) in by_region(machines.filter(|machine| machine.state.verdict == Verdict::Down)) {
         problems.push(addresses_down(pool, region, &down));
     }
-    let usable = || pool.machines().map(|node| &**node).filter(|node| node.is_usable());
+    let usable = || pool.instances.iter().map(|node| &**node).filter(|node| node.is_usable());
     let silent: Vec<_> = usable().filter(|node| node.live.is_not_responding()).collect();
     let since_ms = silent.iter().filter_map(|node| node.live.unresponsive_since()).min().map(|since| now.ms_at(since));
     problems.extend(NOT_RESPONDING.of(pool, silent, |_| None).map(|problem| Problem { since_ms, ..problem }));
@@ -100,8 +99,8 @@ pub fn nodes_down(
 
 /// Describes the addresses that are down although their node is usable, because its host name has others.
 pub fn addresses_down(pool: &PoolView, region: Option<&RegionName>, down: &[&NodeView]) -> Problem {
-    let groups = pool.nodes.iter().filter(|node| node.is_usable() && node.node.region.as_ref() == region);
-    let all = groups.filter(|node| node.is_group()).flat_map(|node| pool.endpoints_of_node(node)).count();
+    let nodes = pool.nodes.iter().filter(|node| node.is_usable() && node.node.region.as_ref() == region);
+    let all = nodes.flat_map(|node| pool.instances.behind(node)).count();
     let message = format!(
         "{} of {all} addresses of host names in {} {} down: {}.",
         down.len(),
@@ -130,7 +129,7 @@ fn is_or_are(nodes: &[&NodeView]) -> &'static str {
 /// Returns the id of a node, with the address if the node has several and this is one of them.
 fn machine_name(machine: &NodeView) -> String {
     let id = &machine.node.id;
-    machine.endpoint_address().map_or_else(|| id.to_string(), |address| format_address_name(id, address))
+    machine.instance_address().map_or_else(|| id.to_string(), |address| format_address_name(id, address))
 }
 
 /// Returns whether a node is up for other peers, and this peer no longer reaches it. A node that this peer has never

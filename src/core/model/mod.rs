@@ -12,7 +12,6 @@ mod check_kind;
 mod cidr;
 mod drill;
 mod electors;
-mod endpoint;
 mod event;
 mod evidence;
 mod failover;
@@ -21,6 +20,7 @@ mod geography;
 mod grpc;
 mod http_check;
 mod id;
+mod instance;
 mod intent;
 mod listener_role;
 mod member;
@@ -63,7 +63,6 @@ pub use check_kind::{CheckKind, GrpcCheck, MqttCheck, PostgresCheck, TcpCheck, T
 pub use cidr::{Cidr, CidrError};
 pub use drill::{Drill, DrillCounts, DrillEvent, DrillOutcome, ScheduledDrill};
 pub use electors::{Electors, ElectorsError, ElectorsHash, ElectorsWarning};
-pub use endpoint::{Endpoint, ServiceRank};
 pub use event::{Event, EventKind, PeerEvent, PlanEvent, ShiftEvent, ShiftKind};
 pub use evidence::TrafficFailure;
 pub use failover::{FailoverDriver, FailoverMode, FailoverPolicy};
@@ -75,6 +74,7 @@ pub use id::{
     CheckName, ClusterName, CommandName, DriverName, FolderName, IdError, ListenerName, NAME_ALLOWED, NAME_CHARACTERS,
     NodeId, PeerId, PoolName, ReceiverName, RegionName, RouteName, ServerId, TlsName, UserName,
 };
+pub use instance::{Instance, ServiceRank};
 pub use intent::{PlanId, PlanIdError};
 pub use listener_role::ListenerRole;
 pub use member::{Member, Members};

@@ -8,7 +8,7 @@ use super::id::{NodeId, ServerId};
 
 /// A hash of a node's id and address in 48 bits. It is short enough to report thousands of nodes every second. If the
 /// settings of two peers have different addresses for the same id, the keys differ, so that observations of different
-/// endpoints are never mixed.
+/// instances are never mixed.
 ///
 /// It is XXH3 (64 bits, seed 0) of the id, a zero byte and the address as text, without the upper 16 bits. Peers of all
 /// versions must agree on it. With 10,000 nodes, one of five million catalogs has two nodes with the same key.
@@ -42,7 +42,7 @@ impl NodeKey {
     ///
     /// The hashed text is that of [`NodeKey::of`], a zero byte, `@` and the address of the machine. The id of a server
     /// cannot begin with `@`.
-    pub fn of_endpoint(id: &NodeId, address: &NodeAddress, machine: SocketAddr) -> Self {
+    pub fn of_instance(id: &NodeId, address: &NodeAddress, machine: SocketAddr) -> Self {
         Self::hash_text(&format!("{id}\0{address}\0@{machine}"))
     }
 
@@ -120,7 +120,7 @@ mod tests {
     #[test]
     fn each_machine_of_a_node_has_a_key_that_is_the_same_in_all_versions() {
         let key_at = |machine: &str| {
-            NodeKey::of_endpoint(&"a".parse().unwrap(), &"web.internal:80".parse().unwrap(), machine.parse().unwrap())
+            NodeKey::of_instance(&"a".parse().unwrap(), &"web.internal:80".parse().unwrap(), machine.parse().unwrap())
         };
         assert_ne!(key_at("10.0.0.1:80"), key_at("10.0.0.2:80"));
         assert_ne!(key_at("10.0.0.1:80"), key("a", "web.internal:80"));

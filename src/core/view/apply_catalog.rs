@@ -10,7 +10,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use super::builder::{PoolDraft, ViewDraft};
-use super::node_view::{DrainStart, Expansion, NodeState, NodeView};
+use super::instances::Expansion;
+use super::node_view::{DrainStart, NodeState, NodeView};
 use super::peer_reports::{ObserverSet, Observers};
 use super::regions::Regions;
 use super::snapshot::{RouteSet, View};
@@ -47,7 +48,7 @@ impl<'v> ViewDraft<'v> {
             return same.clone();
         }
         let mut nodes: Vec<_> = pool.nodes.iter().map(|node| self.node_with_previous_state(pool, node, now)).collect();
-        self.add_previous_endpoints(pool, &mut nodes);
+        self.add_previous_instances(pool, &mut nodes);
         if let Some(previous_pool) = previous_pool {
             reset_turns_for_new_round_robin(&previous_pool.pool, pool, &nodes, &self.next.members);
         }
@@ -130,7 +131,6 @@ impl View {
         Self {
             pools: Vec::new(),
             index: Arc::default(),
-            has_endpoints: false,
             routes: Arc::default(),
             regions: Arc::new(Regions::new(members.own().region.clone(), &[], &[])),
             members,
@@ -157,8 +157,8 @@ impl View {
             && Arc::ptr_eq(&self.regions, &other.regions)
     }
 
-    /// Returns whether both views were built from the same catalog, and host names stand for the same machines.
-    pub fn has_same_catalog_and_endpoints_as(&self, other: &Self) -> bool {
+    /// Returns whether both views were built from the same catalog, and host names stand for the same instances.
+    pub fn has_same_catalog_and_instances_as(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.index, &other.index)
     }
 }

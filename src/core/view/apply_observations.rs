@@ -16,15 +16,15 @@ impl ViewDraft<'_> {
             let place = self.previous.index.keys.get(&key).filter(|place| !place.is_address);
             let Some(&place) = place else { continue };
             if let Some(addresses) = &change.addresses {
-                self.set_endpoints(place, &change.endpoints, addresses, now);
+                self.set_instances(place, &change.instances, addresses, now);
             }
             let node = self.node_mut(place);
             if let Some(observation) = change.observation {
                 node.observation = observation;
             }
-            // A machine that has left has no address.
+            // An instance that has left has no address.
             let mut has_moved = false;
-            if let Some(addresses) = change.addresses.filter(|_| !node.is_former_endpoint()) {
+            if let Some(addresses) = change.addresses.filter(|_| !node.has_left()) {
                 node.addresses = addresses;
                 has_moved = node.update_address_key();
             }

@@ -96,9 +96,7 @@ impl<'p> NodeAssessor<'p> {
         let near = self.near.observers_of(&node.node, self.pool.observe);
         // Only this peer can check a local node, so its vote always counts.
         let near = if node.node.is_local() { near } else { self.counting.intersection(near) };
-        // In the region of the node, its host name may lead to other machines. Then those who know this one vote on it.
-        let is_known_near = !node.is_endpoint() || node.reports_from(near).any(|(_, report)| report.vote.is_some());
-        let counting = if is_known_near { near } else { self.counting };
+        let counting = node.deciding_observers(near, self.counting);
         let counted = || node.reports_from(counting).map(|(_, report)| report);
         self.votes.clear();
         self.votes.extend(

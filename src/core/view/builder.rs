@@ -10,7 +10,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::assessment::NodeAssessor;
-use super::endpoints::{LEAVING_STEP, update_endpoints_from_nodes, update_nodes_from_endpoints};
+use super::instances::{
+    Instances, LEAVING_STEP, instances_in, update_instances_from_nodes, update_nodes_from_instances,
+};
 use super::node_view::NodeView;
 use super::peer_reports::{NearbyObservers, NodePosition, ObserverSet, Observers, PositionMap};
 use super::pending_changes::ViewChanges;
@@ -45,7 +47,7 @@ impl View {
         if let Some(catalog) = catalog {
             draft.apply_catalog(&catalog, now);
         }
-        draft.remove_idle_former_endpoints(now);
+        draft.remove_idle_former_instances(now);
         draft.build(now)
     }
 
@@ -87,10 +89,10 @@ pub(super) struct PoolDraft<'v> {
     pub(super) pool: Arc<Pool>,
     /// The pool of this name in the previous view.
     pub(super) previous: Option<&'v Arc<PoolView>>,
-    /// The nodes of the catalog, followed by the machines behind their host names. Borrowed from the previous view if
+    /// The nodes of the catalog, followed by the instances behind their host names. Borrowed from the previous view if
     /// no node has changed.
     pub(super) nodes: Cow<'v, [Arc<NodeView>]>,
-    /// True if machines were added or removed.
+    /// True if instances were added or removed.
     pub(super) has_other_nodes: bool,
 }
 
@@ -107,7 +109,7 @@ impl<'v> PoolDraft<'v> {
             (Some(previous), Cow::Borrowed(_)) => Arc::clone(&previous.tally),
             (Some(previous), Cow::Owned(nodes)) => {
                 let mut tally = VoteTally::clone(&previous.tally);
-                update_tally(&mut tally, &previous.for_picks().nodes, nodes, fresh);
+                update_tally(&mut tally, previous.instances.with_nodes(), nodes, fresh);
                 Arc::new(tally)
             }
             (None, nodes) => Arc::new(tally_contradictions(nodes, fresh)),
@@ -120,7 +122,7 @@ impl<'v> ViewDraft<'v> {
         let pools = previous.pools.iter().map(|pool| PoolDraft {
             pool: Arc::clone(&pool.pool),
             previous: Some(pool),
-            nodes: Cow::Borrowed(&pool.for_picks().nodes),
+            nodes: Cow::Borrowed(pool.instances.with_nodes()),
             has_other_nodes: false,
         });
         Self { previous, next: previous.clone(), pools: pools.collect(), has_moved_nodes: false }
@@ -163,14 +165,14 @@ impl<'v> ViewDraft<'v> {
             }
             let PoolDraft { pool, previous, nodes, .. } = draft;
             let live = previous.map_or_else(Arc::default, |previous| Arc::clone(&previous.live));
-            let judged = same.map(|same| &same.for_picks().nodes[..]);
-            let previous = previous.map(|previous| &**previous.for_picks());
+            let judged = same.map(|same| same.instances.with_nodes());
+            let previous = previous.map(|previous| &**previous);
             let seen = AssessmentContext { observers, regions: &next.regions, tally, near: &near, judged };
-            Arc::new(build_pool(pool, live, previous, nodes.into_owned(), seen, now).without_endpoints())
+            Arc::new(build_pool(pool, live, previous, nodes.into_owned(), seen, now))
         });
         next.pools = pools.collect();
         let due = next.pools.iter().filter_map(|pool| pool.due).chain(stale_at).min();
-        View { doubtful, due, has_endpoints: next.pools.iter().any(|pool| pool.expanded.is_some()), ..next }
+        View { doubtful, due, ..next }
     }
 
     /// Finds the positions of all nodes again, and moves the reports of other peers to them.
@@ -181,14 +183,14 @@ impl<'v> ViewDraft<'v> {
             index.pools.insert(draft.pool.name.clone(), at);
             for (number, node) in draft.nodes.iter().enumerate() {
                 let place = NodePosition { pool: at, node: number, is_address: false };
-                let by_address = node.address_key.map(|key| (key, NodePosition { is_address: true, ..place }));
-                for (key, place) in by_address.into_iter().chain([(node.key, place)]) {
+                for key in node.keys() {
+                    let place = NodePosition { is_address: key != node.key, ..place };
                     if let Some(&was) = self.previous.index.keys.get(&key) {
                         moves.insert(was, place);
                     }
                     index.keys.insert(key, place);
                 }
-                if !node.is_endpoint() {
+                if number < draft.pool.nodes.len() {
                     index.nodes.insert(node.node.id.clone(), place);
                 }
             }
@@ -241,30 +243,6 @@ struct AssessmentContext<'n> {
     judged: Option<&'n [Arc<NodeView>]>,
 }
 
-impl PoolView {
-    /// Returns the pool as operators see it: with the nodes of the catalog only. The complete one is in `expanded`.
-    fn without_endpoints(self) -> Self {
-        let configured = self.pool.nodes.len();
-        if self.nodes.len() == configured {
-            return self;
-        }
-        let Self { pool, live, nodes, tiers, away, due, observers, tally, roles, readers, .. } = &self;
-        Self {
-            pool: Arc::clone(pool),
-            live: Arc::clone(live),
-            nodes: nodes[..configured].to_vec(),
-            tiers: tiers.clone(),
-            away: away.clone(),
-            due: *due,
-            observers: *observers,
-            tally: Arc::clone(tally),
-            roles: roles.clone(),
-            readers: readers.clone(),
-            expanded: Some(Arc::new(self)),
-        }
-    }
-}
-
 /// Judges the nodes, calculates their weights relative to each other, and prepares the picks.
 fn build_pool(
     pool: Arc<Pool>,
@@ -274,28 +252,30 @@ fn build_pool(
     AssessmentContext { observers, regions, tally, near, judged }: AssessmentContext<'_>,
     now: Instant,
 ) -> PoolView {
-    let leaves_at = update_endpoints_from_nodes(&mut nodes, pool.nodes.len(), now).then(|| now + LEAVING_STEP);
+    let leaves_at = update_instances_from_nodes(&mut nodes, pool.nodes.len(), now).then(|| now + LEAVING_STEP);
     let expires_at = NodeAssessor::new(&pool, observers.counting, near).assess_all(&mut nodes, judged, now);
     let ramps_at = update_weights(&pool, &mut nodes, now).then(|| now + RAMP_STEP);
-    update_nodes_from_endpoints(&mut nodes, pool.nodes.len());
+    update_nodes_from_instances(&mut nodes, pool.nodes.len());
     let due = [expires_at, ramps_at, leaves_at].into_iter().flatten().min();
     let roles =
         ReplicationRoles::from_nodes(&pool, &nodes, previous.and_then(|previous| previous.roles.as_deref()), now)
             .map(Arc::new);
+    let instances = Instances::new(nodes, pool.nodes.len());
+    let nodes = instances.with_nodes()[..pool.nodes.len()].to_vec();
     let shifted = |node: &NodeView| {
         let region = node.node.region.as_ref().unwrap_or(regions.own());
         regions.shifts().iter().any(|shift| shift.region == *region)
     };
     let is_shifted = nodes.iter().any(|node| shifted(node)) && !nodes.iter().all(|node| shifted(node));
-    let (all, unshifted) = (|node: &NodeView| !node.is_group(), |node: &NodeView| !node.is_group() && !shifted(node));
+    let (all, unshifted) = (|_: &NodeView| true, |node: &NodeView| !shifted(node));
     let tiers = |turns: TierRules<'_>, previous: Option<&PoolView>| {
-        Tiers::new(&pool, &nodes, regions, near, turns, previous.map(|previous| &previous.tiers))
+        Tiers::new(&pool, &instances, regions, near, turns, previous.map(|previous| &previous.tiers))
     };
     let beside = |tiers: Tiers, roles: Option<&Arc<ReplicationRoles>>| PoolView {
         pool: Arc::clone(&pool),
         live: Arc::clone(&live),
         nodes: nodes.clone(),
-        expanded: None,
+        instances: instances.clone(),
         tiers,
         away: None,
         due: None,
@@ -315,7 +295,7 @@ fn build_pool(
         Arc::new(PoolView { away: away(&rank, Some(roles), previous), ..readers })
     });
     let (away, tiers) = (away(&node_rank, None, previous), tiers(TierRules { rank: &node_rank, may: &all }, previous));
-    PoolView { pool, live, nodes, expanded: None, tiers, away, due, observers, tally, roles, readers }
+    PoolView { pool, live, nodes, instances, tiers, away, due, observers, tally, roles, readers }
 }
 
 /// Calculates the effective weights of the nodes. Returns true if one of them is in slow start, so that its weight has
@@ -326,13 +306,13 @@ fn update_weights(pool: &Pool, nodes: &mut [Arc<NodeView>], now: Instant) -> boo
         age.filter(|_| node.is_usable()).map(|age| weight::slow_start_factor(age, pool.slow_start))
     };
     // Backup nodes never share traffic with the others, so their slow start is calculated separately.
-    let top = |backup: bool| {
-        let siblings = nodes.iter().filter(|node| node.node.backup == backup && !node.is_group());
+    let mut top = |backup: bool| {
+        let siblings = instances_in(nodes).filter(|node| node.node.backup == backup);
         siblings.filter_map(|node| ramp(node)).fold(0.0, f64::max)
     };
     let tops = [top(false), top(true)];
     let mut is_ramping = false;
-    for node in nodes.iter_mut().filter(|node| !node.is_group()) {
+    for node in instances_in(nodes) {
         let degraded = node.state.verdict == Verdict::Degraded;
         let top = tops[usize::from(node.node.backup)];
         let (own, top) = ramp(node).map_or((1.0, 1.0), |own| (own, top));

@@ -41,11 +41,11 @@ impl ViewCell {
         }
     }
 
-    /// Returns the current view, with up-to-date counters of nodes whose host name stands for several machines. Workers
-    /// use [`ViewCell::cache`], which does not add them up.
+    /// Returns the current view, with up-to-date counters of nodes whose host name stands for several instances.
+    /// Workers use [`ViewCell::cache`], which does not add them up.
     pub fn load(&self) -> Arc<View> {
         let view = self.view.load_full();
-        view.collect_endpoint_counts();
+        view.collect_instance_counts();
         view
     }
 
@@ -87,7 +87,7 @@ impl ViewCell {
     pub fn store(&self, view: Arc<View>) -> bool {
         let before = self.load();
         let is_another =
-            !view.has_same_catalog_and_endpoints_as(&before) || view.deadlines_moved != before.deadlines_moved;
+            !view.has_same_catalog_and_instances_as(&before) || view.deadlines_moved != before.deadlines_moved;
         let have_other_roles = view.has_different_roles(&before);
         self.view.store(view);
         self.changes.send_replace(());

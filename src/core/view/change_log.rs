@@ -21,27 +21,27 @@ pub(super) fn log_changes_and_wake_queues(old: &View, new: &View, events: &Event
     for peer in were.iter().filter(|peer| !are.contains(peer)) {
         tracing::info!(%peer, "Using the health check results of the peer again");
     }
-    if !new.has_same_catalog_and_endpoints_as(old) {
+    if !new.has_same_catalog_and_instances_as(old) {
         log_catalog_change_and_wake_queues(old, new);
-        log_endpoint_changes(old, new);
+        log_instance_changes(old, new);
     }
     let view = new;
     for (old, new) in common_pools(old, new).filter(|(old, new)| !Arc::ptr_eq(old, new)) {
         for (before, after) in common_nodes(old, new) {
             let (was, is) = (before.state.verdict, after.state.verdict);
-            if was == is || after.is_former_endpoint() {
+            if was == is || after.has_left() {
                 continue;
             }
             let (id, pool, why) = (&after.node.id, &new.pool.name, view.verdict_reason(new, after));
-            // Only a node whose host name stands for several machines has a state for each address.
-            let address = after.endpoint_address().map(tracing::field::display);
+            // Only a node whose host name stands for several instances has a state for each address.
+            let address = after.instance_address().map(tracing::field::display);
             if is == Verdict::Down {
                 tracing::warn!(node = %id, address, %pool, was = was.name(), why, "node is down");
             } else {
                 tracing::info!(node = %id, address, %pool, was = was.name(), why, "node is {}", is.name());
             }
             // A peer that has just started finds most nodes up, which is worth no event.
-            if !after.is_endpoint() && (before.was_judged || is != Verdict::Up) {
+            if address.is_none() && (before.was_judged || is != Verdict::Up) {
                 events.keep(verdict_event(view, new, after, was));
             }
             if before.usable_since.is_none() && after.usable_since.is_some() {
@@ -82,7 +82,7 @@ fn log_catalog_change_and_wake_queues(old: &View, new: &View) {
     let nodes = |view: &View| view.pools().map(|pool| pool.nodes.len()).sum::<usize>();
     let keys = |view: &View| view.pools().flat_map(|pool| &pool.nodes).map(|node| node.key).collect::<HashSet<_>>();
     if new.has_same_catalog_as(old) {
-        // Only the machines behind host names have changed.
+        // Only the instances behind host names have changed.
         return;
     }
     let (were, are) = (keys(old), keys(new));
@@ -96,10 +96,12 @@ fn log_catalog_change_and_wake_queues(old: &View, new: &View) {
     );
 }
 
-/// Logs the nodes whose host names lead to other machines.
-fn log_endpoint_changes(old: &View, new: &View) {
+/// Logs the nodes whose host names lead to other instances.
+fn log_instance_changes(old: &View, new: &View) {
     for (old, new) in common_pools(old, new).filter(|(old, new)| !Arc::ptr_eq(old, new)) {
-        for (before, after) in common_nodes(old, new).filter(|(before, after)| before.is_group() || after.is_group()) {
+        let has_several = |pool: &PoolView, node: &NodeView| pool.instances.behind(node).next().is_some();
+        let nodes = common_nodes(old, new);
+        for (before, after) in nodes.filter(|(before, after)| has_several(old, before) || has_several(new, after)) {
             let is_in = |address: &&SocketAddr, node: &NodeView| node.addresses.contains(address);
             let added = after.addresses.iter().filter(|address| !is_in(address, before)).count();
             let removed = before.addresses.iter().filter(|address| !is_in(address, after)).count();
@@ -124,7 +126,7 @@ fn common_nodes<'v>(
     new: &'v PoolView,
 ) -> impl Iterator<Item = (&'v Arc<NodeView>, &'v Arc<NodeView>)> {
     // Only a new catalog or another DNS response changes the places of nodes. In that case they are found by key.
-    let (old, new) = (old.nodes_and_endpoints(), new.nodes_and_endpoints());
+    let (old, new) = (old.instances.with_nodes(), new.instances.with_nodes());
     let moved = old.len() != new.len() || old.iter().zip(new).any(|(a, b)| a.key != b.key);
     let by_key: HashMap<NodeKey, &Arc<NodeView>> =
         if moved { old.iter().map(|node| (node.key, node)).collect() } else { HashMap::new() };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::model::{
-    Catalog, Endpoint, Members, NodeHealthReport, NodeKey, Observation, PeerId, RequestRates, Revision,
+    Catalog, Instance, Members, NodeHealthReport, NodeKey, Observation, PeerId, RequestRates, Revision,
 };
 
 /// An event that changes the view. Times are of this peer's own monotonic clock.
@@ -22,19 +22,19 @@ pub enum Event {
         /// Complete current observation of the node.
         observation: Observation,
     },
-    /// The name of a node was resolved, and stands for a single machine.
+    /// The name of a node was resolved, and stands for a single instance.
     Resolved {
         /// The node whose name was resolved.
         node: NodeKey,
         /// All addresses; empty if the name does not resolve.
         addresses: Vec<SocketAddr>,
     },
-    /// The name of a node was resolved, and stands for several machines.
-    Endpoints {
+    /// The name of a node was resolved, and stands for several instances.
+    Instances {
         /// The node whose name was resolved.
         node: NodeKey,
-        /// The machines behind the name.
-        endpoints: Vec<Endpoint>,
+        /// The instances behind the name.
+        instances: Vec<Instance>,
     },
     /// Outlier detection changed the fraction of its weight that a node keeps.
     Share {

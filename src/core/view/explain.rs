@@ -15,7 +15,7 @@ const PEERS_NAMED_MAX: usize = 5;
 /// Reason why a node is not among those that are picked first.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct RankReason {
-    /// Machine-readable reason, such as `draining`.
+    /// Instance-readable reason, such as `draining`.
     pub reason: &'static str,
     /// Peers whose evidence supports the reason; empty if it does not rest on evidence.
     pub by: Vec<PeerId>,
@@ -89,13 +89,13 @@ impl View {
     }
 
     /// Returns everything in a pool to which clients can connect, with its rank for new clients: each node, or each
-    /// machine behind its host name.
-    pub fn rank_machines<'v>(&'v self, pool: &'v PoolView) -> Vec<RankedNode<'v>> {
+    /// instance behind its host name.
+    pub fn rank_instances<'v>(&'v self, pool: &'v PoolView) -> Vec<RankedNode<'v>> {
         let chance = |node: &'v Arc<NodeView>| {
             let region = node.node.region.as_ref().unwrap_or(self.regions().own());
             RankedNode { region, rank: node.rank(), against: self.rank_reasons(node), node }
         };
-        pool.machines().filter(|node| !node.is_former_endpoint()).map(chance).collect()
+        pool.instances.current().map(chance).collect()
     }
 
     /// Returns the peers whose reports agree with the role that a PostgreSQL server currently counts as having.
@@ -171,20 +171,14 @@ impl View {
         if node.live.is_excluded() {
             add("requests_failed", own());
         }
-        let is_avoided = |endpoint: &Arc<NodeView>| {
-            endpoint.state.verdict == Verdict::Down || endpoint.is_out_of_reach() || endpoint.live.is_avoided()
+        let Some((pool, _)) = self.node_by_key(node.key) else { return against };
+        let is_avoided = |instance: &NodeView| {
+            instance.state.verdict == Verdict::Down || instance.is_out_of_reach() || instance.live.is_avoided()
         };
-        if node.is_group()
-            && self.node(&node.node.id).is_some_and(|(pool, _)| pool.endpoints_of_node(node).any(is_avoided))
-        {
+        if pool.instances.behind(node).any(is_avoided) {
             add("some_addresses_avoided", own());
         }
-        let is_full = |node: &NodeView| node.live.slots_in_use() >= node.node.max_connections.get();
-        let is_any_free = || {
-            let pool = self.node(&node.node.id).map(|(pool, _)| pool);
-            pool.is_some_and(|pool| pool.endpoints_of_node(node).any(|endpoint| !is_full(endpoint)))
-        };
-        if is_full(node) && !(node.is_group() && is_any_free()) {
+        if pool.instances.of(node).all(|instance| instance.live.slots_in_use() >= instance.node.max_connections.get()) {
             add("full", own());
         }
         against

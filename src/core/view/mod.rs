@@ -6,7 +6,7 @@
 //! node for a request: region by region in the order of preference, and then in any region, among the nodes that
 //! `tiers.rs` has prepared.
 //!
-//! `endpoints.rs` expands a node whose host name stands for several machines.
+//! `instances/` knows what gets the requests of a node: the node itself, or several machines behind its host name.
 //!
 //! Reports about nodes that a view does not have are dropped, so nothing is stored about unknown nodes. Once a view has
 //! a new catalog, the health checks repeat every result that differs from it, and gossip reads the reports of other
@@ -19,10 +19,9 @@ mod assessment;
 mod builder;
 mod cell;
 mod change_log;
-mod endpoint_counts;
-mod endpoints;
 mod event;
 mod explain;
+mod instances;
 mod node_view;
 pub mod observers;
 mod outage;
@@ -53,6 +52,7 @@ pub use cell::{ViewCache, ViewCell};
 pub use builder::first_view;
 pub use event::Event;
 pub use explain::{RankReason, RankedNode};
+pub use instances::Instances;
 pub use node_view::{LocalStatus, NodeState, NodeView};
 pub use outage::OutageHandling;
 pub use overflow::RegionLoad;

@@ -8,18 +8,18 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
-use super::endpoint_counts::CollectedCounts;
-use super::peer_reports::{OWN, ObserverSet, StoredReport};
+use super::instances::Expansion;
+use super::peer_reports::{ObserverSet, StoredReport};
 use super::tiers::{NodeRank, node_rank};
 use crate::balance::NodeActivity;
 use crate::balance::score::{HealthRating, HealthScore, SCORE_MIN};
 use crate::model::{
     AdminState, DrainProgress, DrainStatus, Health, Node, NodeHealthReport, NodeKey, Observation, ReplicationState,
-    ResourceUsage, Revision, RunState, ServiceRank, Verdict,
+    ResourceUsage, Revision, RunState, Verdict,
 };
 use crate::report::round_hundredths;
 
-/// A node with its configuration, its state, and all observations of it.
+/// A node, or an instance behind its host name, with its configuration, its state, and all observations of it.
 #[derive(Clone, Debug)]
 pub struct NodeView {
     /// Configuration of the node.
@@ -36,7 +36,7 @@ pub struct NodeView {
     pub observation: Observation,
     /// Reports of other peers, sorted by slot.
     pub(super) reports: Vec<StoredReport>,
-    /// Key of the node at its address, if its host name leads to a single machine. Other peers may resolve the name to
+    /// Key of the node at its address, if its host name leads to a single instance. Other peers may resolve the name to
     /// other addresses.
     pub(super) address_key: Option<NodeKey>,
     /// Reports of other peers by this key, sorted by slot.
@@ -68,7 +68,7 @@ pub struct NodeView {
     pub(super) drain: Option<DrainStart>,
     /// True if the node is draining and the deadline of the drain has passed.
     pub(super) drain_is_over: bool,
-    /// Relation to the machines behind a host name.
+    /// Relation to the instances behind a host name.
     pub(super) expansion: Expansion,
 }
 
@@ -166,6 +166,17 @@ impl NodeView {
         self.observation.vote == Some(Health::Down)
     }
 
+    /// Returns whether no peer's vote on this node counts. The last verdict then remains valid for
+    /// [`HOLD`](super::verdict::HOLD).
+    pub fn is_unobserved(&self) -> bool {
+        self.silent_since.is_some()
+    }
+
+    /// Returns whether no peer's vote on this node has counted for this time.
+    pub fn is_unobserved_for(&self, time: Duration, now: Instant) -> bool {
+        self.silent_since.is_some_and(|since| now.saturating_duration_since(since) >= time)
+    }
+
     /// Returns the report on this node that this peer sends to the others, from its own health checks and requests.
     pub fn own_report(&self) -> NodeHealthReport {
         NodeHealthReport { ejected: self.local() == LocalStatus::Ejected, ..self.observation.to_report() }
@@ -182,60 +193,6 @@ impl NodeView {
         let can_contradict = |report: &NodeHealthReport| report.vote != Some(Health::Down) || report.reached_before;
         let reports = self.reports_from(fresh).filter(|(_, report)| can_contradict(report));
         votes.extend(reports.filter_map(|(slot, report)| Some((slot, report.vote?))));
-    }
-
-    /// Returns the reports of these observers on this node, by slot. The evidence of this peer's own traffic is not
-    /// included.
-    ///
-    /// If an observer votes on the address to which the host name of the node leads here, the reports of peers that do
-    /// not know this address are left out: they are about another machine. Otherwise they count, because peers of
-    /// earlier releases report on no address.
-    pub(super) fn reports_from(&self, observers: ObserverSet) -> impl Iterator<Item = (usize, NodeHealthReport)> {
-        let has_votes = self.has_votes_on_address(observers);
-        let others = self.reports.iter().filter(move |stored| !has_votes && !self.has_address_report_from(stored.slot));
-        let all = self.same_address_reports().chain(others.map(|stored| (stored.slot, stored.report)));
-        all.filter(move |(slot, _)| observers.contains(*slot))
-    }
-
-    /// Returns whether one of these observers votes on the only address to which the host name of the node leads here.
-    pub(super) fn has_votes_on_address(&self, observers: ObserverSet) -> bool {
-        self.address_key.is_some()
-            && self.same_address_reports().any(|(slot, report)| observers.contains(slot) && report.vote.is_some())
-    }
-
-    /// Returns whether the host name of the node leads to a single machine here, on which another peer that checks the
-    /// node does not report: the name leads to another one there, or the peer has an earlier release.
-    pub fn resolves_differently_at_peers(&self) -> bool {
-        let is_elsewhere =
-            |stored: &StoredReport| stored.report.vote.is_some() && !self.has_address_report_from(stored.slot);
-        self.address_key.is_some() && self.reports.iter().any(is_elsewhere)
-    }
-
-    /// Returns the report of this peer, and those of the peers that resolve the host name of the node to the same
-    /// address.
-    fn same_address_reports(&self) -> impl Iterator<Item = (usize, NodeHealthReport)> {
-        std::iter::once((OWN, self.observation.to_report()))
-            .chain(self.address_reports.iter().map(|stored| (stored.slot, stored.report)))
-    }
-
-    /// Returns whether this observer has reported on the address to which the host name of the node leads here.
-    pub(super) fn has_address_report_from(&self, slot: usize) -> bool {
-        self.address_reports.iter().any(|stored| stored.slot == slot)
-    }
-
-    /// Returns the key by which peers that resolve the host name of the node to the same address report on it; `None`
-    /// if the node has a literal address or several machines.
-    pub fn address_key(&self) -> Option<NodeKey> {
-        self.address_key
-    }
-
-    /// Returns the reports of other peers on the node, or those on its address.
-    pub(super) fn stored_reports(&self, on_address: bool) -> &[StoredReport] {
-        if on_address { &self.address_reports } else { &self.reports }
-    }
-
-    pub(super) fn stored_reports_mut(&mut self, on_address: bool) -> &mut Vec<StoredReport> {
-        if on_address { &mut self.address_reports } else { &mut self.reports }
     }
 
     /// Returns the health score of the node as a function of the number of connections. Both routing and status output
@@ -323,31 +280,4 @@ pub enum LocalStatus {
     /// A connection was refused or reset, this peer's checks fail, the node fails far more requests than the others, or
     /// it responds to none.
     Ejected,
-}
-
-/// Relation of a node in the view to the machines behind a host name.
-#[derive(Clone, Debug, Default)]
-pub(super) enum Expansion {
-    /// The node is a single machine.
-    #[default]
-    Single,
-    /// The host name of the node stands for several machines, which get its requests.
-    Group,
-    /// The node is one of these machines.
-    Endpoint(EndpointState),
-}
-
-/// State of a machine behind the host name of a node.
-#[derive(Clone, Debug)]
-pub(super) struct EndpointState {
-    /// Position of the node in the pool.
-    pub(super) of: usize,
-    pub(super) rank: Option<ServiceRank>,
-    pub(super) collected: Arc<CollectedCounts>,
-    /// Time at which the host name stopped leading to the machine; `None`: it still does.
-    pub(super) left_at: Option<Instant>,
-    /// True if the node was this machine alone before, so that its sessions belong here.
-    pub(super) has_earlier_sessions: bool,
-    /// True if the node is this machine alone now and has its counters.
-    pub(super) is_merged: bool,
 }

@@ -20,7 +20,7 @@ impl View {
     pub(super) fn update_peer_load(&self, now: Instant) -> bool {
         let alive = self.observers.alive(&self.members);
         let mut sums: Vec<Vec<f64>> =
-            self.pools.iter().map(|pool| vec![0.0; pool.nodes_and_endpoints().len()]).collect();
+            self.pools.iter().map(|pool| vec![0.0; pool.instances.with_nodes().len()]).collect();
         let mut some = false;
         for (load, share) in self.peer_loads(alive, now) {
             some = true;
@@ -32,26 +32,27 @@ impl View {
             }
         }
         for (pool, sums) in self.pools.iter().zip(sums) {
-            for (node, sum) in pool.nodes_and_endpoints().iter().zip(&sums) {
+            for (node, sum) in pool.instances.with_nodes().iter().zip(&sums) {
                 node.live.set_in_flight_at_other_peers(rounded(*sum));
             }
-            // The load of a node includes that of its machines.
+            // The load of a node includes that of its instances.
             pool.live.set_in_flight_at_other_peers(rounded(sums[..pool.nodes.len()].iter().sum()));
         }
         some
     }
 
     /// Returns the number of requests and connections at a node, at the peer that has the most there. If the host name
-    /// of the node stands for several machines, returns that of the machine with the most.
+    /// of the node stands for several instances, returns that of the instance with the most.
     pub fn highest_in_flight_at_one_peer(&self, node: &NodeView) -> u32 {
-        if let Some((pool, _)) = self.node(&node.node.id).filter(|_| node.is_group()) {
-            let endpoints = pool.endpoints_of_node(node);
-            return endpoints.map(|endpoint| self.highest_in_flight_at_one_peer(endpoint)).max().unwrap_or_default();
-        }
-        let Some(&place) = self.index.keys.get(&node.key) else { return node.live.in_flight() };
+        let Some((pool, _)) = self.node_by_key(node.key) else { return node.live.in_flight() };
         let alive = self.observers.alive(&self.members);
-        let at_other_peers = alive.iter().filter(|slot| *slot != OWN).map(|slot| self.observers.in_flight(slot, place));
-        at_other_peers.chain(once(node.live.in_flight())).max().unwrap_or_default()
+        let highest = |instance: &NodeView| {
+            let place = self.index.keys.get(&instance.key).copied();
+            let others = alive.iter().filter(|slot| *slot != OWN);
+            let at_others = others.filter_map(|slot| Some(self.observers.in_flight(slot, place?)));
+            at_others.fold(instance.live.in_flight(), u32::max)
+        };
+        pool.instances.of(node).map(highest).max().unwrap_or_default()
     }
 
     /// Returns whether any report on requests in flight at other peers still counts.
@@ -120,8 +121,8 @@ impl View {
 
     /// Returns the requests per second that a region can serve with its usable nodes.
     fn current_capacity(&self, name: &RegionName) -> f64 {
-        let nodes = self.pools.iter().flat_map(|pool| pool.machines());
-        let nodes = nodes.filter(|node| !node.node.backup && !node.is_former_endpoint());
+        let nodes = self.pools.iter().flat_map(|pool| pool.instances.current());
+        let nodes = nodes.filter(|node| !node.node.backup);
         let nodes = nodes.filter(|node| node.node.region.as_ref().unwrap_or(self.regions.own()) == name);
         let (all, usable) = nodes.fold((0.0, 0.0), |(all, usable), node| {
             let weight = f64::from(node.node.weight.get());

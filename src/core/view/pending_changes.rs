@@ -13,7 +13,7 @@ use crate::model::bounds::{
     ADDRESSES_PER_NODE_MAX, HEARD_PAGES_MAX, NODES_MAX, OBSERVATIONS_PER_PAGE_MAX, PEERS_MAX, REGIONS_MAX,
 };
 use crate::model::{
-    Catalog, Endpoint, Members, NodeHealthReport, NodeKey, Observation, PeerId, ReplicationState, Revision,
+    Catalog, Instance, Members, NodeHealthReport, NodeKey, Observation, PeerId, ReplicationState, Revision,
 };
 
 /// Events since the last view: the latest of each kind for each node, peer and page. Reports refer to nodes of the view
@@ -33,8 +33,8 @@ pub struct ViewChanges {
 pub(super) struct NodeChange {
     pub(super) observation: Option<Observation>,
     pub(super) addresses: Option<Vec<SocketAddr>>,
-    /// Machines behind the node's host name; empty if it is a single one. Set together with `addresses`.
-    pub(super) endpoints: Vec<Endpoint>,
+    /// Instances behind the node's host name; empty if it is a single one. Set together with `addresses`.
+    pub(super) instances: Vec<Instance>,
     pub(super) share: Option<f64>,
     /// The latency through the node, or `None` in it if that is no longer known.
     pub(super) latency_through: Option<Option<Duration>>,
@@ -65,13 +65,13 @@ impl ViewChanges {
             Event::Resolved { node, mut addresses } if view.index.keys.contains_key(&node) => {
                 addresses.truncate(ADDRESSES_PER_NODE_MAX);
                 let change = self.nodes.entry(node).or_default();
-                (change.addresses, change.endpoints) = (Some(addresses), Vec::new());
+                (change.addresses, change.instances) = (Some(addresses), Vec::new());
             }
-            Event::Endpoints { node, mut endpoints } if view.index.keys.contains_key(&node) => {
-                endpoints.truncate(ADDRESSES_PER_NODE_MAX);
+            Event::Instances { node, mut instances } if view.index.keys.contains_key(&node) => {
+                instances.truncate(ADDRESSES_PER_NODE_MAX);
                 let change = self.nodes.entry(node).or_default();
-                change.addresses = Some(endpoint_addresses(&endpoints).collect());
-                change.endpoints = endpoints;
+                change.addresses = Some(instance_addresses(&instances).collect());
+                change.instances = instances;
             }
             Event::DrainKnown { node, begun, since } if view.index.keys.contains_key(&node) => {
                 let drain = &mut self.nodes.entry(node).or_default().drain;
@@ -87,7 +87,7 @@ impl ViewChanges {
             }
             Event::Observed { .. }
             | Event::Resolved { .. }
-            | Event::Endpoints { .. }
+            | Event::Instances { .. }
             | Event::DrainKnown { .. }
             | Event::LatencyThrough { .. }
             | Event::Share { .. } => self.dropped += 1,
@@ -159,8 +159,8 @@ impl ViewChanges {
     }
 }
 
-fn endpoint_addresses(endpoints: &[Endpoint]) -> impl Iterator<Item = SocketAddr> {
-    endpoints.iter().flat_map(|endpoint| endpoint.addresses.iter().copied())
+fn instance_addresses(instances: &[Instance]) -> impl Iterator<Item = SocketAddr> {
+    instances.iter().flat_map(|instance| instance.addresses.iter().copied())
 }
 
 /// Returns the part of a PostgreSQL server's status that must take effect at once: whether it accepts writes, and its
@@ -187,8 +187,8 @@ impl View {
             Event::Resolved { node, addresses } => {
                 find_node(node).is_some_and(|current| *addresses != current.addresses)
             }
-            Event::Endpoints { node, endpoints } => find_node(node)
-                .is_some_and(|current| !endpoint_addresses(endpoints).eq(current.addresses.iter().copied())),
+            Event::Instances { node, instances } => find_node(node)
+                .is_some_and(|current| !instance_addresses(instances).eq(current.addresses.iter().copied())),
             Event::Heard { observer, page, nodes } => {
                 let Some(slot) = self.observers.find(observer) else { return true };
                 let is_new = |(key, report): &(NodeKey, NodeHealthReport)| {

@@ -12,7 +12,7 @@ use super::peer_reports::NodePosition;
 use super::region_strategy::RegionChooser;
 use super::regions::Regions;
 use super::snapshot::{PoolView, View};
-use super::tiers::{Tier, Tiers, id_hash, node_hash};
+use super::tiers::{Tier, Tiers, id_hash};
 use crate::balance::{NodeActivity, PickError, hash};
 use crate::model::{
     AdminState, ListenerRole, NodeId, NodeKey, PanicMode, PoolName, RegionChoice, RegionName, RegionStrategy, Strategy,
@@ -148,7 +148,7 @@ impl PickedNode {
 
     /// Returns the picked node.
     pub fn node(&self) -> &NodeView {
-        &self.pool.nodes[self.index]
+        &self.pool.instances[self.index]
     }
 
     /// Returns the pool of the picked node.
@@ -167,12 +167,11 @@ impl PickedNode {
             let region = node.node.region.as_ref();
             node.live.is_hanging()
                 && node.is_usable()
-                && !node.is_group()
                 && (region == self.node().node.region.as_ref()
                     || strict.is_none_or(|choice| region.is_some_and(|region| choice.prefer.contains(region))))
         };
-        let index = self.pool.nodes.iter().position(|node| may_get_copy(node) && node.live.claim_probe(now))?;
-        let node = &self.pool.nodes[index];
+        let mut instances = self.pool.instances.with_positions();
+        let (index, node) = instances.find(|(_, node)| may_get_copy(node) && node.live.claim_probe(now))?;
         let has_place = self.pool.live.try_take_slot(&node.live, node.node.max_connections.get());
         has_place.then(|| Self::new(&self.pool, index))
     }
@@ -197,7 +196,7 @@ impl Drop for PickedNode {
 impl AttemptedNodes {
     /// Records that the request was sent to this node.
     pub fn add(&mut self, picked: &PickedNode) {
-        let key = node_hash(picked.node());
+        let key = picked.node().instance_hash();
         if let Some(free) = self.keys.get_mut(self.count) {
             *free = key;
             self.count += 1;
@@ -213,7 +212,7 @@ impl AttemptedNodes {
 
     /// Returns whether this node was tried or excluded.
     pub fn contains_node(&self, node: &NodeView) -> bool {
-        self.contains(node_hash(node))
+        self.contains(node.instance_hash())
     }
 
     /// Returns whether the request was not sent to any node yet.
@@ -238,13 +237,12 @@ impl View {
         attempted: &AttemptedNodes,
         rng: &mut Rng,
     ) -> Result<PickedNode, UnavailableError> {
-        let whole = self.pool(request.pool).ok_or(UnavailableError::NoNode)?.for_picks();
+        let whole = self.pool(request.pool).ok_or(UnavailableError::NoNode)?;
         if request.role == Some(ListenerRole::Writer) {
             return self.pick_primary(whole, request, attempted);
         }
         let pool = whole.for_role(request.role);
-        let of_pool =
-            |place: &NodePosition| self.pools.get(place.pool).is_some_and(|of| Arc::ptr_eq(of.for_picks(), whole));
+        let of_pool = |place: &NodePosition| self.pools.get(place.pool).is_some_and(|of| Arc::ptr_eq(of, whole));
         if let Some(PreferredNode { id, strict }) = request.node {
             let place = self.index.nodes.get(id).filter(|place| of_pool(place));
             let picked = place.map_or(Err(UnavailableError::NoNode), |place| {
@@ -273,7 +271,7 @@ impl View {
 }
 
 impl PoolView {
-    /// Acquires a connection permit at one specific node, or at one of the machines behind its host name.
+    /// Acquires a connection permit at one specific node, or at one of the instances behind its host name.
     fn pick_specific_node(
         self: &Arc<Self>,
         index: usize,
@@ -281,21 +279,30 @@ impl PoolView {
         attempted: &AttemptedNodes,
         rng: &mut Rng,
     ) -> Result<PickedNode, UnavailableError> {
-        if self.nodes.get(index).is_some_and(|node| node.is_group()) {
-            let mut pick =
-                |strict| self.pick_endpoint(index, rng, |at, rng| self.pick_specific_node(at, strict, attempted, rng));
+        if let Some(order) = self.instances.least_loaded_first(index, rng) {
+            let mut pick = |strict| {
+                let mut error = UnavailableError::NoNode;
+                for &at in &order {
+                    match self.pick_specific_node(at, strict, attempted, rng) {
+                        Ok(picked) => return Ok(picked),
+                        Err(UnavailableError::Full) => error = UnavailableError::Full,
+                        Err(_) => {}
+                    }
+                }
+                Err(error)
+            };
             // One that is up is better than one that is only tried.
             return match pick(false) {
                 Err(UnavailableError::NoNode) if strict => pick(true),
                 picked => picked,
             };
         }
-        let node = self.nodes.get(index).ok_or(UnavailableError::NoNode)?;
+        let node = &self.instances[index];
         let is_well = node.is_usable() && !node.is_out_of_reach() && !node.live.is_avoided();
         // A failed connection triggers a check and is no verdict: a request that requires this node has no better one.
         let is_known_down = !node.is_usable() || node.is_out_of_reach();
         let is_tried = strict && (self.pool.panic == PanicMode::Open || !is_known_down);
-        if !self.may_serve(node) || !(is_well || is_tried) || attempted.contains(node_hash(node)) {
+        if !self.may_serve(node) || !(is_well || is_tried) || attempted.contains(node.instance_hash()) {
             return Err(UnavailableError::NoNode);
         }
         let has_place = self.live.try_take_slot(&node.live, node.node.max_connections.get());
@@ -450,24 +457,23 @@ impl PoolView {
         attempted: &AttemptedNodes,
         rng: &mut Rng,
     ) -> Result<PickedNode, UnavailableError> {
-        let pool = self.for_picks();
-        let hash = pool.strategy_hash(ask);
+        let hash = self.strategy_hash(ask);
         let untried = |key: u64, _: &NodeActivity| !attempted.contains(key);
         let unsuspected = |key: u64, live: &NodeActivity| !live.is_avoided() && !attempted.contains(key);
-        let Tiers { usable, backup, out_of_reach, rest, .. } = &pool.tiers;
+        let Tiers { usable, backup, out_of_reach, rest, .. } = &self.tiers;
         for tier in [usable, backup] {
-            if let Some(settled) = pool.pick_in_tier(tier, hash, rng, unsuspected) {
+            if let Some(settled) = self.pick_in_tier(tier, hash, rng, unsuspected) {
                 return settled;
             }
         }
         // A failed connection triggers a check and is no verdict: until the check has failed, such a node is better
         // than none.
-        let last: &[_] = match pool.pool.panic {
+        let last: &[_] = match self.pool.panic {
             PanicMode::Open => &[usable, backup, out_of_reach, rest],
             PanicMode::Closed => &[usable, backup],
         };
         for tier in last {
-            if let Some(settled) = pool.pick_in_tier(tier, hash, rng, untried) {
+            if let Some(settled) = self.pick_in_tier(tier, hash, rng, untried) {
                 return settled;
             }
         }

@@ -62,7 +62,7 @@ impl ViewCell {
         };
         let is_asked = |pool: &Pool| scope.pool.as_ref().is_none_or(|name| pool.name == *name);
         for pool in view.pools().filter(|pool| is_asked(&pool.pool) && is_free(&pool.pool)) {
-            let nodes: Vec<_> = pool.machines().filter(is_meant).collect();
+            let nodes: Vec<_> = pool.instances.iter().filter(is_meant).collect();
             let loads: Vec<_> = nodes.iter().map(|node| (node.effective_weight, node.live.load_everywhere())).collect();
             let here = |(node, beyond): (&&Arc<NodeView>, u32)| {
                 (Arc::clone(node), own_share_of_excess(beyond, node.live.slots_in_use(), node.live.load_everywhere()))

@@ -42,8 +42,8 @@ impl ReplicationRoles {
         };
         let newest = with_roles().map(|(_, _, replication)| replication.timeline).max().unwrap_or_default();
         let primaries = || with_roles().filter(|(_, node, replication)| replication.is_primary() && is_healthy(node));
-        // A machine to which its host name no longer leads is not checked any more, so its last role may be outdated.
-        let current = primaries().filter(|(_, node, _)| !node.is_former_endpoint());
+        // An instance to which its host name no longer leads is not checked any more, so its last role may be outdated.
+        let current = primaries().filter(|(_, node, _)| !node.has_left());
         let of_newest = current.filter(|(_, _, replication)| replication.timeline == newest);
         let rivals: Vec<usize> = of_newest.map(|(at, ..)| at).collect();
         // An operator resolves a conflict of primaries by draining all but one.
@@ -120,7 +120,7 @@ impl ReplicationRoles {
         node.replication.is_some_and(|replication| !replication.is_primary() || replication.timeline < self.newest)
     }
 
-    /// Returns the machine-readable reason why a node's own role speaks against it for clients of this role.
+    /// Returns the instance-readable reason why a node's own role speaks against it for clients of this role.
     pub(super) fn rank_reason(&self, node: &NodeView, role: ListenerRole) -> Option<&'static str> {
         let Some(replication) = node.replication else { return Some("role_unknown") };
         match (replication.is_primary(), role) {

@@ -55,14 +55,14 @@ impl PoolView {
     /// Returns the PostgreSQL server that takes the pool's writes; `None` if there is none, or if several servers claim
     /// to be it.
     pub fn primary(&self) -> Option<&Arc<NodeView>> {
-        self.nodes_and_endpoints().get(self.roles.as_ref()?.primary_position()?)
+        self.instances.with_nodes().get(self.roles.as_ref()?.primary_position()?)
     }
 
     /// Returns the PostgreSQL servers that claim to be the primary on the same timeline, so that none of them gets new
     /// connections. The result is empty or has at least two servers.
     pub fn rival_primaries(&self) -> Vec<&Arc<NodeView>> {
         let rivals = self.roles.iter().map(|roles| &roles.primaries).filter(|primaries| primaries.len() > 1);
-        rivals.flatten().filter_map(|at| self.nodes_and_endpoints().get(*at)).collect()
+        rivals.flatten().filter_map(|at| self.instances.with_nodes().get(*at)).collect()
     }
 
     /// Returns whether a PostgreSQL server still acts as the primary, although another one was promoted later. It gets
@@ -86,7 +86,7 @@ impl PoolView {
     /// Returns the connections to PostgreSQL servers that have to close because the role of their node changed.
     pub fn connection_closures(&self) -> impl Iterator<Item = ConnectionClosure> {
         self.roles.iter().flat_map(move |roles| {
-            self.nodes_and_endpoints().iter().flat_map(move |node| {
+            self.instances.with_nodes().iter().flat_map(move |node| {
                 let ending = |of, at| ConnectionClosure { live: Arc::clone(&node.live), of, at };
                 let writes = roles.is_demoted(node).then(|| ending(ListenerRole::Writer, None));
                 let since = roles.behind.get(&node.key).zip(self.pool.cut_lagging_after);
@@ -124,7 +124,7 @@ impl View {
     /// Returns whether any PostgreSQL server has another role than in the other view.
     pub(super) fn has_different_roles(&self, other: &Self) -> bool {
         let same = |(a, b): (&Arc<PoolView>, &Arc<PoolView>)| Arc::ptr_eq(a, b) || a.roles == b.roles;
-        !self.has_same_catalog_and_endpoints_as(other) || !self.pools().zip(other.pools()).all(same)
+        !self.has_same_catalog_and_instances_as(other) || !self.pools().zip(other.pools()).all(same)
     }
 
     /// Returns whether connections to a node have to be closed by now, because it no longer has the PostgreSQL role
@@ -143,9 +143,8 @@ impl View {
         request: &PickRequest<'_>,
         attempted: &AttemptedNodes,
     ) -> Result<PickedNode, UnavailableError> {
-        let pool = pool.for_picks();
         let at = pool.roles.as_ref().and_then(|roles| roles.primary_position()).ok_or(UnavailableError::NoPrimary)?;
-        let node = &pool.nodes[at];
+        let node = &pool.instances[at];
         let region = node.node.region.as_ref().unwrap_or(self.regions.own());
         let is_elsewhere = request.node.is_some_and(|preferred| preferred.strict && *preferred.id != node.node.id)
             || request.regions.is_some_and(|choice| choice.strict && !choice.prefer.contains(region));

@@ -7,8 +7,7 @@ use super::node_view::NodeView;
 use super::pick::{Affinity, AttemptedNodes, PickRequest, PickedNode, UnavailableError};
 use super::regions::Regions;
 use super::snapshot::{PoolView, View};
-use super::tiers::node_hash;
-use crate::model::{Endpoint, ListenerRole, NodeId, NodeKey, PoolName, RegionChoice, RegionName, RegionStrategy};
+use crate::model::{ListenerRole, NodeId, RegionChoice, RegionName, RegionStrategy};
 
 impl View {
     /// Returns the position of the node that the request's session belongs to, whether or not that node can be used.
@@ -23,11 +22,7 @@ impl View {
             Affinity::Node(key) => {
                 let place = self.index.keys.get(&key)?;
                 self.pools.get(place.pool).filter(|of| of.pool.name == pool.pool.name)?;
-                if pool.nodes.get(place.node)?.is_group() {
-                    pool.endpoint_with_earlier_sessions(place.node)
-                } else {
-                    Some(place.node)
-                }
+                pool.instances.with_sessions_of(place.node)
             }
             Affinity::Key(hash) => {
                 pool.find_node_by_session_hash(hash, &self.regions, request, attempted, &[]).map(|home| home.at)
@@ -63,8 +58,8 @@ impl View {
         if request.role == Some(ListenerRole::Writer) {
             return None;
         }
-        let pool = self.pool(request.pool)?.for_picks().for_role(request.role);
-        let node = &pool.nodes[self.find_session_node(pool, request, &AttemptedNodes::default())?];
+        let pool = self.pool(request.pool)?.for_role(request.role);
+        let node = &pool.instances[self.find_session_node(pool, request, &AttemptedNodes::default())?];
         node.keeps_sessions().then_some(&node.node.id)
     }
 
@@ -74,44 +69,11 @@ impl View {
         if request.role == Some(ListenerRole::Writer) || request.node.is_some() {
             return None;
         }
-        let pool = self.pool(request.pool)?.for_picks().for_role(request.role);
+        let pool = self.pool(request.pool)?.for_role(request.role);
         let index = self.find_session_node(pool, request, attempted)?;
         let node = pool.find_usable_session_node(index, request.regions, &self.regions, attempted)?;
         let is_full = node.live.slots_in_use() >= node.node.max_connections.get();
         (is_full && !self.may_leave_full_node(pool, node, request)).then_some(node)
-    }
-
-    /// Returns whether a session stays with this node, even if a single request may have to go to another one.
-    pub fn keeps_session_at(&self, pool: &PoolName, session_node: NodeKey) -> bool {
-        let node = self.node_by_key(session_node).filter(|(of, _)| of.pool.name == *pool);
-        node.is_some_and(|(of, node)| !node.is_group() && node.keeps_sessions() && !self.is_fully_shifted(of, node))
-    }
-
-    /// Returns the node that a session cookie with this id names: a node of the catalog, or one of the machines behind
-    /// the host name of a node. `None` if the session has to start again.
-    pub fn node_of_cookie(&self, pool: &PoolName, id: &NodeId) -> Option<&Arc<NodeView>> {
-        let pool = self.pool(pool)?.for_picks();
-        if let Some(place) = self.index.nodes.get(id) {
-            let node = pool.nodes.get(place.node).filter(|node| node.node.id == *id)?;
-            return if node.is_group() {
-                pool.nodes.get(pool.endpoint_with_earlier_sessions(place.node)?)
-            } else {
-                Some(node)
-            };
-        }
-        let key = NodeKey::decode_from_id(id)?;
-        let current = self.node_by_key(key).map(|(_, node)| node).filter(|node| !node.is_former_endpoint());
-        // The host name may stand for this machine alone by now.
-        current.filter(|node| pool.nodes.iter().any(|other| other.key == node.key)).or_else(|| {
-            pool.nodes.iter().find(|node| {
-                let machine = || Endpoint { addresses: node.addresses.clone(), rank: None };
-                !node.is_group()
-                    && !node.is_endpoint()
-                    && node.node.address.literal().is_none()
-                    && !node.addresses.is_empty()
-                    && machine().key(&node.node.id, &node.node.address) == key
-            })
-        })
     }
 }
 
@@ -147,7 +109,7 @@ impl PoolView {
                 Ok(picked) if is_counted => picked,
                 settled => return Some(settled),
             };
-            let region = self.nodes[home.at].node.region.as_ref().unwrap_or(regions.own());
+            let region = self.instances[home.at].node.region.as_ref().unwrap_or(regions.own());
             first = shifted_from.or(home.first);
             if first.is_none_or(|first| first == region) {
                 Self::charge_region(picked.node(), regions, request, attempted);
@@ -188,13 +150,13 @@ impl PoolView {
         regions: &Regions,
         attempted: &AttemptedNodes,
     ) -> Option<&Arc<NodeView>> {
-        let node = self.nodes.get(index)?;
+        let node = &self.instances[index];
         let region = node.node.region.as_ref().unwrap_or(regions.own());
         let is_elsewhere = choice.is_some_and(|choice| choice.strict && !choice.prefer.contains(region));
         let is_usable = !is_elsewhere
             && node.keeps_sessions()
             && !node.live.must_move_sessions()
-            && !attempted.contains(node_hash(node));
+            && !attempted.contains(node.instance_hash());
         is_usable.then_some(node)
     }
 
@@ -214,13 +176,13 @@ impl PoolView {
         regions_at_capacity: &[&RegionName],
     ) -> Option<SessionNode<'v>> {
         let homes = self.tiers.homes.as_ref()?;
-        let region = |at: usize| self.nodes[at].node.region.as_ref().unwrap_or(regions.own());
+        let region = |at: usize| self.instances[at].node.region.as_ref().unwrap_or(regions.own());
         let may = |at: usize| {
-            let node = &self.nodes[at];
+            let node = &self.instances[at];
             node.keeps_sessions_by_hash()
                 && self.may_hold_session(node)
                 && !node.live.must_move_sessions()
-                && !attempted.contains(node_hash(node))
+                && !attempted.contains(node.instance_hash())
                 && !regions_at_capacity.contains(&region(at))
         };
         let anywhere = |first| homes.global_table().find_node(hash, may).map(|at| SessionNode { at, first });

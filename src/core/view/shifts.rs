@@ -40,7 +40,7 @@ impl View {
         attempted: &AttemptedNodes,
         rng: &mut Rng,
     ) -> Option<PickedNode> {
-        let node = &pool.nodes[self.find_session_node(pool, request, attempted)?];
+        let node = &pool.instances[self.find_session_node(pool, request, attempted)?];
         let shift = self.shift_of_request(node, request, rng)?;
         self.pick_elsewhere(shift, unshifted, request, attempted, rng)
     }

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use super::instances::Instances;
 use super::node_view::NodeView;
 use super::peer_reports::{NearbyObservers, NodePosition, OWN, ObserverSet, Observers};
 use super::regions::Regions;
@@ -23,8 +24,6 @@ use crate::route::Table;
 pub struct View {
     pub(super) pools: Vec<Arc<PoolView>>,
     pub(super) index: Arc<ViewIndex>,
-    /// True if the host name of a node stands for several machines.
-    pub(super) has_endpoints: bool,
     /// Routes, compiled for lookups.
     pub(super) routes: Arc<RouteSet>,
     pub(super) regions: Arc<Regions>,
@@ -55,7 +54,7 @@ pub(super) struct ViewIndex {
     pub(super) pools: HashMap<PoolName, usize>,
     /// The nodes of the catalog.
     pub(super) nodes: HashMap<NodeId, NodePosition>,
-    /// These nodes, the machines behind their host names, and the only addresses of host names.
+    /// These nodes, the instances behind their host names, and the only addresses of host names.
     pub(super) keys: HashMap<NodeKey, NodePosition>,
 }
 
@@ -127,7 +126,7 @@ impl View {
         self.opinions_on(self.node(id)?.1.key)
     }
 
-    /// Returns the same for the node, or the machine behind the host name of a node, with this key.
+    /// Returns the same for the node, or the instance behind the host name of a node, with this key.
     pub(super) fn opinions_on(&self, key: NodeKey) -> Option<Vec<PeerObservation>> {
         let place = *self.index.keys.get(&key)?;
         let (pool, node) = self.node_by_key(key)?;
@@ -188,11 +187,20 @@ impl View {
         Some((pool, pool.nodes.get(place.node)?))
     }
 
-    /// Returns the node, or the machine behind the host name of a node, with this key, and its pool.
+    /// Returns the node, or the instance behind the host name of a node, with this key, and its pool.
     pub fn node_by_key(&self, key: NodeKey) -> Option<(&Arc<PoolView>, &Arc<NodeView>)> {
         let place = self.index.keys.get(&key)?;
         let pool = self.pools.get(place.pool)?;
-        Some((pool, pool.nodes_and_endpoints().get(place.node)?))
+        Some((pool, pool.instances.with_nodes().get(place.node)?))
+    }
+
+    /// Returns whether this view has the server that `node` was in an earlier one. Health checks end when a node is
+    /// removed, disabled or moved, and when its host name no longer leads to the server.
+    pub fn is_still_checked(&self, node: &NodeView) -> bool {
+        self.node_by_key(node.key).is_some_and(|(_, current)| {
+            let is_there = current.addresses.iter().any(|address| node.addresses.contains(address));
+            is_there && current.state.admin != AdminState::Disabled
+        })
     }
 
     /// Returns the time at which the view changes next without an event; `None` if only events change it.
@@ -210,9 +218,8 @@ pub struct PoolView {
     pub live: Arc<PoolActivity>,
     /// Nodes of the pool, in the order of the catalog.
     pub nodes: Vec<Arc<NodeView>>,
-    /// The same pool with the machines behind host names as further nodes. Picks use it. `None` if every node is a
-    /// single machine.
-    pub(super) expanded: Option<Arc<PoolView>>,
+    /// Everything that the requests for these nodes are sent to.
+    pub instances: Instances,
     /// Nodes by priority, prepared for picks.
     pub(super) tiers: Tiers,
     /// The same pool without the nodes of regions that traffic is shifted away from. `None` if no traffic is shifted

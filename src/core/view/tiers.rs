@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
+use super::instances::Instances;
 use super::node_view::NodeView;
 use super::peer_reports::NearbyObservers;
 use super::region_strategy::{RegionChooser, RegionStats, median};
@@ -100,14 +101,14 @@ impl Tiers {
     /// Sorts the nodes into tiers. Reuses each tier of `previous` that is unchanged, with all data prepared for it.
     pub(super) fn new(
         pool: &Pool,
-        nodes: &[Arc<NodeView>],
+        nodes: &Instances,
         regions: &Regions,
         near: &NearbyObservers,
         rules: TierRules<'_>,
         previous: Option<&Self>,
     ) -> Self {
         let builder = TierBuilder { pool, nodes, regions, near, rules };
-        let first = nodes.first().map(|node| builder.region_of(node));
+        let first = nodes.iter().next().map(|node| builder.region_of(node));
         let are_together = nodes.iter().all(|node| Some(builder.region_of(node)) == first);
         let only_region = first.filter(|_| are_together).cloned();
         let has_hashed_sessions =
@@ -148,7 +149,7 @@ impl Tiers {
 /// The nodes of a pool, and the rules by which they are sorted into tiers.
 struct TierBuilder<'t> {
     pool: &'t Pool,
-    nodes: &'t [Arc<NodeView>],
+    nodes: &'t Instances,
     regions: &'t Regions,
     near: &'t NearbyObservers,
     rules: TierRules<'t>,
@@ -168,7 +169,7 @@ impl TierBuilder<'_> {
         previous: Option<&Arc<Tier>>,
     ) -> Arc<Tier> {
         let exact = self.pool.exact;
-        let members = || self.nodes.iter().enumerate().filter(|(_, node)| belongs(node) && (self.rules.may)(node));
+        let members = || self.nodes.with_positions().filter(|(_, node)| belongs(node) && (self.rules.may)(node));
         let positions: Vec<u32> = members().map(|(at, _)| u32::try_from(at).unwrap_or(u32::MAX)).collect();
         let candidates: Vec<PickCandidate> = members().map(|(_, node)| new_candidate(node)).collect();
         let same = previous.filter(|previous| {
@@ -186,7 +187,7 @@ impl TierBuilder<'_> {
     fn build_region_tiers(&self, previous: Option<&Arc<RegionTiers>>) -> Arc<RegionTiers> {
         let Self { pool, nodes, regions, near, rules } = self;
         let of_node: HashMap<u64, RegionName> =
-            nodes.iter().map(|node| (node_hash(node), self.region_of(node).clone())).collect();
+            nodes.iter().map(|node| (node.instance_hash(), self.region_of(node).clone())).collect();
         let names: BTreeSet<&RegionName> = of_node.values().collect();
         let in_region = |name: &RegionName| {
             let belongs = |node: &NodeView| (rules.rank)(node) == NodeRank::Usable && self.region_of(node) == name;
@@ -250,11 +251,11 @@ impl TierBuilder<'_> {
             AdminState::Disabled => false,
         };
         let is_resident =
-            |node: &NodeView| stays(node) && !node.node.backup && !node.is_former_endpoint() && (self.rules.may)(node);
-        let residents = self.nodes.iter().enumerate().filter(|(_, node)| is_resident(node));
+            |node: &NodeView| stays(node) && !node.node.backup && !node.has_left() && (self.rules.may)(node);
+        let residents = self.nodes.with_positions().filter(|(_, node)| is_resident(node));
         let residents = residents.map(|(at, node)| HashCandidate {
             at: u32::try_from(at).unwrap_or(u32::MAX),
-            key: node_hash(node),
+            key: node.instance_hash(),
             weight: node.node.weight.get(),
             region: has_regions.then(|| self.region_of(node).clone()),
         });
@@ -282,7 +283,7 @@ fn is_new(node: &NodeView) -> bool {
 fn new_candidate(node: &NodeView) -> PickCandidate {
     PickCandidate {
         live: Arc::clone(&node.live),
-        key: node_hash(node),
+        key: node.instance_hash(),
         weight: f64::from(node.node.weight.get()),
         effective_weight: node.effective_weight,
         latency: node.latency,
@@ -292,12 +293,7 @@ fn new_candidate(node: &NodeView) -> PickCandidate {
     }
 }
 
-/// Returns the hash by which a node is known to hashing strategies, at every peer, and to [`super::AttemptedNodes`].
-pub(super) fn node_hash(node: &NodeView) -> u64 {
-    if node.is_endpoint() { hash::hash_bytes(&node.key.to_bytes()) } else { id_hash(&node.node.id) }
-}
-
-/// Returns the [`node_hash`] of the node with this id.
+/// Returns the [`NodeView::instance_hash`] of a node with this id that is its own instance.
 pub(super) fn id_hash(node: &NodeId) -> u64 {
     hash::hash_bytes(node.as_str().as_bytes())
 }

@@ -18,7 +18,7 @@ pub struct TrafficCounter(Arc<Mutex<TrafficCounts>>);
 
 #[derive(Debug, Default)]
 struct TrafficCounts {
-    /// Counters of each node at the last count. A node whose host name gains or loses machines gets another
+    /// Counters of each node at the last count. A node whose host name gains or loses instances gets another
     /// `NodeActivity`, which contains what was counted before.
     nodes: HashMap<NodeId, Traffic>,
     sums: TrafficSums,

@@ -163,7 +163,7 @@ impl<'r> AlternativeFinder<'r> {
     pub(super) fn pick_other_node(&self, worker: &Worker, silent: &PickedNode) -> Option<(PickedNode, RetryPermit)> {
         let mut attempted = self.attempts.nodes().clone();
         attempted.add(silent);
-        if !silent.pool().nodes.iter().any(|node| node.key != silent.node().key && is_healthy(node)) {
+        if !silent.pool().instances.iter().any(|node| node.key != silent.node().key && is_healthy(node)) {
             return None;
         }
         let permit = silent.pool().live.try_acquire_retry_uncounted()?;

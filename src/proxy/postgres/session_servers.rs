@@ -44,10 +44,10 @@ impl Drop for ServerConnection {
 /// Returns all servers of a pool that may have a session: the current ones, and earlier ones to which this peer still
 /// has connections.
 pub(super) fn find_session_servers(pool: &PoolView) -> Vec<Arc<NodeView>> {
-    let is_current = |server: &SocketAddr| pool.machines().any(|machine| machine.addresses.contains(server));
+    let is_current = |server: &SocketAddr| pool.instances.iter().any(|machine| machine.addresses.contains(server));
     let mut found: Vec<Arc<NodeView>> =
-        pool.machines().filter(|machine| !machine.addresses.is_empty()).map(Arc::clone).collect();
-    for node in pool.nodes_and_endpoints() {
+        pool.instances.iter().filter(|machine| !machine.addresses.is_empty()).map(Arc::clone).collect();
+    for node in pool.instances.with_nodes() {
         let connected: Vec<SocketAddr> = node.live.connected_servers().keys().copied().collect();
         for server in connected.into_iter().filter(|server| !is_current(server)) {
             let mut earlier = NodeView::clone(node);
@@ -65,7 +65,7 @@ mod tests {
     use std::net::IpAddr;
 
     use super::*;
-    use crate::model::{Catalog, Endpoint, Member, Members, Node, NodeKey, Pool, RegionName};
+    use crate::model::{Catalog, Instance, Member, Members, Node, NodeKey, Pool, RegionName};
     use crate::sys;
     use crate::view::{Event, View, ViewChanges, first_view};
 
@@ -79,8 +79,8 @@ mod tests {
         let event = match *servers {
             [single] => Event::Resolved { node, addresses: vec![server(single)] },
             _ => {
-                let endpoint = |last: &u8| Endpoint { addresses: vec![server(*last)], rank: None };
-                Event::Endpoints { node, endpoints: servers.iter().map(endpoint).collect() }
+                let instance = |last: &u8| Instance { addresses: vec![server(*last)], rank: None };
+                Event::Instances { node, instances: servers.iter().map(instance).collect() }
             }
         };
         let mut changes = ViewChanges::default();
@@ -110,7 +110,7 @@ mod tests {
             let view = after_dns_change(&start, before);
             assert_eq!(found(&view), before);
             let pool = view.pools().next().unwrap();
-            let node = pool.machines().find(|machine| machine.addresses == [server(1)]).unwrap();
+            let node = pool.instances.iter().find(|machine| machine.addresses == [server(1)]).unwrap();
             let connections = [(); 2].map(|()| ServerConnection::open(node, server(1)).unwrap());
             assert_eq!(found(&view), before, "the server is current");
 

@@ -7,7 +7,7 @@ use serde_json::json;
 use super::*;
 use crate::alert::traffic::{PeerStatusReport, PoolTraffic, TrafficWindow};
 use crate::model::{
-    Check, CheckKind, Endpoint, Health, Member, Members, NodeId, NodeKey, Observation, PostgresCheck, PostgresRole,
+    Check, CheckKind, Health, Instance, Member, Members, NodeId, NodeKey, Observation, PostgresCheck, PostgresRole,
     ReplicationState, ResourceUsage, Scaling, SpeedTestSettings,
 };
 use crate::sys;
@@ -141,20 +141,20 @@ fn an_address_that_is_down_is_named_unless_the_whole_node_is_down() {
     let mut pool = Pool::new("web".parse().unwrap());
     (pool.checks, pool.nodes) = (Check::default().into(), vec![node.clone()]);
     let catalog = Catalog::new(vec![pool]).unwrap();
-    let machine = |last: u8| Endpoint { addresses: vec![SocketAddr::from(([10, 0, 0, last], 80))], rank: None };
-    let endpoints = [1, 2, 3].map(machine);
+    let machine = |last: u8| Instance { addresses: vec![SocketAddr::from(([10, 0, 0, last], 80))], rank: None };
+    let instances = [1, 2, 3].map(machine);
     let after = |view: &View, events: Vec<Event>| {
         let mut changes = ViewChanges::default();
         events.into_iter().for_each(|event| changes.add(view, event));
         view.with_changes(changes, now)
     };
-    let resolved = Event::Endpoints { node: NodeKey::of(&node.id, &node.address), endpoints: endpoints.to_vec() };
+    let resolved = Event::Instances { node: NodeKey::of(&node.id, &node.address), instances: instances.to_vec() };
     let view = after(&first_view_of(&catalog, now), vec![resolved]);
     let alert_with = |down: &[usize]| {
-        let votes = endpoints.iter().enumerate().map(|(at, endpoint)| {
+        let votes = instances.iter().enumerate().map(|(at, instance)| {
             let vote = Some(if down.contains(&at) { Health::Down } else { Health::Up });
             let observation = Observation { vote, reached_before: true, ..Observation::default() };
-            Event::Observed { node: endpoint.key(&node.id, &node.address), observation }
+            Event::Observed { node: instance.key(&node.id, &node.address), observation }
         });
         with_inputs(&after(&view, votes.collect()), &catalog, &ClusterReport::default(), now, |inputs| {
             let subject =

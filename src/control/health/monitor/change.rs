@@ -292,7 +292,7 @@ impl HealthMonitor {
             self.update_observing(index, is_known, now);
         }
         for machine in self.nodes[index].machines.clone() {
-            let settings = self.nodes[machine].to_endpoint().settings(settings);
+            let settings = self.nodes[machine].to_instance().settings(settings);
             self.apply_node_settings(machine, &settings, pool, is_known, now);
         }
     }

@@ -7,7 +7,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use super::endpoints::missing_address_lifetime;
+use super::instances::missing_address_lifetime;
 use super::{FormerAddresses, HealthMonitor, MonitoredNode};
 use crate::model::Health;
 

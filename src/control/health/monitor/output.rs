@@ -32,8 +32,8 @@ impl HealthMonitor {
             return Some(if machines.is_empty() {
                 Event::Resolved { node: key, addresses }
             } else {
-                let endpoints = machines.iter().map(|machine| self.nodes[*machine].to_endpoint()).collect();
-                Event::Endpoints { node: key, endpoints }
+                let instances = machines.iter().map(|machine| self.nodes[*machine].to_instance()).collect();
+                Event::Instances { node: key, instances }
             });
         }
         self.unsent.pop_front();

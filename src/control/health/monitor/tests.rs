@@ -10,8 +10,8 @@ mod address_problems;
 mod change;
 mod claims;
 mod divided;
-mod endpoints;
 mod hints;
+mod instances;
 mod roles;
 mod several;
 
@@ -49,7 +49,7 @@ struct Fixture {
     now: Instant,
     observed: HashMap<NodeId, Observation>,
     resolved: HashMap<NodeId, Vec<SocketAddr>>,
-    machines: HashMap<NodeId, Vec<Endpoint>>,
+    machines: HashMap<NodeId, Vec<Instance>>,
     swept: Option<Instant>,
     /// The ids of all nodes that there have been.
     ids: HashMap<NodeKey, NodeId>,
@@ -116,8 +116,8 @@ impl Fixture {
                 Event::Resolved { node, addresses } => {
                     self.resolved.insert(self.ids[&node].clone(), addresses).map(drop)
                 }
-                Event::Endpoints { node, endpoints } => {
-                    self.machines.insert(self.ids[&node].clone(), endpoints).map(drop)
+                Event::Instances { node, instances } => {
+                    self.machines.insert(self.ids[&node].clone(), instances).map(drop)
                 }
                 Event::OwnSwept { at } => self.swept.replace(at).map(drop),
                 other => panic!("not an output of health checks: {other:?}"),

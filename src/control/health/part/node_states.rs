@@ -12,15 +12,11 @@ use std::time::Instant;
 pub(super) fn saved_node_states(view: &ViewCell) -> HashMap<NodeKey, SavedNodeState> {
     let view = view.load();
     let of_pool = |pool: &PoolView| {
-        let nodes = pool.nodes_and_endpoints().iter().enumerate();
-        let states = nodes.map(|(at, node)| {
-            let machines = pool.endpoints_of(at).filter_map(|of| Some((of.to_endpoint()?, of.observation.clone())));
-            let saved = SavedNodeState {
-                observation: node.observation.clone(),
-                addresses: node.addresses.clone(),
-                machines: if node.is_group() { machines.collect() } else { Vec::new() },
-            };
-            (node.key, saved)
+        let states = pool.instances.with_nodes().iter().map(|node| {
+            let machines = pool.instances.behind(node);
+            let machines = machines.filter_map(|of| Some((of.to_instance()?, of.observation.clone()))).collect();
+            let (observation, addresses) = (node.observation.clone(), node.addresses.clone());
+            (node.key, SavedNodeState { observation, addresses, machines })
         });
         states.collect::<Vec<_>>()
     };
@@ -33,7 +29,7 @@ impl HealthChecks {
         // The view may still have the old address of the node, or already a newer one.
         let Some((pool, node)) = view.node_by_key(node) else { return };
         let (id, name) = (&node.node.id, &pool.pool.name);
-        let address = node.endpoint_address().map(tracing::field::display);
+        let address = node.instance_address().map(tracing::field::display);
         match suspicion {
             SuspicionChange::Disproved | SuspicionChange::Reconnected => {
                 if node.live.is_unresponsive() {

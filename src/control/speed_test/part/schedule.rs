@@ -16,7 +16,7 @@ impl SpeedTests {
         let view = self.context.view.load();
         let every = self.setup.settings.borrow().peers_every;
         let is_same = |(seen, of): &(Arc<View>, Option<Duration>)| {
-            view.has_same_catalog_and_endpoints_as(seen) && Arc::ptr_eq(view.members(), seen.members()) && *of == every
+            view.has_same_catalog_and_instances_as(seen) && Arc::ptr_eq(view.members(), seen.members()) && *of == every
         };
         // Replaced every time, because an old view keeps the old state of every node in memory.
         if self.followed.replace((Arc::clone(&view), every)).as_ref().is_some_and(is_same) {

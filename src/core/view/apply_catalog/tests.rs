@@ -108,7 +108,7 @@ fn remaining_nodes_keep_their_state_and_get_new_settings() {
     web.nodes[2].weight = Weight::new(5).unwrap();
     let later = start + SECOND;
     let changed = with_catalog(&view, &[pool("more", &["c"]), web], later);
-    assert!(!changed.has_same_catalog_and_endpoints_as(&view));
+    assert!(!changed.has_same_catalog_and_instances_as(&view));
     for name in ["a", "b", "c"] {
         let (before, now) = (view.node(&id(name)).unwrap().1, changed.node(&id(name)).unwrap().1);
         assert!(Arc::ptr_eq(&before.live, &now.live), "{name}: its counters are kept");
@@ -315,7 +315,7 @@ fn an_unchanged_pool_is_not_copied() {
     let pools = [pool("web", &["a", "b"]), pool("api", &["x"])];
     let view = new_view(&pools, now);
     let again = with_catalog(&view, &pools, now);
-    assert!(again.has_same_catalog_and_endpoints_as(&view));
+    assert!(again.has_same_catalog_and_instances_as(&view));
     assert!(view.pools().zip(again.pools()).all(|(a, b)| Arc::ptr_eq(a, b)));
     // A change in one pool does not copy the others.
     let changed = with_catalog(&view, &[pool("web", &["a"]), pool("api", &["x"])], now);

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use super::*;
 use crate::model::{
-    AdminState, Catalog, Check, CheckKind, HashKey, Health, Member, Members, Node, Observation, PanicMode, Pool,
-    RegionName, Revision, SameSite, Sticky, StickyCookie, TcpCheck,
+    AdminState, Catalog, Check, CheckKind, HashKey, Health, Member, Members, Node, NodeKey, Observation, PanicMode,
+    Pool, RegionName, Revision, SameSite, Sticky, StickyCookie, TcpCheck,
 };
 use crate::sys::{self, Rng};
 use crate::view::{Event, PickContext, ViewChanges, first_view};

@@ -215,7 +215,7 @@ fn a_node_that_responds_only_over_ipv6_stays_up_when_its_name_gets_another_addre
 fn a_restart_keeps_the_machines() {
     let up = |last: u8| {
         let observation = Observation { vote: Some(Health::Up), checks_total: 9, ..Observation::default() };
-        (Endpoint { addresses: vec![SocketAddr::from(([10, 0, 0, last], 80))], rank: None }, observation)
+        (Instance { addresses: vec![SocketAddr::from(([10, 0, 0, last], 80))], rank: None }, observation)
     };
     let saved = SavedNodeState {
         observation: Observation { vote: Some(Health::Up), ..Observation::default() },

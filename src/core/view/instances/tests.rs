@@ -1,21 +1,23 @@
-//! Tests of nodes whose host name stands for several machines.
+//! Tests of nodes whose host name stands for several instances.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::num::NonZeroU32;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
+use super::changes::LEAVING_MIN;
 use super::*;
 use crate::balance::hash;
 use crate::model::{
-    Capacity, Catalog, CatalogParts, Check, CheckKind, HashKey, Member, Members, NodeHealthReport, NodeKey,
-    Observation, PanicMode, PeerId, PoolName, PostgresCheck, PostgresRole, Region, RegionName, ReplicationState,
-    Revision, Sticky, Strategy, Weight,
+    AdminState, Capacity, Catalog, CatalogParts, Check, CheckKind, HashKey, Health, Member, Members, Node,
+    NodeHealthReport, NodeId, NodeKey, Observation, PanicMode, PeerId, Pool, PoolName, PostgresCheck, PostgresRole,
+    Region, RegionName, ReplicationState, Revision, Sticky, Strategy, Verdict, Weight,
 };
 use crate::sys;
 use crate::view::{
-    Affinity, AttemptedNodes, Event, LocalStatus, PickContext, PickRequest, PreferredNode, TrafficCounter, ViewChanges,
-    first_view,
+    Affinity, AttemptedNodes, Event, LocalStatus, PickContext, PickRequest, PickedNode, PreferredNode, TrafficCounter,
+    UnavailableError, View, ViewChanges, first_view,
 };
 
 const NAME: &str = "web.internal:80";
@@ -30,26 +32,26 @@ fn pool() -> Pool {
     pool
 }
 
-fn machine(last: u8) -> Endpoint {
-    Endpoint { addresses: vec![SocketAddr::from(([192, 0, 2, last], 80))], rank: None }
+fn instance(last: u8) -> Instance {
+    Instance { addresses: vec![SocketAddr::from(([192, 0, 2, last], 80))], rank: None }
 }
 
-/// Returns the key of the machine `192.0.2.<last>`.
+/// Returns the key of the instance `192.0.2.<last>`.
 fn key(last: u8) -> NodeKey {
-    machine(last).key(&"web".parse().unwrap(), &NAME.parse().unwrap())
+    instance(last).key(&"web".parse().unwrap(), &NAME.parse().unwrap())
 }
 
 fn node_key() -> NodeKey {
     NodeKey::of(&"web".parse().unwrap(), &NAME.parse().unwrap())
 }
 
-fn leads_to(machines: &[u8]) -> Event {
-    Event::Endpoints { node: node_key(), endpoints: machines.iter().map(|last| machine(*last)).collect() }
+fn leads_to(instances: &[u8]) -> Event {
+    Event::Instances { node: node_key(), instances: instances.iter().map(|last| instance(*last)).collect() }
 }
 
-/// Returns the event that the name leads to the machine `192.0.2.<last>` alone.
+/// Returns the event that the name leads to the instance `192.0.2.<last>` alone.
 fn resolved_to(last: u8) -> Event {
-    Event::Resolved { node: node_key(), addresses: machine(last).addresses }
+    Event::Resolved { node: node_key(), addresses: instance(last).addresses }
 }
 
 fn observed(node: NodeKey, vote: Health) -> Event {
@@ -61,7 +63,7 @@ fn after(view: &View, events: impl IntoIterator<Item = Event>, now: Instant) -> 
     let mut changes = ViewChanges::default();
     events.into_iter().for_each(|event| changes.add(view, event));
     let view = view.with_changes(changes, now);
-    view.collect_endpoint_counts();
+    view.collect_instance_counts();
     view
 }
 
@@ -70,10 +72,10 @@ fn new_view(now: Instant) -> View {
     first_view(&Catalog::new(vec![pool()]).unwrap(), Arc::new(Members::alone(own)), now)
 }
 
-/// Returns a view in which the name leads to these machines, which are up.
-fn view_of(machines: &[u8], now: Instant) -> View {
-    let view = after(&new_view(now), [leads_to(machines)], now);
-    after(&view, machines.iter().map(|last| observed(key(*last), Health::Up)), now)
+/// Returns a view in which the name leads to these instances, which are up.
+fn view_of(instances: &[u8], now: Instant) -> View {
+    let view = after(&new_view(now), [leads_to(instances)], now);
+    after(&view, instances.iter().map(|last| observed(key(*last), Health::Up)), now)
 }
 
 fn node<'v>(view: &'v View, id: &str) -> &'v NodeView {
@@ -84,7 +86,7 @@ fn request(pool: &PoolName) -> PickRequest<'_> {
     PickRequest::one_of(pool, PickContext::of(IpAddr::V4(Ipv4Addr::LOCALHOST), sys::now()))
 }
 
-/// Picks a node for a request of a session at this node or machine.
+/// Picks a node for a request of a session at this node or instance.
 fn pick_session(view: &View, home: NodeKey) -> Result<PickedNode, UnavailableError> {
     let name = "web".parse().unwrap();
     let mut request = request(&name);
@@ -125,13 +127,13 @@ fn an_explanation_says_that_some_addresses_are_avoided() {
         web.against.iter().map(|reason| reason.reason).collect()
     };
     assert_eq!(reasons(), [""; 0]);
-    let second = view.pools().flat_map(|pool| pool.machines()).find(|machine| machine.key == key(2)).unwrap();
+    let second = view.pools().flat_map(|pool| pool.instances.iter()).find(|instance| instance.key == key(2)).unwrap();
     second.live.set_excluded(true);
     assert_eq!(reasons(), ["some_addresses_avoided"]);
 }
 
 #[test]
-fn each_machine_gets_its_share_and_the_node_counts_all_of_them() {
+fn each_instance_gets_its_share_and_the_node_counts_all_of_them() {
     let now = sys::now();
     let view = view_of(&[1, 2], now);
     let view = after(
@@ -153,7 +155,7 @@ fn each_machine_gets_its_share_and_the_node_counts_all_of_them() {
 }
 
 #[test]
-fn a_machine_that_leaves_finishes_its_requests() {
+fn an_instance_that_leaves_finishes_its_requests() {
     let now = sys::now();
     let view = view_of(&[1, 2], now);
     let name = "web".parse().unwrap();
@@ -166,7 +168,7 @@ fn a_machine_that_leaves_finishes_its_requests() {
     assert_eq!(node(&view, "web").live.in_flight(), 2, "the node still has both requests");
     assert_eq!(node(&view, "web").state.verdict, Verdict::Up);
     let is_right = |pick: &PickedNode| view.is_still_checked(pick.node()) == (pick.node().key != key(1));
-    assert!(picks.iter().all(is_right), "checks of the machine that left have ended");
+    assert!(picks.iter().all(is_right), "checks of the instance that left have ended");
     let later = now + LEAVING_MIN;
     let busy = after(&view, [], later);
     assert!(busy.node_by_key(key(1)).is_some(), "it has a request");
@@ -174,12 +176,12 @@ fn a_machine_that_leaves_finishes_its_requests() {
     let idle = after(&busy, [], later);
     assert!(idle.node_by_key(key(1)).is_none() && idle.node_by_key(key(2)).is_some());
     assert_eq!(node(&idle, "web").live.in_flight(), 0);
-    assert_ne!(idle.due(), Some(later + LEAVING_STEP), "no machine is leaving");
+    assert_ne!(idle.due(), Some(later + LEAVING_STEP), "no instance is leaving");
     assert_eq!(node(&idle, "web").live.counts.requests.load(Relaxed), 120);
 }
 
 #[test]
-fn a_machine_that_leaves_does_not_reduce_the_capacity_of_its_region() {
+fn an_instance_that_leaves_does_not_reduce_the_capacity_of_its_region() {
     let now = sys::now();
     let mut region = Region::new(RegionName::default());
     region.capacity = Some(Capacity(NonZeroU32::new(300).unwrap()));
@@ -194,13 +196,13 @@ fn a_machine_that_leaves_does_not_reduce_the_capacity_of_its_region() {
 }
 
 #[test]
-fn sessions_by_hash_move_only_once_when_a_machine_leaves() {
+fn sessions_by_hash_move_only_once_when_an_instance_leaves() {
     let now = sys::now();
-    let with_sessions = |machines: &[u8]| {
+    let with_sessions = |instances: &[u8]| {
         let sticky = Pool { sticky: Some(Sticky::Key(HashKey::ClientIp).into()), ..pool() };
-        after(&view_of(machines, now), [Event::Catalog(Arc::new(Catalog::new(vec![sticky]).unwrap()))], now)
+        after(&view_of(instances, now), [Event::Catalog(Arc::new(Catalog::new(vec![sticky]).unwrap()))], now)
     };
-    let machines = |view: &View| -> Vec<SocketAddr> {
+    let instances = |view: &View| -> Vec<SocketAddr> {
         let name = "web".parse().unwrap();
         let pick = |session: u32| {
             let mut request = request(&name);
@@ -211,8 +213,8 @@ fn sessions_by_hash_move_only_once_when_a_machine_leaves() {
         (0..200).map(pick).collect()
     };
     let view = after(&with_sessions(&[1, 2, 3]), [leads_to(&[1, 2])], now);
-    assert!(view.node_by_key(key(3)).unwrap().1.is_former_endpoint(), "it may still have requests");
-    assert_eq!(machines(&view), machines(&with_sessions(&[1, 2])), "another peer may never have known this machine");
+    assert!(view.node_by_key(key(3)).unwrap().1.has_left(), "it may still have requests");
+    assert_eq!(instances(&view), instances(&with_sessions(&[1, 2])), "another peer may never have known this instance");
 }
 
 #[test]
@@ -238,12 +240,12 @@ fn a_primary_that_leaves_is_no_rival_of_its_successor() {
 }
 
 #[test]
-fn a_single_machine_keeps_its_state_and_sessions_when_others_join() {
+fn a_single_instance_keeps_its_state_and_sessions_when_others_join() {
     let now = sys::now();
     let single = after(
         &new_view(now),
         [
-            Event::Resolved { node: node_key(), addresses: vec![machine(1).addresses[0]] },
+            Event::Resolved { node: node_key(), addresses: vec![instance(1).addresses[0]] },
             observed(node_key(), Health::Up),
         ],
         now,
@@ -252,17 +254,17 @@ fn a_single_machine_keeps_its_state_and_sessions_when_others_join() {
     let id = "web".parse().unwrap();
     assert_eq!(single.node_of_cookie(&"web".parse().unwrap(), &id).unwrap().key, node_key());
     let expanded = after(&single, [leads_to(&[1, 2])], now);
-    assert_eq!(shares(&expanded), counts(&[("192.0.2.1", 120)]), "the new machine is not checked yet");
+    assert_eq!(shares(&expanded), counts(&[("192.0.2.1", 120)]), "the new instance is not checked yet");
     let home = expanded.node_of_cookie(&"web".parse().unwrap(), &id).unwrap();
     assert_eq!((home.key, home.cookie_id()), (key(1), key(1).encode_as_id()));
     let of_node = shares_of(&expanded, Affinity::Node(node_key()), None);
     assert_eq!(of_node, counts(&[("192.0.2.1", 120)]));
     assert_eq!(node(&after(&expanded, [], now), "web").live.counts.requests.load(Relaxed), 360);
 
-    // The service has one machine again.
+    // The service has one instance again.
     let back = after(
         &expanded,
-        [Event::Resolved { node: node_key(), addresses: vec![machine(1).addresses[0]] }],
+        [Event::Resolved { node: node_key(), addresses: vec![instance(1).addresses[0]] }],
         now + Duration::from_secs(1),
     );
     assert_eq!(back.node_of_cookie(&"web".parse().unwrap(), &key(1).encode_as_id()).unwrap().key, node_key());
@@ -272,7 +274,7 @@ fn a_single_machine_keeps_its_state_and_sessions_when_others_join() {
 }
 
 #[test]
-fn a_suspicion_ends_when_the_name_leads_to_other_machines() {
+fn a_suspicion_ends_when_the_name_leads_to_other_instances() {
     let now = sys::now();
     let single = after(&new_view(now), [resolved_to(1), observed(node_key(), Health::Up)], now);
     let live = Arc::clone(&node(&single, "web").live);
@@ -290,7 +292,7 @@ fn a_suspicion_ends_when_the_name_leads_to_other_machines() {
 }
 
 #[test]
-fn a_new_catalog_keeps_the_machines_and_a_drain_covers_them() {
+fn a_new_catalog_keeps_the_instances_and_a_drain_covers_them() {
     let now = sys::now();
     let view = view_of(&[1, 2], now);
     let mut changed = pool();
@@ -306,21 +308,21 @@ fn a_new_catalog_keeps_the_machines_and_a_drain_covers_them() {
     let drained = after(&view, [catalog(changed.clone())], now);
     assert_eq!(shares(&drained), counts(&[]));
     let deadlines: Vec<_> =
-        drained.pools().flat_map(|pool| pool.machines()).filter_map(|node| node.drain_deadline()).collect();
+        drained.pools().flat_map(|pool| pool.instances.iter()).filter_map(|node| node.drain_deadline()).collect();
     assert_eq!(deadlines, [now + Duration::from_secs(9); 2]);
     let in_session = shares_of(&drained, Affinity::Node(key(2)), None);
     assert_eq!(in_session, counts(&[("192.0.2.2", 120)]));
 
     changed.nodes[1].admin = AdminState::Disabled;
     let disabled = after(&drained, [catalog(changed)], now);
-    assert!(!node(&disabled, "web").is_group() && disabled.node_by_key(key(1)).unwrap().1.is_former_endpoint());
+    assert!(!node(&disabled, "web").is_group() && disabled.node_by_key(key(1)).unwrap().1.has_left());
 }
 
 #[test]
-fn a_machine_that_fails_fast_gets_only_its_reduced_share_of_the_requests_for_the_node() {
+fn an_instance_that_fails_fast_gets_only_its_reduced_share_of_the_requests_for_the_node() {
     let now = sys::now();
     let view = after(&view_of(&[1, 2], now), [Event::Share { node: key(1), share: 0.1 }], now);
-    // The other machine is busy.
+    // The other instance is busy.
     let (pool, busy) = view.node_by_key(key(2)).unwrap();
     assert!(pool.live.try_take_slot(&busy.live, 9));
     let (name, id, mut rng) = ("web".parse().unwrap(), "web".parse().unwrap(), Rng::from_seed(1));
@@ -331,7 +333,7 @@ fn a_machine_that_fails_fast_gets_only_its_reduced_share_of_the_requests_for_the
 }
 
 #[test]
-fn a_request_for_the_node_gets_a_machine_that_is_up() {
+fn a_request_for_the_node_gets_an_instance_that_is_up() {
     let now = sys::now();
     let view = after(&view_of(&[1, 2, 3], now), [observed(key(2), Health::Down)], now);
     let id = "web".parse().unwrap();
@@ -497,7 +499,7 @@ fn peers_of_other_regions_vote_on_addresses_that_only_they_know() {
 
 /// Otherwise, an alert about errors would not end while nobody sends requests.
 #[test]
-fn earlier_traffic_is_not_counted_again_when_a_name_gains_or_loses_machines() {
+fn earlier_traffic_is_not_counted_again_when_a_name_gains_or_loses_instances() {
     let (now, counter) = (sys::now(), TrafficCounter::default());
     let mut view = after(&new_view(now), [resolved_to(1)], now);
     let counts = &node(&view, "web").live.counts;

@@ -17,7 +17,7 @@ use crate::health::aggregate::combine_machines;
 use crate::health::machine::CheckState;
 use crate::model::bounds::NODES_MAX;
 use crate::model::{
-    Endpoint, Health, NodeAddress, NodeId, NodeKey, Observation, ObserverPolicy, PoolName, ServiceRank,
+    Health, Instance, NodeAddress, NodeId, NodeKey, Observation, ObserverPolicy, PoolName, ServiceRank,
 };
 use crate::view::observers::ObservedNode;
 
@@ -87,9 +87,9 @@ impl MonitoredNode {
     }
 
     /// Returns the addresses of a machine, with its rank.
-    pub(super) fn to_endpoint(&self) -> Endpoint {
+    pub(super) fn to_instance(&self) -> Instance {
         let rank = self.expansion.machine.as_ref().and_then(|machine| machine.rank);
-        Endpoint { addresses: self.addresses.clone(), rank }
+        Instance { addresses: self.addresses.clone(), rank }
     }
 }
 
@@ -118,16 +118,16 @@ impl HealthMonitor {
     }
 
     /// Creates the machines of a node that it had before a restart.
-    pub(super) fn restore_machines(&mut self, index: usize, saved: &[(Endpoint, Observation)], now: Instant) {
+    pub(super) fn restore_machines(&mut self, index: usize, saved: &[(Instance, Observation)], now: Instant) {
         if !saved.is_empty() {
-            let is_ipv6 = |(machine, _): &(Endpoint, Observation)| machine.addresses.iter().all(SocketAddr::is_ipv6);
+            let is_ipv6 = |(machine, _): &(Instance, Observation)| machine.addresses.iter().all(SocketAddr::is_ipv6);
             self.nodes[index].expansion.family.uses_ipv6 = saved.iter().all(is_ipv6);
             self.suspend_checks(index);
             saved.iter().for_each(|(machine, observation)| self.add_machine(index, machine, observation, now));
         }
     }
 
-    fn set_machines(&mut self, index: usize, machines: &[Endpoint], now: Instant) {
+    fn set_machines(&mut self, index: usize, machines: &[Instance], now: Instant) {
         if !self.nodes[index].is_group() {
             self.split_into_machines(index, now);
         }
@@ -167,7 +167,7 @@ impl HealthMonitor {
         node.claims.clear();
         self.suspend_checks(index);
         if !addresses.is_empty() {
-            self.add_machine(index, &Endpoint { addresses, rank: None }, &observation, now);
+            self.add_machine(index, &Instance { addresses, rank: None }, &observation, now);
         }
     }
 
@@ -177,7 +177,7 @@ impl HealthMonitor {
         let ([last], Some(number)) = (&node.machines[..], node.name) else { return };
         let last = *last;
         let found = self.names.machines(number, node.address.port, node.expansion.family.uses_ipv6);
-        let [Endpoint { addresses, rank: None }] = &found[..] else { return };
+        let [Instance { addresses, rank: None }] = &found[..] else { return };
         if !self.nodes[last].addresses.iter().any(|address| addresses.contains(address)) {
             return;
         }
@@ -206,7 +206,7 @@ impl HealthMonitor {
         self.queue_observation(index);
     }
 
-    fn add_machine(&mut self, index: usize, machine: &Endpoint, saved: &Observation, now: Instant) {
+    fn add_machine(&mut self, index: usize, machine: &Instance, saved: &Observation, now: Instant) {
         let node = &self.nodes[index];
         if self.machine_count >= NODES_MAX && node.is_group() {
             tracing::warn!(node = %node.id, "An address of a host name is not used: {NODES_MAX} are in use");
@@ -220,7 +220,7 @@ impl HealthMonitor {
     pub(super) fn insert_machine(
         &mut self,
         index: usize,
-        machine: &Endpoint,
+        machine: &Instance,
         saved: &Observation,
         is_candidate: bool,
         now: Instant,
@@ -246,7 +246,7 @@ impl HealthMonitor {
         Some(number)
     }
 
-    fn update_machine(&mut self, number: usize, machine: &Endpoint) {
+    fn update_machine(&mut self, number: usize, machine: &Instance) {
         let node = &mut self.nodes[number];
         // The address that responded last stays the first.
         if !machine.addresses.iter().all(|address| node.addresses.contains(address))
@@ -325,10 +325,10 @@ impl HealthMonitor {
     }
 
     /// Returns whether these are the machines of a node.
-    pub(super) fn has_same_machines(&self, index: usize, machines: &[(Endpoint, Observation)]) -> bool {
+    pub(super) fn has_same_machines(&self, index: usize, machines: &[(Instance, Observation)]) -> bool {
         let current = &self.nodes[index].machines;
         let is_known = |number: &usize| {
-            let current = self.nodes[*number].to_endpoint();
+            let current = self.nodes[*number].to_instance();
             machines.iter().any(|(machine, _)| *machine == current)
         };
         current.len() == machines.len() && current.iter().all(is_known)

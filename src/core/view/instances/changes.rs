@@ -1,0 +1,288 @@
+//! Changes of the instances of a node, when its host name leads to other machines.
+//!
+//! - **One instance becomes several**: the one that was there keeps its verdict, its sessions and its counters, so that
+//!   `max_connections` includes the requests that it has. The node gets new counters with the same totals.
+//! - **Several become one**: the node takes over the counters of the instance that stays.
+//! - **An instance leaves**: it loses its addresses, so it gets no new requests and no sessions. It stays in the view
+//!   until its last request has ended, so that drains and counters of the node include it.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::counts::CollectedCounts;
+use super::{Expansion, InstanceState};
+use crate::balance::NodeActivity;
+use crate::model::{AdminState, Instance, Node, Pool, Verdict};
+use crate::view::apply_catalog::new_node;
+use crate::view::builder::ViewDraft;
+use crate::view::node_view::NodeView;
+use crate::view::peer_reports::NodePosition;
+
+/// Minimum time for which an instance that its name no longer leads to stays in the view: a worker may just be sending
+/// a request there.
+pub(super) const LEAVING_MIN: Duration = Duration::from_secs(5);
+/// Interval at which such an instance is checked for remaining requests.
+pub(in crate::view) const LEAVING_STEP: Duration = Duration::from_secs(1);
+
+impl ViewDraft<'_> {
+    /// Applies the instances to which the host name of a node leads; none: it leads to a single instance with these
+    /// `addresses`, or nowhere.
+    pub(in crate::view) fn set_instances(
+        &mut self,
+        place: NodePosition,
+        instances: &[Instance],
+        addresses: &[SocketAddr],
+        now: Instant,
+    ) {
+        let draft = &mut self.pools[place.pool];
+        let node = Arc::clone(&draft.nodes[place.node]);
+        if instances.is_empty() && !node.is_group() {
+            return;
+        }
+        let (pool, nodes) = (&draft.pool, draft.nodes.to_mut());
+        let is_of_node = |at: &usize| nodes[*at].instance_state().is_some_and(|state| state.of == place.node);
+        let mut others: Vec<usize> = (pool.nodes.len()..nodes.len()).filter(is_of_node).collect();
+        if instances.is_empty() {
+            merge_instance_into_node(nodes, place.node, &others, addresses);
+        }
+        let mut is_taken_over = false;
+        for instance in instances {
+            let key = instance.key(&node.node.id, &node.node.address);
+            if let Some(found) = others.iter().position(|at| nodes[*at].key == key) {
+                let known = Arc::make_mut(&mut nodes[others.swap_remove(found)]);
+                known.addresses.clone_from(&instance.addresses);
+                if let Expansion::Instance(state) = &mut known.expansion {
+                    (state.rank, state.left_at) = (instance.rank, None);
+                }
+            } else if self.previous.index.keys.get(&key).is_none_or(|known| known.is_address) {
+                let is_same = !is_taken_over
+                    && !node.is_group()
+                    && node.addresses.iter().any(|at| instance.addresses.contains(at));
+                is_taken_over |= is_same;
+                nodes.push(Arc::new(new_instance(&node, place.node, instance, is_same, pool, now)));
+                draft.has_other_nodes = true;
+                self.has_moved_nodes = true;
+            }
+        }
+        others.into_iter().for_each(|at| mark_as_former_instance(&mut nodes[at], now));
+        if is_taken_over {
+            replace_node_counters(nodes, place.node, Arc::default());
+        }
+        let expansion = if instances.is_empty() { Expansion::Single } else { Expansion::Group };
+        Arc::make_mut(&mut nodes[place.node]).expansion = expansion;
+    }
+
+    /// Adds the instances of nodes that a pool of the new catalog has kept. `nodes`: the nodes of that pool.
+    pub(in crate::view) fn add_previous_instances(&self, pool: &Pool, nodes: &mut Vec<Arc<NodeView>>) {
+        let instances = self.pools.iter().flat_map(|draft| {
+            let of_draft = draft.nodes[draft.pool.nodes.len()..].iter();
+            of_draft.filter_map(|instance| Some((&draft.nodes[instance.instance_state()?.of].node, instance)))
+        });
+        let mut instances = instances.peekable();
+        if instances.peek().is_none() {
+            return;
+        }
+        let positions: HashMap<_, _> = pool.nodes.iter().enumerate().map(|(at, node)| (&node.id, at)).collect();
+        for (node, instance) in instances {
+            let Some(&at) = positions.get(&node.id).filter(|at| pool.nodes[**at].address == node.address) else {
+                continue;
+            };
+            let mut instance = NodeView::clone(instance);
+            if let Expansion::Instance(state) = &mut instance.expansion {
+                state.of = at;
+            }
+            nodes.push(Arc::new(instance));
+        }
+    }
+
+    /// Removes instances that have left and whose last request has ended.
+    pub(in crate::view) fn remove_idle_former_instances(&mut self, now: Instant) {
+        for draft in &mut self.pools {
+            let configured = draft.pool.nodes.len();
+            let is_over = |node: &&Arc<NodeView>| {
+                let left_at = node.instance_state().and_then(|state| state.left_at);
+                let is_merged = node.instance_state().is_some_and(|state| state.is_merged);
+                is_merged || left_at.is_some_and(|at| at + LEAVING_MIN <= now) && node.live.in_flight() == 0
+            };
+            let over: Vec<_> = draft.nodes[configured..].iter().filter(is_over).cloned().collect();
+            if over.is_empty() {
+                continue;
+            }
+            for instance in &over {
+                if let Some(state) = instance.instance_state() {
+                    state.collected.collect_from(&instance.live);
+                }
+            }
+            draft.nodes.to_mut().retain(|node| over.iter().all(|over| over.key != node.key));
+            draft.has_other_nodes = true;
+            self.has_moved_nodes = true;
+        }
+    }
+}
+
+/// Gives the counters of the instance that has one of these addresses to its node, which is this instance alone from
+/// now on. `instances`: the positions of the instances.
+fn merge_instance_into_node(
+    nodes: &mut [Arc<NodeView>],
+    node_position: usize,
+    instances: &[usize],
+    addresses: &[SocketAddr],
+) {
+    let is_it = |at: &&usize| nodes[**at].addresses.iter().any(|address| addresses.contains(address));
+    let Some(&single) = instances.iter().find(is_it) else { return };
+    let live = Arc::clone(&nodes[single].live);
+    if let Expansion::Instance(state) = &mut Arc::make_mut(&mut nodes[single]).expansion {
+        state.collected.add_other_totals_to(&live);
+        state.is_merged = true;
+    }
+    let (key, reports) = (nodes[single].key, nodes[single].reports.clone());
+    let node = Arc::make_mut(&mut nodes[node_position]);
+    (node.address_key, node.address_reports) = (Some(key), reports);
+    replace_node_counters(nodes, node_position, live);
+}
+
+/// Replaces the counters of the node at `node_position`, to which those of its instances are added.
+fn replace_node_counters(nodes: &mut [Arc<NodeView>], node_position: usize, live: Arc<NodeActivity>) {
+    let states =
+        nodes.iter().filter_map(|node| Some((node, node.instance_state().filter(|state| state.of == node_position)?)));
+    for (instance, state) in states.filter(|(_, state)| !state.is_merged) {
+        state.collected.switch_to_counters(&live);
+        if Arc::ptr_eq(&instance.live, &nodes[node_position].live) {
+            state.collected.collect_from(&instance.live);
+        }
+    }
+    live.set_address_stale(nodes[node_position].live.is_address_stale());
+    Arc::make_mut(&mut nodes[node_position]).live = live;
+}
+
+/// Creates the node of the view for an instance. `was_single`: the node was this instance alone before, which keeps its
+/// state and its counters.
+fn new_instance(
+    node: &NodeView,
+    node_position: usize,
+    instance: &Instance,
+    was_single: bool,
+    pool: &Pool,
+    now: Instant,
+) -> NodeView {
+    let settings = instance.settings(&node.node);
+    let new = new_node(&settings, pool, now);
+    let state = InstanceState {
+        of: node_position,
+        rank: instance.rank,
+        collected: Arc::new(CollectedCounts::new(&node.live)),
+        left_at: None,
+        has_earlier_sessions: was_single,
+        is_merged: false,
+    };
+    let base = if was_single {
+        NodeView { reports: node.address_reports.clone(), ..node.clone() }
+    } else {
+        NodeView { is_from_start: node.is_from_start && node.addresses.is_empty(), ..new }
+    };
+    NodeView {
+        node: settings,
+        key: instance.key(&node.node.id, &node.node.address),
+        addresses: instance.addresses.clone(),
+        address_key: None,
+        address_reports: Vec::new(),
+        expansion: Expansion::Instance(state),
+        drain: node.drain,
+        ..base
+    }
+}
+
+/// Takes the addresses from an instance to which its host name no longer leads.
+fn mark_as_former_instance(instance: &mut Arc<NodeView>, now: Instant) {
+    if !instance.has_left() {
+        let instance = Arc::make_mut(instance);
+        instance.addresses.clear();
+        if let Expansion::Instance(state) = &mut instance.expansion {
+            state.left_at = Some(now);
+        }
+    }
+}
+
+/// Applies the settings, the state and the drain of each node to its instances. `configured`: the number of nodes in
+/// the catalog. Returns whether any instance is about to leave.
+pub(in crate::view) fn update_instances_from_nodes(
+    nodes: &mut [Arc<NodeView>],
+    configured: usize,
+    now: Instant,
+) -> bool {
+    let (nodes, instances) = nodes.split_at_mut(configured);
+    let mut is_any_leaving = false;
+    for instance in instances {
+        let Some(InstanceState { of, rank, .. }) = instance.instance_state().cloned() else { continue };
+        let node = &nodes[of];
+        if node.node.admin == AdminState::Disabled {
+            // The health checks do not resolve its name any more.
+            mark_as_former_instance(instance, now);
+            if node.is_group() {
+                Arc::make_mut(&mut nodes[of]).expansion = Expansion::Single;
+            }
+        }
+        let node = &nodes[of];
+        let found = Instance { addresses: instance.addresses.clone(), rank };
+        let settings = Node { address: instance.node.address.clone(), ..found.settings(&node.node) };
+        let (admin, run) = (node.state.admin, node.state.run);
+        if instance.node != settings
+            || (instance.state.admin, instance.state.run) != (admin, run)
+            || instance.drain != node.drain
+        {
+            let instance = Arc::make_mut(instance);
+            (instance.node, instance.drain) = (settings, node.drain);
+            (instance.state.admin, instance.state.run) = (admin, run);
+        }
+        is_any_leaving |= instance.has_left();
+    }
+    is_any_leaving
+}
+
+/// Summary of the instances of a node.
+#[derive(Default)]
+struct GroupSummary {
+    usable: usize,
+    /// Number of instances that are degraded or down.
+    impaired: usize,
+    weight: f64,
+    usable_since: Option<Instant>,
+}
+
+/// Derives the verdict on each node with several instances, and its weight, from those of the instances. It is degraded
+/// if only some of them are up.
+pub(in crate::view) fn update_nodes_from_instances(nodes: &mut [Arc<NodeView>], configured: usize) {
+    let (nodes, instances) = nodes.split_at_mut(configured);
+    let mut groups: HashMap<usize, GroupSummary> = HashMap::new();
+    for instance in instances.iter().filter(|instance| !instance.has_left()) {
+        let Some(state) = instance.instance_state() else { continue };
+        let group = groups.entry(state.of).or_default();
+        let verdict = instance.state.verdict;
+        group.usable += usize::from(matches!(verdict, Verdict::Up | Verdict::Degraded));
+        group.impaired += usize::from(matches!(verdict, Verdict::Degraded | Verdict::Down));
+        group.weight += instance.effective_weight;
+        group.usable_since = [group.usable_since, instance.usable_since].into_iter().flatten().min();
+    }
+    for (at, group) in groups {
+        let verdict = match group {
+            GroupSummary { usable: 0, impaired: 0, .. } => nodes[at].state.verdict,
+            GroupSummary { usable: 0, .. } => Verdict::Down,
+            GroupSummary { impaired: 0, .. } => Verdict::Up,
+            GroupSummary { .. } => Verdict::Degraded,
+        };
+        let node = &nodes[at];
+        let is_same = node.state.verdict == verdict
+            && node.usable_since == group.usable_since
+            && (node.effective_weight - group.weight).abs() <= f64::EPSILON
+            && node.replication.is_none();
+        if !is_same {
+            let node = Arc::make_mut(&mut nodes[at]);
+            (node.state.verdict, node.usable_since) = (verdict, group.usable_since);
+            // Roles belong to the instances.
+            (node.effective_weight, node.replication) = (group.weight, None);
+            node.was_judged |= verdict != Verdict::Unknown;
+        }
+    }
+}
