@@ -45,7 +45,7 @@ impl ViewCell {
     /// Workers use [`ViewCell::cache`], which does not add them up.
     pub fn load(&self) -> Arc<View> {
         let view = self.view.load_full();
-        view.collect_instance_counts();
+        view.pools().for_each(|pool| pool.instances.collect_counts());
         view
     }
 

@@ -2,9 +2,9 @@
 //! of it is pure, except for `writer.rs`, which publishes each [`View`] in the [`ViewCell`].
 //!
 //! `builder.rs` builds each view from the previous one and the events since then (`pending_changes.rs`), which
-//! `apply_observations.rs` and `apply_catalog.rs` apply first, and `assessment.rs` judges its nodes. `pick.rs` picks a
-//! node for a request: region by region in the order of preference, and then in any region, among the nodes that
-//! `tiers.rs` has prepared.
+//! `apply_observations.rs` and `apply_catalog.rs` apply first, and `pool_builder.rs` lets `assessment.rs` judge the
+//! nodes of each pool. `pick.rs` picks a node for a request: region by region in the order of preference, and then in
+//! any region, among the nodes that `tiers.rs` has prepared.
 //!
 //! `instances/` knows what gets the requests of a node: the node itself, or several machines behind its host name.
 //!
@@ -30,6 +30,7 @@ mod peer_load;
 mod peer_reports;
 mod pending_changes;
 mod pick;
+mod pool_builder;
 mod rebalance;
 mod region_strategy;
 mod regions;

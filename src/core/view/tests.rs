@@ -739,7 +739,8 @@ fn the_text_about_a_pool_without_usable_nodes_names_pools_that_take_over() {
     let text = |panic: PanicMode, spare: Health, status: u16| {
         let statuses = vec![StatusRange::new(status, status).unwrap()];
         let fallback = Some(Fallback { pool: "spare".parse().unwrap(), statuses });
-        let forward = Forward { to: ForwardTarget::Pool("web".parse().unwrap()), regions: None, fallback };
+        let forward =
+            Forward { to: ForwardTarget::Pool("web".parse().unwrap()), regions: None, fallback, passthrough: false };
         let then = Actions { end: Some(FinalAction::Forward(forward)), ..Actions::default() };
         let (name, when) = ("all".parse().unwrap(), Conditions::default());
         let routes = vec![Route { name, priority: 1, enabled: true, when, then }];

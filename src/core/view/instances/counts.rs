@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::sync::atomic::fence;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use super::Instances;
 use crate::balance::{NodeActivity, NodeCounts};
-use crate::view::snapshot::View;
 
 /// The counters of an instance that those of its node contain already.
 #[derive(Debug)]
@@ -72,27 +72,27 @@ impl CollectedCounts {
     }
 }
 
-impl View {
+impl Instances {
     /// Brings the counters of nodes whose host name stands for several instances up to date. Requests are counted only
     /// at the instance that gets them, so that they cost no more than at any other node.
-    pub(in crate::view) fn collect_instance_counts(&self) {
-        for pool in self.pools.iter().filter(|pool| !pool.instances.behind_names().is_empty()) {
-            for instance in pool.instances.behind_names() {
-                if let Some(state) = instance.instance_state() {
-                    state.collected.collect_from(&instance.live);
-                }
+    pub(in crate::view) fn collect_counts(&self) {
+        if self.behind_names().is_empty() {
+            return;
+        }
+        for instance in self.behind_names() {
+            if let Some(state) = instance.instance_state() {
+                state.collected.collect_from(&instance.live);
             }
-            for node in pool.nodes.iter().filter(|node| node.is_group()) {
-                let in_service = || pool.instances.behind(node);
-                let is_avoided =
-                    in_service().next().is_some() && in_service().all(|instance| instance.live.is_avoided());
-                node.live.set_excluded(is_avoided);
-                // It may be from the time when the node was a single instance. Checks clear it only at the instances.
-                node.live.clear_suspicion();
-                let times: Vec<_> = in_service().filter_map(|instance| instance.live.response_time()).collect();
-                if let Ok(count @ 1..) = u32::try_from(times.len()) {
-                    node.live.note_response_time(times.iter().sum::<std::time::Duration>() / count);
-                }
+        }
+        for node in self.with_nodes.iter().filter(|node| node.is_group()) {
+            let in_service = || self.behind(node);
+            let is_avoided = in_service().next().is_some() && in_service().all(|instance| instance.live.is_avoided());
+            node.live.set_excluded(is_avoided);
+            // It may be from the time when the node was a single instance. Checks clear it only at the instances.
+            node.live.clear_suspicion();
+            let times: Vec<_> = in_service().filter_map(|instance| instance.live.response_time()).collect();
+            if let Ok(count @ 1..) = u32::try_from(times.len()) {
+                node.live.note_response_time(times.iter().sum::<std::time::Duration>() / count);
             }
         }
     }

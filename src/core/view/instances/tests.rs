@@ -63,7 +63,7 @@ fn after(view: &View, events: impl IntoIterator<Item = Event>, now: Instant) -> 
     let mut changes = ViewChanges::default();
     events.into_iter().for_each(|event| changes.add(view, event));
     let view = view.with_changes(changes, now);
-    view.collect_instance_counts();
+    view.pools().for_each(|pool| pool.instances.collect_counts());
     view
 }
 
