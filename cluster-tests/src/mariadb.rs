@@ -24,6 +24,11 @@ pub struct MariaDb {
 impl MariaDb {
     /// Starts a server. If MariaDB is not installed, reports it and returns `None`.
     pub fn start() -> Option<Self> {
+        Self::start_with(&[])
+    }
+
+    /// Starts a server with these further arguments.
+    pub fn start_with(arguments: &[&str]) -> Option<Self> {
         let (server, client) = (need::program("mariadbd")?, need::program("mariadb")?);
         let folder = tempfile::tempdir().expect("can create a temporary folder");
         let mut own = vec!["--no-defaults".to_owned(), format!("--datadir={}", folder.path().join("data").display())];
@@ -37,6 +42,7 @@ impl MariaDb {
         let address = ports::free();
         let mut process = Spawn::new("mariadb", &server, Signal::TERM)
             .args(&own)
+            .args(arguments)
             .arg(format!("--socket={}", folder.path().join("socket").display()))
             .args([format!("--bind-address={}", address.ip()), format!("--port={}", address.port())])
             .start(folder);
@@ -57,9 +63,15 @@ impl MariaDb {
     /// Runs statements as `root`, and returns the output, with tabs between columns.
     #[track_caller]
     pub fn query(&self, statements: &str) -> String {
+        self.query_at(self.address, statements)
+    }
+
+    /// Runs statements like [`Self::query`], over a proxy at this address.
+    #[track_caller]
+    pub fn query_at(&self, address: SocketAddr, statements: &str) -> String {
         let mut client = Command::new(&self.client);
         client.args(["--no-defaults", "--protocol=tcp", "--user=root", "--skip-column-names", "--batch"]);
-        client.args([format!("--host={}", self.address.ip()), format!("--port={}", self.address.port())]);
+        client.args([format!("--host={}", address.ip()), format!("--port={}", address.port())]);
         let output = client.arg("--execute").arg(statements).output().expect("mariadb runs");
         assert!(output.status.success(), "{statements}: {}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8_lossy(&output.stdout).trim_end().to_owned()

@@ -173,6 +173,19 @@ impl Peer {
         self.try_send("/health").is_ok_and(|response| response.status == 503)
     }
 
+    /// Returns a failure counter of all listeners together.
+    #[track_caller]
+    pub fn failures(&self, kind: &str) -> u64 {
+        self.json("/api/health/detailed")["counts"][kind].as_u64().unwrap_or_else(|| panic!("no count {kind}"))
+    }
+
+    /// Runs `evenkeel explain` with these arguments at this peer, and returns its output and its errors.
+    pub fn explain(&self, arguments: &str) -> String {
+        let line = format!("explain {arguments} --api {}", self.api);
+        let output = evenkeel(&line.split(' ').collect::<Vec<_>>(), &[]);
+        output.out + &output.err
+    }
+
     /// Sends `GET path` to the API and returns the JSON response.
     #[track_caller]
     pub fn json(&self, path: &str) -> Value {

@@ -1,6 +1,7 @@
 //! `GET /api/v1/explain`: how a request would be routed, and why.
 
 use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State;
@@ -13,7 +14,9 @@ use serde_json::{Value, json};
 use super::error::ApiError;
 use super::list::QueryParams;
 use crate::balance::score::HealthRating;
-use crate::model::{ListenerName, ListenerRole, NodeId, PeerId, PoolName, RegionName, Scheme};
+use crate::model::{
+    ListenerName, ListenerRole, NodeId, PeerId, PoolName, ProxyVersion, RegionName, Scheme, parse_server_name,
+};
 use crate::peer::Handles;
 use crate::proxy::explain::{ExplainError, ExplainRequest, ExplainedAction, Explanation, NoRetryReason};
 use crate::proxy::request_limits::{LimitUsage, RouteLimitStatus};
@@ -23,10 +26,12 @@ use crate::view::{NodeRank, RankReason, RankedNode, UnavailableError};
 /// Maximum number of headers of the request to explain.
 const FIELDS_MAX: usize = 64;
 
-/// `GET /api/v1/explain?url=&method=&from=&header=Name:Value&listener=`: explains how a request would be routed.
+/// `GET /api/v1/explain?url=&method=&from=&header=Name:Value&listener=&server_name=&proxy=`: explains how a request
+/// would be routed.
 pub(super) async fn explain(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
-    let params =
-        QueryParams::from_uri_with_repeated(&uri, &["url", "method", "from", "header", "listener"], &["header"])?;
+    let names = ["url", "method", "from", "header", "listener", "server_name", "proxy"];
+    let params = QueryParams::from_uri_with_repeated(&uri, &names, &["header"])?;
+    let (proxy, server_name) = (params.parse_client_ip("proxy")?, requested_server_name(&params)?);
     let from = params.parse_client_ip("from")?.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
     let listener: Option<ListenerName> = match params.get("listener") {
         None => None,
@@ -39,7 +44,7 @@ pub(super) async fn explain(State(handles): State<Handles>, uri: Uri) -> Result<
     };
     let head = match params.get("url") {
         Some(url) => Some(build_request_head(url, params.get("method").unwrap_or("GET"), &params.get_all("header"))?),
-        None if listener.is_some() => None,
+        None if listener.is_some() || server_name.is_some() => None,
         None => {
             return Err(ApiError::bad_query(
                 "Query parameter \"url\" is missing",
@@ -48,7 +53,8 @@ pub(super) async fn explain(State(handles): State<Handles>, uri: Uri) -> Result<
         }
     };
     let scheme = params.get("url").map(url_scheme);
-    let answer = handles.explainer.explain(&ExplainRequest { listener, scheme, head, from }, &mut Rng::new());
+    let question = ExplainRequest { listener, scheme, head, from, proxy, server_name };
+    let answer = handles.explainer.explain(&question, &mut Rng::new());
     let answer = answer.map_err(|why| match &why {
         ExplainError::NoListener(name) => ApiError::unknown(
             "listener",
@@ -61,6 +67,12 @@ pub(super) async fn explain(State(handles): State<Handles>, uri: Uri) -> Result<
             why.to_string(),
             "For an HTTP listener, add the URL of the request. For a TCP listener, leave the URL out.",
         ),
+        ExplainError::NoProxyProtocol(_) => ApiError::rejected(
+            StatusCode::BAD_REQUEST,
+            "other_protocol",
+            why.to_string(),
+            "Leave the proxy out, or set proxy_protocol = true in the listener.",
+        ),
         ExplainError::NoneTakes(_) => ApiError::rejected(
             StatusCode::NOT_FOUND,
             "no_listener",
@@ -69,6 +81,16 @@ pub(super) async fn explain(State(handles): State<Handles>, uri: Uri) -> Result<
         ),
     })?;
     Ok(Json(ExplainResponse::from_explanation(&answer, &handles.id)).into_response())
+}
+
+/// Returns the name that the client requests in its TLS handshake: the given one, or else the host of an HTTPS URL.
+fn requested_server_name(params: &QueryParams) -> Result<Option<Arc<str>>, ApiError> {
+    let Some(name) = params.get("server_name") else {
+        let url = params.get("url").filter(|url| url_scheme(url).is_secure());
+        return Ok(url.and_then(|url| parse_server_name(encode_url(url).parse::<Uri>().ok()?.host()?.as_bytes())));
+    };
+    let error = || ApiError::bad_query(format!("Invalid server name {name:?}"), "Use a name such as mail.example.com.");
+    parse_server_name(name.as_bytes()).map(Some).ok_or_else(error)
 }
 
 /// Returns the URL as a client would send it: an empty path becomes `/`, and other characters than printable ASCII are
@@ -144,6 +166,8 @@ pub(super) struct ExplainResponse<'a> {
     /// Result of routing the request. If a limit rejects the request, `action` is `refuse` with the `status` of the
     /// limit, or `reset` if it is not HTTP, and `node` is `null`. The other fields show where it would go otherwise.
     end: Value,
+    /// The version of the PROXY header that the node gets, `v1` or `v2`; `null` if it gets none.
+    proxy_protocol: Option<&'static str>,
     /// The nodes of the pool; empty if the request is not forwarded to a node.
     candidates: Vec<CandidateResponse<'a>>,
 }
@@ -206,6 +230,7 @@ impl<'a> ExplainResponse<'a> {
             ended_by: limited_by.or_else(|| answer.ending_route()).map(crate::model::RouteName::as_str),
             limits: answer.limits.iter().map(limit_json).collect(),
             end,
+            proxy_protocol: pool.and_then(|pool| pool.pool.proxy_protocol).map(ProxyVersion::name),
             candidates: chances.into_iter().map(|chance| CandidateResponse::from_candidate(chance, picked)).collect(),
         }
     }
@@ -246,32 +271,37 @@ fn result_json(end: &ExplainedAction) -> Value {
         ExplainedAction::Health => json!({"action": "health"}),
         ExplainedAction::Refuse(status) => json!({"action": "refuse", "status": status}),
         ExplainedAction::Reset => json!({"action": "reset"}),
+        ExplainedAction::Close(error) => json!({"action": "close", "reason": error.to_string()}),
+        ExplainedAction::Decrypt => json!({"action": "decrypt"}),
         ExplainedAction::File(folder) => json!({"action": "file", "folder": folder}),
-        ExplainedAction::Forward { pool, role, target, pick, regions, home, fallback, retry } => json!({
-            "action": "forward",
-            "pool": pool,
-            "role": role.map(ListenerRole::name),
-            "target": target,
-            "node": pick.as_ref().ok(),
-            "none_because": pick.as_ref().err().map(|none| match none {
-                UnavailableError::NoNode => "no_node",
-                UnavailableError::Full => "full",
-                UnavailableError::OverCapacity => "over_capacity",
-                UnavailableError::NoPrimary => "no_primary",
-            }),
-            "regions": regions,
-            "home": home,
-            "fallback": fallback,
-            "retry_node": retry.as_ref().and_then(|retry| retry.as_ref().ok()),
-            "no_retry_because": retry.as_ref().and_then(|retry| retry.as_ref().err()).map(|reason| match reason {
-                NoRetryReason::Disabled => "disabled",
-                NoRetryReason::NoRetries => "no_retries",
-                NoRetryReason::Method => "method",
-                NoRetryReason::Body => "body",
-                NoRetryReason::Full => "full",
-                NoRetryReason::NoOtherNode => "no_other_node",
-            }),
-        }),
+        ExplainedAction::Forward { pool, role, is_passthrough, target, pick, regions, home, fallback, retry } => {
+            json!({
+                "action": "forward",
+                "pool": pool,
+                "role": role.map(ListenerRole::name),
+                "passthrough": is_passthrough,
+                "target": target,
+                "node": pick.as_ref().ok(),
+                "none_because": pick.as_ref().err().map(|none| match none {
+                    UnavailableError::NoNode => "no_node",
+                    UnavailableError::Full => "full",
+                    UnavailableError::OverCapacity => "over_capacity",
+                    UnavailableError::NoPrimary => "no_primary",
+                }),
+                "regions": regions,
+                "home": home,
+                "fallback": fallback,
+                "retry_node": retry.as_ref().and_then(|retry| retry.as_ref().ok()),
+                "no_retry_because": retry.as_ref().and_then(|retry| retry.as_ref().err()).map(|reason| match reason {
+                    NoRetryReason::Disabled => "disabled",
+                    NoRetryReason::NoRetries => "no_retries",
+                    NoRetryReason::Method => "method",
+                    NoRetryReason::Body => "body",
+                    NoRetryReason::Full => "full",
+                    NoRetryReason::NoOtherNode => "no_other_node",
+                }),
+            })
+        }
     }
 }
 
@@ -338,6 +368,7 @@ mod tests {
             end: ExplainedAction::Forward {
                 pool: "web".parse().unwrap(),
                 role: None,
+                is_passthrough: false,
                 target: target.map(str::to_owned),
                 pick: Ok("web-1".parse().unwrap()),
                 regions: Vec::new(),
@@ -355,6 +386,7 @@ mod tests {
         let expected = json!({
             "action": "forward", "pool": "web", "role": null, "target": "/", "node": "web-1", "none_because": null,
             "regions": [], "home": null, "fallback": null, "retry_node": "web-2", "no_retry_because": null,
+            "passthrough": false,
         });
         assert_eq!((&forwarded["end"], &forwarded["ended_by"]), (&expected, &Value::Null));
         assert_eq!(forwarded["candidates"][0]["picked"], true);

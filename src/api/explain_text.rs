@@ -14,6 +14,11 @@ pub(crate) fn describe_explanation(explanation: &Value) -> Vec<String> {
         format_value(&explanation["client"]),
         format_value(&explanation["client_region"]),
     )];
+    // Such a connection ends, or is only decrypted, before any route applies.
+    if matches!(explanation["end"]["action"].as_str(), Some("close" | "decrypt")) {
+        lines.push(describe_result(explanation));
+        return lines;
+    }
     let routes = as_rows(&explanation["routes"]);
     let names: Vec<String> = routes.iter().map(|route| format_value(&route["name"])).collect();
     lines.push(if names.is_empty() {
@@ -25,6 +30,8 @@ pub(crate) fn describe_explanation(explanation: &Value) -> Vec<String> {
     if !is_rejected_by_limit(explanation) {
         lines.extend(routes.iter().flat_map(describe_other_pools));
         lines.extend(describe_retry(&explanation["end"]));
+        let version = explanation["proxy_protocol"].as_str();
+        lines.extend(version.map(|version| format!("The node gets a PROXY header ({version}) that names the client")));
     }
     lines.push(describe_result(explanation));
     lines
@@ -114,6 +121,8 @@ fn describe_result(explanation: &Value) -> String {
         "health" => "The listener responds with the health of the peer (`health_path`)".to_owned(),
         "refuse" => format!("{by} rejects the request with {status}"),
         "reset" => format!("{by} resets the connection"),
+        "close" => format!("The listener closes the connection: {}", format_value(&end["reason"])),
+        "decrypt" => "The listener decrypts the connection; explain a URL to see where its requests go".to_owned(),
         "file" => format!("{by} serves a file from folder {}", end["folder"].as_str().unwrap_or_default()),
         _ => {
             let regions: Vec<String> = as_rows(&end["regions"]).iter().map(format_value).collect();
@@ -137,7 +146,8 @@ fn describe_result(explanation: &Value) -> String {
                 (None, _) => "no node is available (503 for HTTP clients)".to_owned(),
             };
             let role = end["role"].as_str().map_or(String::new(), |role| format!(" (role {role})"));
-            format!("{by} forwards to pool {}{role}{searched}: {node}{fallback}", format_value(&end["pool"]))
+            let how = if end["passthrough"] == true { " without decrypting" } else { "" };
+            format!("{by} forwards to pool {}{role}{how}{searched}: {node}{fallback}", format_value(&end["pool"]))
         }
     }
 }

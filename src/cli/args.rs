@@ -295,9 +295,10 @@ mod tests {
 
     #[test]
     fn a_missing_argument_is_reported_with_its_alternatives() {
-        for (command, alternatives) in
-            [("speed-test run", "<NODE|--all|--peers>"), ("explain", "<URL|--listener <NAME>|--dns <NAME>>")]
-        {
+        for (command, alternatives) in [
+            ("speed-test run", "<NODE|--all|--peers>"),
+            ("explain", "<URL|--listener <NAME>|--server-name <NAME>|--dns <NAME>>"),
+        ] {
             let line = format!("evenkeel {command}");
             let error = parse(line.split(' ').map(OsString::from).collect()).unwrap_err().to_string();
             assert!(error.contains(&format!("not provided:\n  {alternatives}\n")), "{error}");

@@ -14,7 +14,9 @@ use crate::api::explain_text::{describe_explanation, describe_issue, is_rejected
 /// The request, connection or DNS query to explain
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXPLAIN_HELP)]
-#[command(group = ArgGroup::new("subject").args(["url", "listener", "dns"]).required(true).multiple(true))]
+#[command(
+    group = ArgGroup::new("subject").args(["url", "listener", "server_name", "dns"]).required(true).multiple(true)
+)]
 pub(super) struct ExplainArgs {
     #[command(flatten)]
     request: RequestArgs,
@@ -34,8 +36,14 @@ pub(super) struct ExplainArgs {
     /// listener
     #[arg(long, value_name = "NAME")]
     listener: Option<String>,
+    /// Name that the client requests in its TLS handshake (SNI); default: the host of an HTTPS URL
+    #[arg(long, value_name = "NAME")]
+    server_name: Option<String>,
+    /// Address of a proxy that opens the connection, and names the client in a PROXY header
+    #[arg(long, value_name = "ADDRESS")]
+    proxy: Option<String>,
     /// Name in a DNS query, instead of a URL
-    #[arg(long, value_name = "NAME", conflicts_with_all = ["url", "listener"])]
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["url", "listener", "server_name", "proxy"])]
     dns: Option<String>,
     /// Record type of the DNS query, A or AAAA; default: A
     #[arg(long = "type", value_name = "TYPE", requires = "dns")]
@@ -50,6 +58,7 @@ Examples:
   evenkeel explain http://shop.example/cart --from 203.0.113.7
   evenkeel explain http://shop.example/ --header 'Cookie: beta=1' --method POST
   evenkeel explain --listener mqtt --from 203.0.113.7
+  evenkeel explain --server-name mail.example.com --from 203.0.113.7 --proxy 10.0.0.5
   evenkeel explain --dns www.example.com --from 203.0.113.7";
 
 /// Runs `evenkeel explain`.
@@ -57,7 +66,14 @@ pub(super) fn explain(args: &ExplainArgs, color: bool) -> Result<(), CliError> {
     if let Some(name) = &args.dns {
         return explain_dns(&args.request, name, args.from.as_deref(), args.record_type.as_deref(), color);
     }
-    let parameters = [("url", &args.url), ("method", &args.method), ("from", &args.from), ("listener", &args.listener)];
+    let parameters = [
+        ("url", &args.url),
+        ("method", &args.method),
+        ("from", &args.from),
+        ("listener", &args.listener),
+        ("server_name", &args.server_name),
+        ("proxy", &args.proxy),
+    ];
     let parameters = parameters.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
     let query: Vec<String> = parameters
         .chain(args.header.iter().map(|header| ("header", header)))

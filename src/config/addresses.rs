@@ -8,7 +8,7 @@ use super::sources::MachineDefaults;
 use super::traffic::TrafficSections;
 use crate::api;
 use crate::api::ListenAddress;
-use crate::model::{Host, NodeAddress};
+use crate::model::{Host, NodeAddress, Pool, Route};
 use crate::proxy::ListenerSettings;
 use crate::settings::DocumentReader;
 use crate::sys::receives_at;
@@ -77,7 +77,9 @@ pub(super) fn warn_of_missing(reader: &mut DocumentReader, settings: &Settings, 
 fn report_request_loops(reader: &mut DocumentReader, traffic: &TrafficSections) {
     for (pool, node) in traffic.catalog.pools.iter().flat_map(|pool| pool.nodes.iter().map(move |node| (pool, node))) {
         let targets = connect_addresses(&node.address);
-        let leads_back = |listener: &&ListenerSettings| targets.iter().any(|to| receives(listener.address, *to));
+        let leads_back = |listener: &&ListenerSettings| {
+            targets.iter().any(|to| receives(listener.address, *to)) && !is_next_listener(traffic, pool, listener)
+        };
         if let Some(ListenerSettings { name, .. }) = traffic.listeners.iter().find(leads_back) {
             reader.error(
                 &format!("pool \"{}\" node \"{}\" address", pool.name, node.id),
@@ -86,6 +88,19 @@ fn report_request_loops(reader: &mut DocumentReader, traffic: &TrafficSections) 
             );
         }
     }
+}
+
+/// Returns true if a pool hands connections to another listener on purpose: both use the PROXY protocol, and nothing
+/// leads from that listener to the pool again. A `tcp` listener shares its port with HTTPS in this way.
+fn is_next_listener(traffic: &TrafficSections, pool: &Pool, listener: &ListenerSettings) -> bool {
+    let leads_to_pool = |route: &Route| {
+        let named = &route.when.listeners;
+        (named.is_empty() || named.contains(&listener.name)) && route.then.pools().any(|name| *name == pool.name)
+    };
+    pool.proxy_protocol.is_some()
+        && listener.proxy_protocol
+        && listener.pool != pool.name
+        && !traffic.catalog.routes.iter().any(leads_to_pool)
 }
 
 /// Returns the reason why sockets cannot listen on both `this` and `other`; `None` if they can. `owner` names the user

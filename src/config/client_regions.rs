@@ -20,7 +20,7 @@ pub(super) fn find_problems(peer: &Settings) -> Vec<MissingPart> {
         if http.region_header.is_none() {
             continue;
         }
-        if http.trusted_proxies.is_empty() {
+        if listener.trusted_proxies.is_empty() {
             let message = "it has no effect, because only trusted proxies may send it; write trusted_proxies = \
                            [\"10.0.0.0/8\"], with the addresses of your proxies";
             found.push(MissingPart::new("listener", listener.name.as_str(), "region_header", message));

@@ -104,14 +104,7 @@ fn find_http_actions_for_tcp(peer: &Settings, route: &Route) -> Vec<MissingPart>
                    intended";
     let without_effect = "it has no effect: it applies to HTTP requests, but tcp listeners have only connections; \
                           remove it";
-    let others = [
-        ("then.request_headers", !then.request_fields.is_empty()),
-        ("then.answer_headers", !then.answer_fields.is_empty()),
-        ("then.rewrite", then.rewrite.is_some()),
-        ("then.check", then.check.is_some()),
-        ("then.mirror", then.mirror.is_some()),
-    ];
-    let others = others.into_iter().filter(|(_, is_set)| *is_set).map(|(key, _)| (key, without_effect));
+    let others = then.http_keys().map(|key| (key, without_effect));
     let found = response.map(|key| (key, closing)).into_iter().chain(others);
     found.map(|(key, message)| MissingPart::new("route", route.name.as_str(), key, message)).collect()
 }

@@ -85,7 +85,8 @@ fn find_targets(traffic: &TrafficSections) -> Vec<(&ListenerSettings, &Pool, Str
             found.push((listener, *pool, format!("listener \"{}\" pool", listener.name)));
         }
     }
-    for route in traffic.catalog.routes.iter().filter(|route| route.enabled) {
+    // With passthrough, the client and the node agree on a protocol.
+    for route in traffic.catalog.routes.iter().filter(|route| route.enabled && !route.then.is_passthrough()) {
         let named = &route.when.listeners;
         let applies = |listener: &&ListenerSettings| match listener.protocol {
             Protocol::Http(_) => named.is_empty() || named.contains(&listener.name),

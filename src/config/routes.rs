@@ -70,6 +70,9 @@ fn no_requests_reason(route: &Route, listeners: &[ListenerSettings]) -> Option<&
     let meant = listeners_of_route(route, listeners)?;
     let has_scheme = |scheme: Scheme| meant.iter().any(|listener| listener.may_have_scheme(scheme));
     let is_relay = |listener: &&ListenerSettings| matches!(listener.protocol, Protocol::Tcp(_));
+    let has_server_names = |listener: &&ListenerSettings| {
+        if is_relay(listener) { !when.listeners.is_empty() } else { listener.tls.is_some() || listener.proxy_protocol }
+    };
     match when.scheme {
         Some(Scheme::Https) if !has_scheme(Scheme::Https) => Some(
             "it has scheme = \"https\", but none of its listeners has TLS; add [listener.tls], or `trusted_proxies` if \
@@ -80,10 +83,14 @@ fn no_requests_reason(route: &Route, listeners: &[ListenerSettings]) -> Option<&
         }
         _ if !when.listeners.is_empty() && when.needs_http() && meant.iter().all(is_relay) => Some(
             "it needs HTTP requests, but a tcp listener has only connections; for these, use only `client`, `region`, \
-             `scheme`, `time` and `share`",
+             `scheme`, `server_name`, `time` and `share`",
         ),
         _ if when.listeners.is_empty() && meant.iter().all(is_relay) => Some(
             "it names no listener, so it is only for HTTP requests, but all listeners have protocol = \"tcp\"; add \
+             `listener`",
+        ),
+        _ if !when.server_names.is_empty() && !meant.iter().any(has_server_names) => Some(
+            "it needs a server name, but none of its listeners has TLS; add [listener.tls], or name a tcp listener in \
              `listener`",
         ),
         _ => None,

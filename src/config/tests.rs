@@ -158,7 +158,7 @@ health = { send = "PING\r\n", expect = "PONG" }
         (7, 9, 600)
     );
     let Protocol::Http(http) = &proxy.listeners[0].protocol else { panic!("http") };
-    assert_eq!(http.trusted_proxies.len(), 2);
+    assert_eq!(proxy.listeners[0].trusted_proxies.len(), 2);
     assert!(!http.via);
     assert_eq!(
         (http.head_timeout.as_secs(), http.keep_alive_timeout.as_secs(), http.stream_idle_timeout.as_secs()),

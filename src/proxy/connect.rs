@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, Connection};
+use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 
 use super::attempts::Attempts;
@@ -20,7 +21,7 @@ use super::listen::{self, OpenListener};
 use super::listener_counters::increment;
 use super::stream::Stream;
 use super::tls_stream::{ScratchBuffer, TlsStream};
-use super::upstream_pool::NodeConnection;
+use super::upstream_pool::{ConnectionSetup, NodeConnection};
 use super::worker::Worker;
 use crate::model::{CheckKind, Host, ListenerRole, Node, Pool, Transport};
 use crate::probe::ProbeError;
@@ -125,7 +126,7 @@ fn relayed_protocol(pool: &Pool, node: &Node) -> InnerProtocol {
 }
 
 /// The properties of a request that decide which connection it can use.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(crate) struct ConnectionNeeds {
     pub(crate) is_http2: bool,
     pub(crate) head_bytes: usize,
@@ -133,6 +134,8 @@ pub(crate) struct ConnectionNeeds {
     pub(crate) is_replayable: bool,
     /// True if the request has lost a connection already, so it gets no idle one. A shared one counts as new.
     pub(crate) fresh_only: bool,
+    /// The PROXY header that names the client, if the node expects one.
+    pub(crate) proxy_header: Option<Box<[u8]>>,
 }
 
 /// Returns a connection or an HTTP/2 stream for a request to a node, and how long the connection was idle before;
@@ -140,17 +143,20 @@ pub(crate) struct ConnectionNeeds {
 pub(crate) async fn reuse_or_connect(
     worker: &Rc<Worker>,
     picked: &PickedNode,
-    ConnectionNeeds { is_http2, head_bytes, is_replayable, fresh_only }: ConnectionNeeds,
+    ConnectionNeeds { is_http2, head_bytes, is_replayable, fresh_only, proxy_header }: ConnectionNeeds,
     alternatives: Option<(&PickRequest<'_>, &Attempts)>,
 ) -> Result<(NodeConnection, Option<Duration>), ConnectError> {
     let (node, settings) = (picked.node(), &worker.shared.settings.idle);
     let protocol = if is_http2 { InnerProtocol::Http2 } else { InnerProtocol::Http };
     let tls = UpstreamTls::for_picked_node(worker, picked, protocol)?;
     let config = tls.as_ref().map(|tls| &tls.config);
-    let may_share = head_bytes <= SHARED_HEAD_BYTES_MAX;
+    let header = proxy_header.as_deref();
+    let may_share = head_bytes <= SHARED_HEAD_BYTES_MAX && header.is_none();
     let reused = match (is_http2, fresh_only) {
         (true, _) if may_share => worker.idle.borrow_mut().open_stream(node, config, sys::now(), settings),
-        (false, false) => worker.idle.borrow_mut().take_reusable(node, config, sys::now(), is_replayable, settings),
+        (false, false) => {
+            worker.idle.borrow_mut().take_reusable(node, (config, header), sys::now(), is_replayable, settings)
+        }
         _ => None,
     };
     if let Some((connection, idle_time)) = reused {
@@ -160,11 +166,12 @@ pub(crate) async fn reuse_or_connect(
     let connecting = Box::pin(async {
         let within = picked.pool().pool.connect_timeout;
         if is_http2 {
-            let opened = timeout(within, open_http2_connection(worker, node, within, tls.as_ref(), may_share)).await;
+            let opened =
+                timeout(within, open_http2_connection(worker, node, within, (tls.as_ref(), header), may_share)).await;
             return opened.unwrap_or(Err(ConnectError::Timeout(within)));
         }
         increment(&node.live.counts.connections);
-        connect(node, within, tls.as_ref(), &worker.scratch).await
+        connect(node, within, (tls.as_ref(), header), &worker.scratch).await
     });
     let connection = match alternatives {
         Some(alternatives) => {
@@ -181,7 +188,7 @@ async fn open_http2_connection(
     worker: &Rc<Worker>,
     node: &NodeView,
     connect_timeout: Duration,
-    tls: Option<&UpstreamTls>,
+    (tls, proxy_header): (Option<&UpstreamTls>, Option<&[u8]>),
     may_share: bool,
 ) -> Result<NodeConnection, ConnectError> {
     let mut waits = 0;
@@ -198,9 +205,9 @@ async fn open_http2_connection(
         }
     };
     increment(&node.live.counts.connections);
-    let NodeConnection { stream, address, opened, tls } = connect(node, connect_timeout, tls, &worker.scratch).await?;
+    let NodeConnection { stream, setup } = connect(node, connect_timeout, (tls, proxy_header), &worker.scratch).await?;
     let stream = SharedConnection::handshake(worker, stream).await.map_err(ConnectError::Http2)?;
-    let connection = NodeConnection { stream, address, opened, tls };
+    let connection = NodeConnection { stream, setup };
     let stream = connection.open_stream().ok_or_else(|| io::Error::other("the node permits no HTTP/2 stream"));
     let stream = stream.map_err(ConnectError::Http2)?;
     if may_share {
@@ -241,11 +248,12 @@ pub(crate) async fn connect_or_fail_early(
     connecting.await
 }
 
-/// Opens a connection to the first address of `node` that accepts one.
+/// Opens a connection to the first address of `node` that accepts one. It begins with the PROXY header, if there is
+/// one, and then with TLS.
 pub(crate) async fn connect(
     node: &NodeView,
     connect_timeout: Duration,
-    tls: Option<&UpstreamTls>,
+    (tls, proxy_header): (Option<&UpstreamTls>, Option<&[u8]>),
     scratch: &ScratchBuffer,
 ) -> Result<NodeConnection, ConnectError> {
     let mut last = ConnectError::NoAddress;
@@ -255,12 +263,14 @@ pub(crate) async fn connect(
         let remaining = u32::try_from(node.addresses.len() - index - 1).unwrap_or(u32::MAX);
         let share = time_left / (remaining + 1);
         let began = sys::now();
-        match timeout(share, connect_to_address(&node.node.address.host, address, tls, scratch)).await {
+        match timeout(share, connect_to_address(&node.node.address.host, address, (tls, proxy_header), scratch)).await {
             // The address may have passed to another container since the attempt began.
             Ok(Ok(_)) if node.live.is_address_stale() => return Err(ConnectError::NoAddress),
             Ok(Ok(stream)) => {
                 let tls = tls.map(|tls| Arc::clone(&tls.config));
-                return Ok(NodeConnection { stream, address, opened: sys::now(), tls });
+                let setup =
+                    ConnectionSetup { address, opened: sys::now(), tls, proxy_header: proxy_header.map(Box::from) };
+                return Ok(NodeConnection { stream, setup });
             }
             Ok(Err(error)) => last = error,
             Err(_) => last = ConnectError::Timeout(connect_timeout),
@@ -273,10 +283,10 @@ pub(crate) async fn connect(
 async fn connect_to_address(
     host: &Host,
     address: SocketAddr,
-    tls: Option<&UpstreamTls>,
+    (tls, proxy_header): (Option<&UpstreamTls>, Option<&[u8]>),
     scratch: &ScratchBuffer,
 ) -> Result<Stream, ConnectError> {
-    let stream = sys::connect_to_node(host, address).await.map_err(|error| {
+    let mut stream = sys::connect_to_node(host, address).await.map_err(|error| {
         if ProbeError::from_connect(&error, address).is_own() {
             ConnectError::Own(error)
         } else {
@@ -286,6 +296,9 @@ async fn connect_to_address(
     listen::enable_keep_alive(&stream);
     // Sends heads and small bodies immediately. Best effort, because a failure only costs time.
     let _ = stream.set_nodelay(true);
+    if let Some(header) = proxy_header {
+        stream.write_all(header).await.map_err(ConnectError::Failed)?;
+    }
     let Some(UpstreamTls { config, name }) = tls else { return Ok(Stream::Plain(stream)) };
     let failed = |error| ConnectError::Tls(ClientHandshakeError::new(error, name.clone()));
     let session = ClientConnection::new(Arc::clone(config), name.clone());
@@ -373,7 +386,7 @@ mod tests {
             let reserved = reserve_port(ip);
             // Many containers have no IPv6. Then there is no port to reserve, and no local address for a connection.
             let address = reserved.as_ref().map_or(SocketAddr::new(ip, 1), |(_, address)| *address);
-            let connected = connect_to_address(&Host::Ip(ip), address, None, &ScratchBuffer::default()).await;
+            let connected = connect_to_address(&Host::Ip(ip), address, (None, None), &ScratchBuffer::default()).await;
             assert!(matches!(connected, Err(ConnectError::Failed(_))), "{address}: {connected:?}");
         }
     }

@@ -15,10 +15,12 @@ use super::listen::{Listeners, OpenListener};
 use super::request_limits::RouteLimitStatus;
 use super::settings::Protocol;
 use super::sticky::CookieKeysCell;
-use super::tcp::routing::client_region;
+use super::tcp::routing::{client_region, find_passthrough};
 use super::upstream_target::UpstreamTarget;
 use crate::geo::GeoCell;
-use crate::model::{FolderName, ListenerName, ListenerRole, NodeId, PoolName, RegionName, RouteName, Scheme};
+use crate::model::{
+    FolderName, ListenerName, ListenerRole, NodeId, PoolName, ProxyHeaderError, RegionName, RouteName, Scheme,
+};
 use crate::rate_limit::Limiter;
 use crate::route::RouteEntry;
 use crate::sys::Rng;
@@ -37,8 +39,12 @@ pub struct ExplainRequest {
     /// The request head: request line, `Host` and other fields, each ended by CR LF, and an empty line. `None`: a
     /// connection that is not HTTP.
     pub head: Option<Vec<u8>>,
-    /// The address of the sender.
+    /// The address of the sender, or of the client that `proxy` names.
     pub from: IpAddr,
+    /// The proxy that opens the connection with a PROXY header.
+    pub proxy: Option<IpAddr>,
+    /// The name that the client requests in its TLS handshake.
+    pub server_name: Option<Arc<str>>,
 }
 
 /// The explanation of how a request would be handled.
@@ -76,6 +82,10 @@ pub enum ExplainedAction {
     Refuse(u16),
     /// The peer resets the connection, which is not HTTP.
     Reset,
+    /// The listener closes the connection because of its PROXY header.
+    Close(ProxyHeaderError),
+    /// The listener decrypts the connection, and routes each of its requests.
+    Decrypt,
     /// The peer serves a file from this folder, or responds that there is none.
     File(FolderName),
     /// The request is forwarded to a node of this pool.
@@ -84,6 +94,8 @@ pub enum ExplainedAction {
         pool: PoolName,
         /// The PostgreSQL role of the listener.
         role: Option<ListenerRole>,
+        /// True if the connection is forwarded without being decrypted.
+        is_passthrough: bool,
         /// The path and query that the node gets; `None`: the connection is not HTTP.
         target: Option<String>,
         /// The node that was picked this time, or the reason why there is none.
@@ -126,6 +138,9 @@ pub enum ExplainError {
     /// The requested listener has another protocol.
     #[error("listener {0} accepts only {1}")]
     OtherProtocol(ListenerName, &'static str),
+    /// The listener would take a PROXY header for data of the client.
+    #[error("listener {0} reads no PROXY header")]
+    NoProxyProtocol(ListenerName),
     /// No listener of this peer accepts the protocol.
     #[error("no listener of this peer accepts {0}")]
     NoneTakes(&'static str),
@@ -160,13 +175,27 @@ impl Explainer {
     /// chance and rotation, as for real requests.
     pub fn explain(&self, question: &ExplainRequest, rng: &mut Rng) -> Result<Explanation, ExplainError> {
         let listener = &self.choose_listener(question)?;
-        let view = self.view.load();
-        match (&listener.settings().protocol, &question.head) {
-            (Protocol::Http(settings), Some(head)) => {
-                Ok(explain_request((listener, settings), view, &self.beside, head, question.from, rng))
-            }
-            _ => Ok(explain_connection(listener, view, &self.beside, question.from, rng)),
+        let settings = listener.settings();
+        if question.proxy.is_some() && !settings.proxy_protocol {
+            return Err(ExplainError::NoProxyProtocol(settings.name.clone()));
         }
+        let view = self.view.load();
+        let is_trusted = settings.proxy_protocol && settings.trusts(question.proxy.unwrap_or(question.from));
+        let client = (question.from.to_canonical(), question.server_name.as_deref().map(str::as_bytes));
+        let is_passed_through =
+            settings.tls.is_some() && find_passthrough(&view, listener, client, &self.beside.geo, rng).is_some();
+        let end = match (&settings.protocol, &question.head) {
+            _ if is_trusted && question.proxy.is_none() => ExplainedAction::Close(ProxyHeaderError::Missing),
+            _ if !is_trusted && question.proxy.is_some() => ExplainedAction::Close(ProxyHeaderError::Untrusted),
+            (Protocol::Http(http), Some(head)) if !is_passed_through => {
+                return Ok(explain_request((listener, http), view, &self.beside, head, question.from, rng));
+            }
+            (Protocol::Http(_), None) if !is_passed_through => ExplainedAction::Decrypt,
+            _ => return Ok(explain_connection(listener, view, &self.beside, client, rng)),
+        };
+        let client_region = self.region_of(client.0).unwrap_or_else(|| view.regions().own().clone());
+        let (listener, routes, limits) = (settings.name.clone(), Vec::new(), Vec::new());
+        Ok(Explanation { view, listener, client: client.0, client_region, routes, limits, end })
     }
 
     /// Returns the region of a client address, if the catalog or the GeoIP file has one.
@@ -183,15 +212,23 @@ impl Explainer {
             Protocol::Http(_) => "http",
             Protocol::Tcp(_) => "tcp",
         };
+        // A connection with a server name may also be one for HTTPS.
+        let is_handshake = question.head.is_none() && question.server_name.is_some();
+        let accepts = |listener: &OpenListener| {
+            speaks(listener) == protocol || (is_handshake && listener.settings().tls.is_some())
+        };
         let Some(name) = &question.listener else {
-            let takes = || listeners.iter().filter(|listener| speaks(listener) == protocol);
-            let of_scheme = takes().find(|listener| Some(listener.settings().scheme()) == question.scheme);
-            return of_scheme.or_else(|| takes().next()).map(Arc::clone).ok_or(ExplainError::NoneTakes(protocol));
+            let takes = || listeners.iter().filter(|listener| accepts(listener));
+            let scheme = question.scheme.or(is_handshake.then_some(Scheme::Https));
+            let view = self.view.load();
+            let with_names = || takes().find(|listener| view.routes().needs_server_name(&listener.settings().name));
+            let best = is_handshake.then(with_names).flatten();
+            let best = best.or_else(|| takes().find(|listener| Some(listener.settings().scheme()) == scheme));
+            return best.or_else(|| takes().next()).map(Arc::clone).ok_or(ExplainError::NoneTakes(protocol));
         };
         let found = listeners.iter().find(|listener| listener.settings().name == *name).map(Arc::clone);
         let found = found.ok_or_else(|| ExplainError::NoListener(name.clone()))?;
-        let spoken = speaks(&found);
-        if spoken == protocol { Ok(found) } else { Err(ExplainError::OtherProtocol(name.clone(), spoken)) }
+        if accepts(&found) { Ok(found) } else { Err(ExplainError::OtherProtocol(name.clone(), speaks(&found))) }
     }
 }
 
@@ -229,6 +266,7 @@ fn explain_forward(
     ExplainedAction::Forward {
         pool: upstream.pool.clone().into_owned(),
         role,
+        is_passthrough: upstream.is_passthrough,
         target,
         pick,
         home: view.home_of_session(&pick_request).cloned(),

@@ -2,6 +2,7 @@
 
 use evenkeel_testing::Target;
 
+use super::first_bytes::client_hello::{find_server_name, sample_hello};
 use super::http::body::{DecodeStep, Decoder};
 use super::http::fields::Fields;
 use super::http::h1::error::{ProtocolError, Tolerance};
@@ -9,13 +10,29 @@ use super::http::h1::head::{self, HeadScanner, ScanResult};
 use super::http::h1::response::ResponseReader;
 use super::http::h2::fuzzing as h2;
 use super::http::message::{Length, RequestHead, ResponseHead};
+use crate::model::{ConnectionInfo, ProxyHeader, ProxyVersion};
 
 /// All decoders under test.
-pub const TARGETS: [Target; 3] = [
+pub const TARGETS: [Target; 4] = [
+    Target { name: "first_bytes", run: check_first_bytes, samples: sample_first_bytes },
     Target { name: "h1_head", run: check_head, samples: sample_heads },
     Target { name: "chunked", run: check_chunked_body, samples: sample_chunked_bodies },
     Target { name: "h2_frames", run: h2::check_frames, samples: h2::sample_frames },
 ];
+
+/// Checks that a PROXY header and a ClientHello are parsed alike whether they arrive at once or byte by byte.
+fn check_first_bytes(bytes: &[u8]) {
+    let starts = || (0..=bytes.len()).map(|end| &bytes[..end]);
+    assert_eq!(starts().find_map(ProxyHeader::parse), ProxyHeader::parse(bytes));
+    assert_eq!(starts().find_map(find_server_name), find_server_name(bytes));
+}
+
+fn sample_first_bytes() -> Vec<Vec<u8>> {
+    let addresses = ConnectionInfo::new(([203, 0, 113, 7], 5_000).into(), ([192, 0, 2, 1], 443).into());
+    let info = ConnectionInfo { server_name: Some("a.test".into()), ..addresses };
+    let header = |version: ProxyVersion| version.header(Some(&info));
+    vec![header(ProxyVersion::V1), header(ProxyVersion::V2), sample_hello(Some("a.test"), 200)]
+}
 
 /// Checks that the head of a request or response is parsed alike whether it arrives at once or byte by byte.
 fn check_head(bytes: &[u8]) {

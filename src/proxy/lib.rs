@@ -1,8 +1,8 @@
 //! The data plane. Each worker is a thread with its own runtime, listeners and connections to nodes. It reads the view
 //! and never waits for another thread.
 //!
-//! `worker/accept.rs` accepts connections, and passes them to `http/` or `tcp.rs`. These handle each request or
-//! connection as follows:
+//! `worker/accept.rs` accepts connections, `first_bytes/` reads their PROXY header and does the TLS handshake, and then
+//! `http/` or `tcp.rs` handles each request or connection as follows:
 //!
 //! 1. `route/` finds the matching routes, and `request_limits.rs` checks their limits.
 //! 2. `upstream_target.rs` determines the destination: by the routes, or else the pool of the listener.
@@ -25,10 +25,10 @@ mod copy;
 mod deadline_timer;
 mod drains;
 pub mod explain;
+mod first_bytes;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod fuzzing;
-mod handshake;
 mod http;
 mod listen;
 mod listener_counters;
@@ -36,7 +36,6 @@ mod log_limit;
 mod mqtt;
 mod pick;
 mod postgres;
-mod read_ahead;
 mod relay;
 pub mod request_limits;
 mod settings;

@@ -67,7 +67,7 @@ counts! {
 counts! {
     /// Failure counters of one listener. Each timeout has its own counter.
     FailureCounts {
-        /// Clients that exceeded `handshake_timeout`.
+        /// Clients that exceeded `handshake_timeout`, or sent only a part of their ClientHello to a `tcp` listener.
         timeouts_handshake,
         /// Clients that exceeded `head_timeout` while they sent a head.
         timeouts_head,
@@ -95,6 +95,12 @@ counts! {
         http2_faults,
         /// TLS handshakes for a server name or an address that no certificate of the listener covers.
         names_unrecognized,
+        /// Connections of trusted proxies closed because they began without a PROXY header.
+        proxy_headers_missing,
+        /// Connections of other senders closed because they began with a PROXY header.
+        proxy_headers_untrusted,
+        /// Connections closed because their PROXY header was malformed, incomplete or too long.
+        proxy_headers_malformed,
         /// Connections to nodes that this peer could not open because of its own resources or TLS settings.
         connects_own_fault,
         /// Requests rejected because the queue was full.

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use super::listen::OpenListener;
 use super::listener_counters::increment;
-use super::settings::{ListenerSettings, Protocol};
+use super::settings::ListenerSettings;
 use crate::model::{ConnectionLimit, FieldName, Ipv6Prefix, LIMITED_STATUS_DEFAULT, LimitKeySource, Rate, RouteName};
 use crate::rate_limit::{ConcurrencyLimitError, ConcurrencyPermit, CounterScope, LimitKey, Limiter};
 use crate::route::{RouteDecision, RouteEntry};
@@ -238,12 +238,7 @@ pub(crate) fn acquire_client_permit(
     listener: &ListenerSettings,
     client: IpAddr,
 ) -> Result<Option<ConcurrencyPermit>, ConcurrencyLimitError> {
-    let Some(max) = listener.connections_per_client_max else { return Ok(None) };
-    if let Protocol::Http(http) = &listener.protocol
-        && http.trusted_proxies.iter().any(|range| range.contains(client))
-    {
-        return Ok(None);
-    }
+    let Some(max) = listener.connections_per_client_max.filter(|_| !listener.trusts(client)) else { return Ok(None) };
     let limit =
         ConnectionLimit { per: LimitKeySource::Client(Ipv6Prefix::DEFAULT), max, status: LIMITED_STATUS_DEFAULT };
     limiter
@@ -284,7 +279,7 @@ mod tests {
     use super::*;
     use crate::model::{Actions, Conditions, RateLimit, Route};
     use crate::route::Table;
-    use crate::settings::{HttpSettings, TcpSettings};
+    use crate::settings::{HttpSettings, Protocol, TcpSettings};
     use crate::sys::{self, Rng};
 
     fn route(name: &str, then: Actions) -> Route {
@@ -428,14 +423,15 @@ mod tests {
     #[test]
     fn connections_per_client_are_limited_except_for_trusted_proxies() {
         let limiter = Arc::new(Limiter::new(RandomState::new(), sys::now()));
-        let http = HttpSettings { trusted_proxies: vec!["10.0.0.0/8".parse().unwrap()], ..HttpSettings::default() };
         let mut listener = ListenerSettings {
             name: "web".parse().unwrap(),
             address: "127.0.0.1:0".parse().unwrap(),
             pool: "web".parse().unwrap(),
             connections_max: 10,
             connections_per_client_max: NonZeroU32::new(1),
-            protocol: Protocol::Http(http),
+            trusted_proxies: vec!["10.0.0.0/8".parse().unwrap()],
+            proxy_protocol: false,
+            protocol: Protocol::Http(HttpSettings::default()),
             access_log: None,
             tls: None,
         };

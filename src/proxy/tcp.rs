@@ -4,16 +4,16 @@
 //! node of the pool, or to another one if that fails. `access_log_record.rs` records the connection in the access log.
 
 mod access_log_record;
+mod cancel_requests;
 pub(crate) mod pick_inputs;
 pub(crate) mod routing;
 mod setup;
 mod upstream;
 
-use std::net::SocketAddr;
-
 use super::access_log::ExchangeEnd;
 use super::deadline_timer::DeadlineTimer;
 use super::drains::count_closed_by_drain;
+use super::first_bytes::{Arrival, reject_late_header};
 use super::listen::OpenListener;
 use super::listener_counters::increment;
 use super::postgres::{FirstMessage, parse_first_message, relay_encryption_requests};
@@ -21,25 +21,24 @@ use super::relay::{RelayEnd, RelayLimits, RelayedBytes, relay};
 use super::settings::TcpSettings;
 use super::stream::{AbortOnClose, BufferedStream, Stream};
 use super::worker::Worker;
+use crate::model::ProxyVersion;
 use crate::sys;
 use access_log_record::ConnectionLogGuard;
-use setup::{ConnectedNode, handle_cancel_request, route_and_connect};
+use cancel_requests::handle_cancel_request;
+use setup::{ConnectedNode, route_and_connect};
 
 /// Serves one TCP connection of a client from start to end.
 pub(crate) async fn serve(
     worker: &Worker,
     listener: &OpenListener,
     settings: &TcpSettings,
-    stream: Stream,
-    client: SocketAddr,
+    Arrival { mut client, info, must_have_no_header }: Arrival,
 ) {
     let began = sys::now();
-    let mut log_guard = ConnectionLogGuard::new(worker, listener, &stream, client, began);
-    let ip = client.ip().to_canonical();
-    let mut client = BufferedStream::new(stream);
+    let mut log_guard = ConnectionLogGuard::new(worker, listener, &client.io, info.client, began);
     let mut timer = DeadlineTimer::new(began + settings.idle_timeout);
     let relayed = RelayedBytes::new(listener);
-    let found = route_and_connect(worker, (listener, settings), ip, &mut client, &mut timer, &relayed).await;
+    let found = route_and_connect(worker, (listener, settings), &info, &mut client, &mut timer, &relayed).await;
     let ConnectedNode { picked, stream: mut node_stream, decision, permits, server } = match found {
         Ok(found) => found,
         Err(end) => {
@@ -57,10 +56,15 @@ pub(crate) async fn serve(
     let limits =
         |withholds: Option<fn(&[u8]) -> bool>| RelayLimits { idle: settings.idle_timeout, over: &over, withholds };
     let buffers = &worker.buffers;
-    let first_limits = limits(Some(concerns_every_server));
+    let first_limits =
+        limits(Some(if must_have_no_header { may_be_header_or_for_every_server } else { concerns_every_server }));
     let mut ended =
         relay(&mut client, &mut node_stream, &mut timer, first_limits, buffers, &count_up, &count_down).await;
     if matches!(ended, RelayEnd::Withheld) {
+        if must_have_no_header && reject_late_header(worker, listener, &info, &mut client, &mut timer).await {
+            log_guard.record_end(&relayed, ExchangeEnd::Refused);
+            return close_unrelayed(&mut client, ExchangeEnd::Refused);
+        }
         let mut first = parse_first_message(client.input.filled());
         if first == Some(FirstMessage::EncryptionRequest) {
             first =
@@ -69,7 +73,8 @@ pub(crate) async fn serve(
         }
         if let Some(FirstMessage::CancelRequest { .. }) = first {
             drop((picked, node_stream, permits, server));
-            let end = handle_cancel_request(worker, (listener, settings), ip, &decision, client.input.filled()).await;
+            let end =
+                handle_cancel_request(worker, (listener, settings), &info, &decision, client.input.filled()).await;
             log_guard.record_end(&relayed, end);
             return close_unrelayed(&mut client, end);
         }
@@ -102,4 +107,9 @@ fn close_unrelayed(client: &mut BufferedStream<Stream>, end: ExchangeEnd) {
 /// because in another protocol the node may send first.
 fn concerns_every_server(bytes: &[u8]) -> bool {
     matches!(parse_first_message(bytes), Some(FirstMessage::CancelRequest { .. } | FirstMessage::EncryptionRequest))
+}
+
+/// Returns true if [`concerns_every_server`] does, or if the first bytes of a client may begin a PROXY header.
+fn may_be_header_or_for_every_server(bytes: &[u8]) -> bool {
+    concerns_every_server(bytes) || (!bytes.is_empty() && ProxyVersion::detect(bytes) != Some(None))
 }

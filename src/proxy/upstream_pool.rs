@@ -29,22 +29,29 @@ const STRAY_BODY_MAX: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct NodeConnection<S = Stream> {
     pub(crate) stream: S,
+    pub(crate) setup: ConnectionSetup,
+}
+
+/// The way in which a connection to a node was opened. Only requests that would open it in the same way may reuse it.
+#[derive(Clone, Debug)]
+pub(crate) struct ConnectionSetup {
     pub(crate) address: SocketAddr,
     pub(crate) opened: Instant,
-    /// The TLS configuration of the connection. Only requests with the same configuration may reuse the connection.
     pub(crate) tls: Option<Arc<ClientConfig>>,
+    /// The PROXY header with which the connection began, and which names its client.
+    pub(crate) proxy_header: Option<Box<[u8]>>,
 }
 
 impl<S> NodeConnection<S> {
     /// Returns true if the connection, which got no request since this time, is neither idle for too long nor too old.
     fn is_in_time(&self, since: Instant, now: Instant, settings: &Settings) -> bool {
         now.saturating_duration_since(since) < settings.idle_timeout
-            && now.saturating_duration_since(self.opened) < settings.age_max
+            && now.saturating_duration_since(self.setup.opened) < settings.age_max
     }
 
     /// Returns true if a new connection to the node could have the same address and TLS configuration.
     fn leads_to(&self, node: &NodeView, tls: Option<&Arc<ClientConfig>>) -> bool {
-        node.addresses.contains(&self.address) && self.tls.as_ref().map(Arc::as_ptr) == tls.map(Arc::as_ptr)
+        node.addresses.contains(&self.setup.address) && self.setup.tls.as_ref().map(Arc::as_ptr) == tls.map(Arc::as_ptr)
     }
 }
 
@@ -52,7 +59,7 @@ impl NodeConnection<SharedConnection> {
     /// Opens a stream for one request, unless it would have to wait for others.
     pub(crate) fn open_stream(&self) -> Option<NodeConnection> {
         let stream = Stream::Http2(self.stream.open_stream()?);
-        Some(NodeConnection { stream, address: self.address, opened: self.opened, tls: self.tls.clone() })
+        Some(NodeConnection { stream, setup: self.setup.clone() })
     }
 }
 
@@ -106,7 +113,7 @@ impl ConnectionPool {
     pub(crate) fn take_reusable(
         &mut self,
         node: &NodeView,
-        tls: Option<&Arc<ClientConfig>>,
+        (tls, proxy_header): (Option<&Arc<ClientConfig>>, Option<&[u8]>),
         now: Instant,
         is_replayable: bool,
         settings: &Settings,
@@ -116,7 +123,9 @@ impl ConnectionPool {
             shelf.update_closes_early(now);
         }
         while is_replayable || !shelf.closes_early {
-            let mut idle_connection = shelf.connections.pop_back()?;
+            let is_of_client = |idle: &IdleConnection| idle.connection.setup.proxy_header.as_deref() == proxy_header;
+            let position = shelf.connections.iter().rposition(is_of_client)?;
+            let mut idle_connection = shelf.connections.remove(position)?;
             let IdleConnection { connection, since, may_receive_more } = &mut idle_connection;
             let idle = now.saturating_duration_since(*since);
             if !connection.is_in_time(*since, now, settings) || !connection.leads_to(node, tls) {
@@ -130,7 +139,7 @@ impl ConnectionPool {
             if (is_replayable || idle < FRESH) && !(*may_receive_more && idle < STRAY_BODY_MAX) {
                 return Some((idle_connection.connection, idle));
             }
-            shelf.connections.push_back(idle_connection);
+            shelf.connections.insert(position, idle_connection);
             return None;
         }
         None
@@ -169,7 +178,7 @@ impl ConnectionPool {
 
     /// Keeps a new HTTP/2 connection for all requests to its node.
     pub(crate) fn share(&mut self, live: &Arc<NodeActivity>, connection: NodeConnection<SharedConnection>) {
-        let opened = connection.opened;
+        let opened = connection.setup.opened;
         self.node_connections(live).shared.push((connection, opened));
     }
 

@@ -31,11 +31,13 @@ pub(crate) struct UpstreamTarget<'r> {
     pub(crate) regions: Option<&'r RegionChoice>,
     /// The pool that gets the request if this one fails.
     pub(crate) fallback: Option<&'r Fallback>,
+    /// True if the node gets the TLS connection of the client as it is.
+    pub(crate) is_passthrough: bool,
 }
 
 impl<'r> UpstreamTarget<'r> {
     pub(crate) fn new(pool: &'r PoolName) -> Self {
-        Self { pool: Cow::Borrowed(pool), node: None, regions: None, fallback: None }
+        Self { pool: Cow::Borrowed(pool), node: None, regions: None, fallback: None, is_passthrough: false }
     }
 
     /// Returns the pools that may get the request: first that of this target, then that of the fallback.
@@ -64,20 +66,27 @@ impl<'r> RouteAction<'r> {
     pub(crate) fn from_route_end(end: Option<&'r FinalAction>, pool: &'r PoolName, view: &View) -> Option<Self> {
         Some(match end {
             None => Self::Forward(UpstreamTarget::new(pool)),
-            Some(FinalAction::Forward(Forward { to: ForwardTarget::Pool(pool), regions, fallback })) => {
+            Some(FinalAction::Forward(Forward { to: ForwardTarget::Pool(pool), regions, fallback, passthrough })) => {
                 Self::Forward(UpstreamTarget {
                     regions: regions.as_ref(),
                     fallback: fallback.as_ref(),
+                    is_passthrough: *passthrough,
                     ..UpstreamTarget::new(pool)
                 })
             }
-            Some(FinalAction::Forward(Forward { to: ForwardTarget::Node { node, strict }, fallback, .. })) => {
+            Some(FinalAction::Forward(Forward {
+                to: ForwardTarget::Node { node, strict },
+                fallback,
+                passthrough,
+                ..
+            })) => {
                 let (pool, _) = view.node(node)?;
                 Self::Forward(UpstreamTarget {
                     pool: Cow::Owned(pool.pool.name.clone()),
                     node: Some(PreferredNode { id: node, strict: *strict }),
                     regions: None,
                     fallback: fallback.as_ref(),
+                    is_passthrough: *passthrough,
                 })
             }
             Some(FinalAction::Redirect(redirect)) => Self::Redirect(redirect),

@@ -52,6 +52,8 @@ pub(crate) struct Worker {
     /// Limits the log messages about connections to nodes that this peer itself could not open.
     pub(crate) connects_failed: LogThrottle,
     accepts_failed: LogThrottle,
+    /// Limits the log messages about connections that are closed because of their PROXY header.
+    pub(crate) proxy_headers_rejected: LogThrottle,
     /// Limits the log messages about routes to folders that this peer does not have.
     pub(crate) folders_missing: LogThrottle,
     /// Limits the log messages about static files that this process may not read.
@@ -99,6 +101,7 @@ impl Worker {
             drain: Notify::new(),
             connects_failed: LogThrottle::default(),
             accepts_failed: LogThrottle::default(),
+            proxy_headers_rejected: LogThrottle::default(),
             folders_missing: LogThrottle::default(),
             files_forbidden: LogThrottle::default(),
             phase: Cell::new(phase),

@@ -71,10 +71,6 @@ fn s_client(at: SocketAddr, more: &[&str]) -> String {
     String::from_utf8_lossy(&text).into_owned()
 }
 
-fn failures(peer: &Peer, kind: &str) -> u64 {
-    peer.json("/api/health/detailed")["counts"][kind].as_u64().unwrap_or_else(|| panic!("no count {kind}"))
-}
-
 #[test]
 fn clients_get_only_the_certificate_of_the_requested_name() {
     let fixture = Fixture::new();
@@ -104,7 +100,7 @@ fn clients_get_only_the_certificate_of_the_requested_name() {
         let output = s_client(at, &["-servername", "shop.test", "-alpn", protocol]);
         assert!(output.contains(&format!("ALPN protocol: {protocol}\n")), "{output}");
     }
-    let before = failures(&peer, "names_unrecognized");
+    let before = peer.failures("names_unrecognized");
     for unknown in ["other.test", "blog.test", "a.b.blog.test"] {
         let output = s_client(at, &["-servername", unknown]);
         assert!(output.contains("unrecognized name"), "{unknown}: {output}");
@@ -112,7 +108,7 @@ fn clients_get_only_the_certificate_of_the_requested_name() {
     }
     let output = s_client(at, &["-noservername"]);
     assert!(output.contains("unrecognized name") && !output.contains("BEGIN CERTIFICATE"), "{output}");
-    wait_until("the unrecognized names to be counted", || failures(&peer, "names_unrecognized") == before + 4);
+    wait_until("the unrecognized names to be counted", || peer.failures("names_unrecognized") == before + 4);
 }
 
 #[test]
@@ -161,7 +157,7 @@ fn old_tls_versions_are_rejected() {
         assert!(output.contains(" alert ") && !output.contains("BEGIN CERTIFICATE"), "{version}: {output}");
     }
     assert!(with("-tls1_2").contains("BEGIN CERTIFICATE"), "TLS 1.2 is supported");
-    assert_eq!(failures(&peer, "handshakes_failed"), 2);
+    assert_eq!(peer.failures("handshakes_failed"), 2);
     let strict = fixture.peer("http", &format!("{}\nmin_version = \"1.3\"", fixture.two_tenants()));
     let output = s_client(strict.listener("web"), &["-servername", "shop.test", "-tls1_2"]);
     assert!(output.contains("alert protocol version"), "{output}");
@@ -288,11 +284,11 @@ fn an_incomplete_handshake_times_out() {
     for client in [&mut silent, &mut partial] {
         assert!(matches!(client.end(Duration::from_secs(10)), End::Closed | End::Reset));
     }
-    wait_until("both handshake timeouts to be counted", || failures(&peer, "timeouts_handshake") == 2);
+    wait_until("both handshake timeouts to be counted", || peer.failures("timeouts_handshake") == 2);
     let mut plain = RawClient::connect(peer.listener("web"));
     plain.send("GET / HTTP/1.1\r\nHost: a\r\n\r\n").expect("the peer reads from the connection");
     assert!(matches!(plain.end(Duration::from_secs(10)), End::Closed | End::Reset | End::Bytes(_)));
-    wait_until("the request without TLS to be counted", || failures(&peer, "handshakes_failed") == 1);
+    wait_until("the request without TLS to be counted", || peer.failures("handshakes_failed") == 1);
 }
 
 #[test]

@@ -43,6 +43,8 @@ impl Peer {
             pool: pool.name.clone(),
             connections_max: 1_000,
             connections_per_client_max: None,
+            trusted_proxies: Vec::new(),
+            proxy_protocol: false,
             tls: None,
             access_log: None,
             protocol: if pool.name.as_str() == tcp {

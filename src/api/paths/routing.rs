@@ -1,7 +1,9 @@
 //! Operations that show where requests go.
 
 use crate::api::operation::{ApiOperation, get_operation};
-use crate::api::parameters::{DNS_CLIENT, DNS_NAME, DNS_TYPE, FEW, FROM, HEADER, LISTENER, METHOD, OF_POOL, URL};
+use crate::api::parameters::{
+    DNS_CLIENT, DNS_NAME, DNS_TYPE, FEW, FROM, HEADER, LISTENER, METHOD, OF_POOL, PROXY, SERVER_NAME, URL,
+};
 use crate::api::{compat, explain, explain_dns};
 
 /// Returns the operations for routing.
@@ -9,7 +11,7 @@ pub(super) fn operations() -> Vec<ApiOperation> {
     vec![
         get_operation("/api/v1/explain", "Show how a request would be routed, and why", explain::explain)
             .with_response::<explain::ExplainResponse<'static>>()
-            .with_query([URL, METHOD, FROM, HEADER, LISTENER]),
+            .with_query([URL, METHOD, FROM, HEADER, LISTENER, SERVER_NAME, PROXY]),
         get_operation(
             "/api/v1/explain/dns",
             "Show which addresses a client gets for a DNS name, and why",

@@ -123,6 +123,8 @@ fn settings(number: u16, nodes: &[SampleNode], folder: &Path) -> Result<config::
         pool: "web".parse::<PoolName>()?,
         connections_max: 1_024,
         connections_per_client_max: None,
+        trusted_proxies: Vec::new(),
+        proxy_protocol: false,
         protocol: Protocol::Http(HttpSettings::default()),
         tls: None,
         access_log: None,

@@ -276,6 +276,7 @@ impl EffectRunner {
                 node: node.id.clone(),
                 address: check.target_address(at),
                 transport: pool.transport_of(&node, check),
+                proxy_protocol: check.proxy_protocol,
                 host: address.host.clone(),
                 authority: check.authority(address).into(),
             };

@@ -148,6 +148,7 @@ mod tests {
             node: "web-1".parse().unwrap(),
             address: *address,
             transport: Transport::Plain,
+            proxy_protocol: None,
             host: Host::Ip(address.ip()),
             authority: address.to_string().into(),
         };

@@ -223,6 +223,7 @@ impl ManualCheck {
             node: self.node.id.clone(),
             address: self.check.target_address(SocketAddr::new(ip, self.node.address.port)),
             transport: self.pool.transport_of(&self.node, &self.check),
+            proxy_protocol: self.check.proxy_protocol,
             host: self.node.address.host.clone(),
             authority: self.check.authority(&self.node.address).into(),
         }

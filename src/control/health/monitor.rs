@@ -280,6 +280,7 @@ impl HealthMonitor {
             node: node.id.clone(),
             address: check.target_address(*address),
             transport: checked.transport.clone(),
+            proxy_protocol: check.proxy_protocol,
             host: node.address.host.clone(),
             authority: Arc::clone(&checked.authority),
         };

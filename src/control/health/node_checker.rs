@@ -201,6 +201,7 @@ mod tests {
             node: "web-1".parse().unwrap(),
             address: "192.0.2.1:81".parse().unwrap(),
             transport: crate::model::Transport::Plain,
+            proxy_protocol: None,
             host: crate::model::Host::Ip("192.0.2.1".parse().unwrap()),
             authority: "192.0.2.1:81".into(),
         }

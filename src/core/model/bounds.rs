@@ -200,6 +200,8 @@ pub const EXTERNAL_CHECK_FIELDS_MAX: usize = 32;
 /// Maximum number of mirrored requests that a worker sends at the same time. Further requests are not mirrored, only
 /// counted.
 pub const MIRRORS_MAX: usize = 256;
+/// Maximum size of a PROXY header of version 2 with its extra fields, in bytes.
+pub const PROXY_HEADER_BYTES_MAX: usize = 8 * 1024;
 /// Maximum size of all request bodies together that a process reads before it picks a node, in bytes. If there are
 /// more, nodes get them as they arrive.
 pub const BODY_BUFFERS_BYTES_MAX: u64 = 64 * 1024 * 1024;

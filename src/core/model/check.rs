@@ -70,6 +70,8 @@ section! {
         fall: NonZeroU8 = integer(1, 255).default(3).only_with(NOT_NONE, is_not_none(&kind)),
         /// True if the node speaks HTTP/2 at the port of the check. [`super::Pool::checks_of`] sets it.
         http2: bool = Field::fixed(false),
+        /// The PROXY header that the node expects at the port of the check. [`super::Pool::checks_of`] sets it.
+        proxy_protocol: Option<super::ProxyVersion> = Field::fixed(None),
     }
     check: Self::check
 }
@@ -230,6 +232,8 @@ pub struct CheckTarget {
     pub address: SocketAddr,
     /// Encryption of the connection to the node.
     pub transport: Transport,
+    /// Version of the PROXY header with which the connection begins.
+    pub proxy_protocol: Option<super::ProxyVersion>,
     /// Host for which the certificate must be valid.
     pub host: Host,
     /// Value of the `Host` header if the check sets none.

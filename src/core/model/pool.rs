@@ -5,16 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::alert_policy::AlertPolicy;
-use super::check::{Check, Checks};
+use super::check::Checks;
 use super::check_kind::CheckKind;
 use super::failover::FailoverPolicy;
 use super::node::{Node, RunState};
+use super::proxy_protocol::ProxyVersion;
 use super::region::RegionStrategy;
 use super::scaling::Scaling;
 use super::speed_testing::SpeedTestSettings;
 use super::sticky::{Sticky, StickySettings};
 use super::strategy::{HashKey, Strategy};
-use crate::model::{CheckName, PoolName, RegionName, TlsName};
+use crate::model::{PoolName, RegionName, TlsName};
 use crate::settings::{
     BYTES, Bool, Choice, Field, SectionReader, SettingType, defaults, duration, integer, long_list, optional_table,
     section,
@@ -96,6 +97,10 @@ section! {
         /// without this profile does not use the nodes. If not set, nodes with https:// in their address use TLS with
         /// the CA certificates of the system.
         tls: Option<TlsName> = TlsName::SETTING.optional("none").refers_to(&["tls"]),
+        /// Begins each connection to a node with a PROXY header of this version, which names the client. Health checks
+        /// at the port for requests send one too. Version 2 also has the server name of a TLS client. Clients share no
+        /// connections to such nodes.
+        proxy_protocol: Option<ProxyVersion> = ProxyVersion::SETTING.optional("none"),
         /// Behavior if no node is usable: `open` tries nodes that are down, because one may still respond; `closed`
         /// responds with 503.
         panic: PanicMode = PANIC.derived_default(
@@ -174,6 +179,9 @@ impl Pool {
         s.warn_if_unused("queue_timeout", self.queue == 0, "no request waits with queue = 0");
         let reason = "only a check of type \"postgres\" measures how far a replica lags behind";
         s.warn_if_unused("cut_lagging_after", self.checks.postgres().is_none(), reason);
+        if self.proxy_protocol.is_some() && self.speed_test.is_some() {
+            s.warn("speed_test", "speed tests send no PROXY header, so those that connect to a node will fail");
+        }
 
         let mut warn = |node: &Node, key: &str, message: String| {
             s.reader.warn(&format!("pool \"{}\" node \"{}\" {key}", self.name, node.id), message);
@@ -226,60 +234,5 @@ impl Pool {
     /// Returns the strategy for selecting a node in this region.
     pub fn strategy_in(&self, region: &RegionName) -> Strategy {
         self.strategies.get(region).copied().unwrap_or(self.strategy)
-    }
-
-    /// Returns the health checks of a node. The first one connects to the port to which requests are sent, and is used
-    /// to verify the node after traffic has failed. If no critical check connects there, the list begins with an
-    /// additional check that only connects, and only after such a failure.
-    pub fn checks_of(&self, node: &Node) -> Vec<Arc<Check>> {
-        let mut checks: Vec<Arc<Check>> = self.checks.iter().cloned().collect();
-        if let (Some(port), Some(first)) = (node.check_port, checks.first_mut()) {
-            *first = Arc::new(Check { port: Some(port), ..Check::clone(first) });
-        }
-        let is_at_the_door = |check: &Arc<Check>| {
-            check.critical && check.kind.connects() && check.port.is_none_or(|port| port.get() == node.address.port)
-        };
-        match checks.iter().position(is_at_the_door) {
-            Some(at) => checks[..=at].rotate_right(1),
-            None => checks.insert(0, Arc::new(Check { name: connection_check_name(), ..Check::of(CheckKind::None) })),
-        }
-        let is_for_requests = |check: &&mut Arc<Check>| check.port.is_none_or(|port| port.get() == node.address.port);
-        for check in checks.iter_mut().filter(|_| self.http2).filter(is_for_requests) {
-            Arc::make_mut(check).http2 = true;
-        }
-        checks
-    }
-}
-
-/// Returns the name of the additional health check in [`Pool::checks_of`].
-fn connection_check_name() -> CheckName {
-    "connection".parse().expect("a legal name")
-}
-
-#[cfg(test)]
-mod tests {
-    use std::num::NonZeroU16;
-
-    use super::*;
-
-    #[test]
-    fn the_first_check_connects_to_the_address_for_requests() {
-        let check = |name: &str, port, critical| Check {
-            name: name.parse().unwrap(),
-            port: NonZeroU16::new(port),
-            critical,
-            ..Check::default()
-        };
-        let names = |checks: Vec<Check>, check_port| {
-            let pool = Pool { checks: Checks::new(checks).unwrap(), ..Pool::new("web".parse().unwrap()) };
-            let node = Node::new("web-1".parse().unwrap(), "10.0.0.1:80".parse().unwrap());
-            let checks = pool.checks_of(&Node { check_port: NonZeroU16::new(check_port), ..node });
-            checks.iter().map(|check| check.name.to_string()).collect::<Vec<_>>().join(" ")
-        };
-        assert_eq!(names(vec![check("a", 0, true)], 0), "a");
-        assert_eq!(names(vec![check("a", 9_000, true), check("b", 0, false), check("c", 80, true)], 0), "c a b");
-        assert_eq!(names(vec![check("a", 9_000, true), check("b", 0, false)], 0), "connection a b");
-        assert_eq!(names(vec![check("a", 0, true)], 9_000), "connection a");
-        assert_eq!(names(vec![check("a", 9_000, true)], 80), "a");
     }
 }

@@ -17,8 +17,8 @@ use tokio_rustls::client::TlsStream;
 
 use super::error::{ProbeError, ProbePhase, sanitize_message};
 use super::report::ProbeMeasurements;
-use crate::model::CheckTarget;
 use crate::model::bounds::CHECK_ANSWER_BYTES_MAX;
+use crate::model::{CheckTarget, ConnectionInfo};
 use crate::sys;
 use crate::tls::{ClientHandshakeError, InnerProtocol, NodeTls};
 
@@ -80,6 +80,13 @@ pub(super) async fn open(
     measurements.connect = Some(connected - began);
     // This saves only a few milliseconds, so an error does not matter.
     let _ = tcp.set_nodelay(true);
+    if let Some(version) = target.proxy_protocol {
+        // Not every server accepts a header without addresses. A Unix socket has none.
+        let own = tcp.local_addr().ok().map(|local| ConnectionInfo::new(local, target.address));
+        // The header is the first data on this connection, so the kernel has room for it.
+        let sent = tcp.write_all(&version.header(own.as_ref())).await;
+        sent.map_err(|error| ProbeError::from_io(&error, ProbePhase::Connect))?;
+    }
     let stream = if let Some((config, name)) = tls {
         // A resumed session has the certificate of the first one. It is not verified again, and the node may have
         // another one by now.

@@ -40,12 +40,11 @@ pub async fn run_check(target: &CheckTarget, check: &Check, tls: &NodeTls) -> Pr
     let deadline = began + check.timeout;
     let mut seen = ProbeMeasurements::default();
     let connection = TcpCheck::default();
+    let is_bare = target.transport == Transport::Plain && target.proxy_protocol.is_none();
     // Boxed, so that the task of a small check has no room for the largest one.
     let exchange: Pin<Box<dyn Future<Output = CheckOutcome> + Send>> = match &check.kind {
         CheckKind::Http(http) => Box::pin(http::check(target, (http, check.http2), tls, deadline, &mut seen)),
-        CheckKind::Tcp(tcp) if *tcp == connection && target.transport == Transport::Plain => {
-            Box::pin(tcp::check_port(target, deadline, &mut seen))
-        }
+        CheckKind::Tcp(tcp) if *tcp == connection && is_bare => Box::pin(tcp::check_port(target, deadline, &mut seen)),
         CheckKind::Tcp(tcp) => Box::pin(tcp::check(target, tcp, tls, deadline, &mut seen)),
         CheckKind::Tls(of_tls) => Box::pin(tls::check(target, of_tls, tls, deadline, &mut seen)),
         CheckKind::Mqtt(mqtt) => Box::pin(mqtt::check(target, mqtt, tls, deadline, &mut seen)),

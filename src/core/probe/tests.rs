@@ -67,6 +67,7 @@ fn target(address: SocketAddr) -> CheckTarget {
         node: "web-1".parse().unwrap(),
         address,
         transport: Transport::Plain,
+        proxy_protocol: None,
         host: Host::Ip(address.ip()),
         authority: Arc::from(address.to_string()),
     }

@@ -40,6 +40,7 @@ pub(super) struct ListRange {
 enum ConditionCheck {
     Listener(ListRange),
     Scheme(Scheme),
+    ServerName(ListRange),
     Host(ListRange),
     Path(ListRange),
     Method(ListRange),
@@ -65,6 +66,7 @@ pub(super) struct ConditionChecks {
     /// Groups of checks, for [`ConditionCheck::Any`] and [`ConditionCheck::Not`].
     groups: Box<[ListRange]>,
     listeners: Box<[ListenerName]>,
+    /// Hosts and server names.
     hosts: Box<[HostPattern]>,
     paths: Box<[PathPattern]>,
     methods: Box<[Method]>,
@@ -138,6 +140,7 @@ impl ChecksBuilder {
         let Conditions {
             listeners,
             scheme,
+            server_names,
             hosts,
             paths,
             methods,
@@ -159,6 +162,7 @@ impl ChecksBuilder {
         let checks = [
             self.listeners.intern_unless_indexed(listeners, indexed.listener).map(ConditionCheck::Listener),
             scheme.map(ConditionCheck::Scheme),
+            self.hosts.intern_unless_indexed(server_names, false).map(ConditionCheck::ServerName),
             self.hosts.intern_unless_indexed(hosts, indexed.host).map(ConditionCheck::Host),
             self.paths.intern_unless_indexed(paths, indexed.path).map(ConditionCheck::Path),
             self.methods.intern_unless_indexed(methods, false).map(ConditionCheck::Method),
@@ -209,17 +213,18 @@ impl ConditionChecks {
         list_items(&self.checks, list).iter().all(|&check| self.check_holds(check, facts, rng))
     }
 
+    fn has_host(&self, list: ListRange, name: &[u8]) -> bool {
+        list_items(&self.hosts, list).iter().any(|host| glob::matches_pattern(host.as_str().as_bytes(), name, true))
+    }
+
     fn check_holds<F: RequestFacts + ?Sized>(&self, check: ConditionCheck, facts: &F, rng: &mut Rng) -> bool {
         let of_head = |is_it: &dyn Fn(RequestTarget<'_>) -> bool| facts.head().is_some_and(is_it);
         let of_fields = |is_it: &dyn Fn() -> bool| facts.head().is_some() && is_it();
         match check {
             ConditionCheck::Listener(list) => list_items(&self.listeners, list).contains(facts.listener()),
             ConditionCheck::Scheme(scheme) => scheme == facts.scheme(),
-            ConditionCheck::Host(list) => of_head(&|head| {
-                list_items(&self.hosts, list)
-                    .iter()
-                    .any(|host| glob::matches_pattern(host.as_str().as_bytes(), head.host(), true))
-            }),
+            ConditionCheck::ServerName(list) => facts.server_name().is_some_and(|name| self.has_host(list, name)),
+            ConditionCheck::Host(list) => of_head(&|head| self.has_host(list, head.host())),
             ConditionCheck::Path(list) => of_head(&|head| {
                 list_items(&self.paths, list)
                     .iter()

@@ -39,6 +39,7 @@ impl Comparison {
         let Conditions {
             listeners,
             scheme,
+            server_names,
             hosts,
             paths,
             methods,
@@ -60,6 +61,7 @@ impl Comparison {
             && share.is_none_or(|share| share.percent == Percent::ALL)
             && always_holds(&|of| are_within(&of.listeners, listeners, |a, b| a == b))
             && always_holds(&|of| scheme.is_none() || of.scheme == *scheme)
+            && always_holds(&|of| are_within(&of.server_names, server_names, is_host_within))
             && always_holds(&|of| are_within(&of.hosts, hosts, is_host_within))
             && (is_any_path || always_holds(&|of| are_within(&of.paths, paths, is_path_within)))
             && always_holds(&|of| are_within(&of.methods, methods, |a, b| a == b))
@@ -146,6 +148,7 @@ fn are_disjoint(a: &Conditions, b: &Conditions) -> bool {
     let ranges = |a: &Cidr, b: &Cidr| is_range_within(a, b) || is_range_within(b, a);
     has_none_in_common(&a.listeners, &b.listeners, |a, b| a == b)
         || a.scheme.zip(b.scheme).is_some_and(|(a, b)| a != b)
+        || has_none_in_common(&a.server_names, &b.server_names, hosts)
         || has_none_in_common(&a.hosts, &b.hosts, hosts)
         || has_none_in_common(&a.paths, &b.paths, paths)
         || has_none_in_common(&a.methods, &b.methods, |a, b| a == b)

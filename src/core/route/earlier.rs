@@ -1,5 +1,5 @@
 //! Determines whether a route may have matched earlier connections of the same client. Each connection takes part in a
-//! share at random, shares change, and time windows end.
+//! share at random, shares change, time windows end, and each may have another server name.
 
 use super::facts::RequestFacts;
 use crate::model::Conditions;
@@ -16,7 +16,7 @@ impl MatchFrequency {
     /// Determines whether the conditions match connections with these facts, which are not HTTP. If the facts contain
     /// no region, it is not known.
     pub(super) fn of_connections<F: RequestFacts + ?Sized>(when: &Conditions, facts: &F) -> Self {
-        let Conditions { listeners, scheme, clients, regions, times, share, any, not, .. } = when;
+        let Conditions { listeners, scheme, server_names, clients, regions, times, share, any, not, .. } = when;
         let always_if = |holds: bool| if holds { Self::Always } else { Self::Never };
         let of_groups = |groups: &[Conditions]| groups.iter().map(|group| Self::of_connections(group, facts)).max();
         let in_region = match facts.region() {
@@ -28,7 +28,7 @@ impl MatchFrequency {
             always_if(scheme.is_none_or(|scheme| scheme == facts.scheme())),
             always_if(clients.is_empty() || clients.iter().any(|range| range.contains(facts.client()))),
             in_region,
-            if times.is_empty() && share.is_none() { Self::Always } else { Self::Sometimes },
+            if times.is_empty() && share.is_none() && server_names.is_empty() { Self::Always } else { Self::Sometimes },
             of_groups(any).unwrap_or(Self::Always),
             of_groups(not).map_or(Self::Always, Self::negate),
         ];

@@ -12,6 +12,14 @@ pub trait RequestFacts {
     fn listener(&self) -> &ListenerName;
     /// Returns the scheme, which says whether it arrived over TLS.
     fn scheme(&self) -> Scheme;
+    /// Returns true if the listener is one for HTTP, to which also the routes apply that name no listener.
+    fn is_http_listener(&self) -> bool {
+        self.head().is_some()
+    }
+    /// Returns the name that a TLS client requests; `None` if there is none.
+    fn server_name(&self) -> Option<&[u8]> {
+        None
+    }
     /// Returns the address of the client.
     fn client(&self) -> IpAddr;
     /// Returns the region of the client; `None` if it is unknown.

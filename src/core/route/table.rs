@@ -5,7 +5,7 @@
 
 mod unreachable;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
@@ -37,6 +37,12 @@ pub struct Table {
     all_listeners: HostIndex,
     /// Routes for connections that are not HTTP: they name a listener and have no condition that only HTTP can meet.
     tcp_routes: HashMap<ListenerName, Vec<u32>>,
+    /// Routes that name no listener and have no such condition. They also decide which TLS connections HTTP listeners
+    /// pass through.
+    shared_routes: Vec<u32>,
+    /// Listeners with one of `tcp_routes` that compares the server name.
+    with_server_names: HashSet<ListenerName>,
+    has_passthrough: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -212,12 +218,18 @@ impl Table {
         let mut by_listener: HashMap<ListenerName, HostIndexBuilder> = HashMap::new();
         let mut all_listeners = HostIndexBuilder::default();
         let mut tcp_routes: HashMap<ListenerName, Vec<u32>> = HashMap::new();
+        let (mut shared_routes, mut with_server_names) = (Vec::new(), HashSet::new());
+        let has_passthrough = enabled.iter().any(|route| route.then.is_passthrough());
         let mut entries = Vec::with_capacity(enabled.len());
         let mut headers = Vec::with_capacity(enabled.len());
         let mut checks = ChecksBuilder::default();
         for (route_index, route) in (0u32..).zip(enabled) {
             let when = &route.when;
             if !when.needs_http() {
+                shared_routes.extend(when.listeners.is_empty().then_some(route_index));
+                if when.needs_server_name() {
+                    with_server_names.extend(when.listeners.iter().cloned());
+                }
                 for name in &when.listeners {
                     let route_indexes = tcp_routes.entry(name.clone()).or_default();
                     // A listener may be named twice.
@@ -246,12 +258,25 @@ impl Table {
             by_listener: by_listener.into_iter().map(|(name, hosts)| (name, hosts.build())).collect(),
             all_listeners: all_listeners.build(),
             tcp_routes,
+            shared_routes,
+            with_server_names,
+            has_passthrough,
         }
     }
 
     /// Returns whether there are no routes, so that no request has to be checked.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
+    }
+
+    /// Returns whether a route passes TLS connections through.
+    pub fn has_passthrough(&self) -> bool {
+        self.has_passthrough
+    }
+
+    /// Returns whether the routes of a `tcp` listener need the server names of its connections.
+    pub fn needs_server_name(&self, listener: &ListenerName) -> bool {
+        !self.with_server_names.is_empty() && self.with_server_names.contains(listener)
     }
 
     /// Returns the enabled routes in the order in which they are checked.
@@ -271,7 +296,12 @@ impl Table {
                     hosts.visit_candidates(host, head.path, &mut |route_indexes| lists.add(route_indexes));
                 }
             }
-            None => lists.add(self.tcp_routes.get(facts.listener()).map_or(&[], Vec::as_slice)),
+            None => {
+                lists.add(self.tcp_routes.get(facts.listener()).map_or(&[], Vec::as_slice));
+                if facts.is_http_listener() {
+                    lists.add(&self.shared_routes);
+                }
+            }
         }
         let mut matched = MatchedRoutes { table: self, before: Vec::new(), end: None };
         while let Some(route_index) = lists.next() {

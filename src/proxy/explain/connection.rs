@@ -17,15 +17,14 @@ pub(super) fn explain_connection(
     listener: &OpenListener,
     view: Arc<View>,
     ExplainContext { geo, limiter, .. }: &ExplainContext,
-    sender: IpAddr,
+    (client, server_name): (IpAddr, Option<&[u8]>),
     rng: &mut Rng,
 ) -> Explanation {
     let role = listener.settings().role();
-    let client = sender.to_canonical();
     let client_region = client_region(&view, geo, client);
     // An explained connection has no MQTT client id.
     let inputs = TcpPickInputs { client, client_id: None, role };
-    let decision = match_routes(&view, listener, (client, geo), rng);
+    let decision = match_routes(&view, listener, (client, server_name), geo, rng);
     let end = decision.end.as_ref().and_then(|entry| entry.route.then.end.as_ref());
     let ended = match RouteAction::from_route_end(end, &listener.settings().pool, &view) {
         Some(RouteAction::Forward(target)) => explain_forward(

@@ -32,7 +32,8 @@ pub(super) fn explain_request(
     rng: &mut Rng,
 ) -> Explanation {
     let mut request = RequestHead::default();
-    let origin = RequestOrigin::new(SocketAddr::new(sender, 0), listener.settings().tls.is_some(), settings);
+    let proxies = &listener.settings().trusted_proxies;
+    let origin = RequestOrigin::new(SocketAddr::new(sender, 0), listener.settings().tls.is_some(), proxies);
     let refused = head::parse_request(head, listener.settings().tls.is_some(), &mut request).err();
     let routed = RoutingResult::match_routes(&view, listener, (settings, origin, geo), &request, rng);
     let client = routed.client;
@@ -51,6 +52,9 @@ pub(super) fn explain_request(
             let routes = routed.decision.before.iter().chain(&routed.decision.end).map(Arc::clone).collect();
             let end = routed.decision.end.as_ref().and_then(|entry| entry.route.then.end.as_ref());
             let ended = match RouteAction::from_route_end(end, &listener.settings().pool, &view) {
+                Some(RouteAction::Forward(upstream)) if upstream.is_passthrough => {
+                    ExplainedAction::Refuse(StatusReply::MISDIRECTED.status)
+                }
                 Some(RouteAction::Forward(upstream)) => {
                     let ask = view.pool(&upstream.pool).map_or(PickContext::of(client, sys::now()), |pool| {
                         let (keys, now_s) = (cookie_keys.load(), sys::wall_now_ms() / 1_000);

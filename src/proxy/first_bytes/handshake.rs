@@ -1,29 +1,22 @@
-//! TLS handshakes with clients. The server name selects the certificate, and one timeout applies to the whole
-//! handshake.
+//! TLS handshakes with clients. The server name selects the certificate.
 
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
-use std::task::{Context, Poll, ready};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustls::Connection;
 use rustls::server::{Accepted, Acceptor};
-use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{timeout, timeout_at};
 
-use super::listen::OpenListener;
-use super::listener_counters::increment;
-use super::settings::ListenerTls;
-use super::stream::Stream;
-use super::tls_stream::TlsStream;
-use super::worker::Worker;
+use crate::listen::OpenListener;
+use crate::listener_counters::increment;
+use crate::settings::ListenerTls;
+use crate::stream::{BufferedStream, Stream};
 use crate::tls::{CHALLENGE_PROTOCOL, UnrecognizedNameError};
-
-/// Size of a read of the first message (ClientHello), which mostly has one or two thousand bytes.
-const HELLO_READ_BYTES: usize = 4 * 1024;
+use crate::tls_stream::TlsStream;
+use crate::worker::Worker;
 
 /// Time for which a client may go on sending after a failed TLS handshake, so that a reset does not overtake the alert.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -37,17 +30,18 @@ enum HandshakeError {
     Failed(#[from] io::Error),
 }
 
-/// Performs the TLS handshake with a client. On failure counts it, sends an alert to the client if TLS defines one, and
-/// returns `None`.
+/// Performs the TLS handshake with a client whose ClientHello was read ahead. On failure counts it, sends an alert to
+/// the client if TLS defines one, and returns `None`.
 pub(super) async fn accept(
     worker: &Worker,
     listener: &OpenListener,
     tls: &ListenerTls,
-    tcp: TcpStream,
+    stream: BufferedStream<Stream>,
     client: SocketAddr,
+    deadline: Instant,
 ) -> Option<Stream> {
     let failures = &listener.failures;
-    let error = match timeout(tls.handshake_timeout, perform_handshake(worker, tls, tcp)).await {
+    let error = match timeout_at(deadline.into(), perform_handshake(worker, tls, stream)).await {
         // An authority needs nothing but the handshake (RFC 8737 section 4).
         Ok(Ok(stream)) if stream.session().alpn_protocol() == Some(CHALLENGE_PROTOCOL) => return None,
         Ok(Ok(stream)) => {
@@ -71,8 +65,18 @@ pub(super) async fn accept(
     None
 }
 
-async fn perform_handshake(worker: &Worker, tls: &ListenerTls, tcp: TcpStream) -> Result<TlsStream, HandshakeError> {
-    let (accepted, tcp, rest) = read_client_hello(tcp).await?;
+async fn perform_handshake(
+    worker: &Worker,
+    tls: &ListenerTls,
+    stream: BufferedStream<Stream>,
+) -> Result<TlsStream, HandshakeError> {
+    let BufferedStream { io: Stream::Plain(tcp), mut input } = stream else {
+        return Err(io::Error::from(io::ErrorKind::InvalidInput).into());
+    };
+    let accepted = accept_client_hello(input.filled(), &tcp);
+    input.consume(input.len());
+    input.release_if_empty(&worker.buffers);
+    let (accepted, rest) = accepted?;
     let (shared, hello) = (&worker.shared.shared_tls, accepted.client_hello());
     let local = || tcp.local_addr().ok().map(|address| address.ip());
     let of_challenge = shared.challenges().for_tls(&hello);
@@ -95,37 +99,15 @@ async fn perform_handshake(worker: &Worker, tls: &ListenerTls, tcp: TcpStream) -
     Ok(stream)
 }
 
-/// Reads the ClientHello. Also returns the bytes that were read after it.
-async fn read_client_hello(mut tcp: TcpStream) -> Result<(Accepted, TcpStream, Vec<u8>), HandshakeError> {
+/// Gives the ClientHello in the first bytes of a connection to rustls. Also returns the bytes after it.
+fn accept_client_hello(mut bytes: &[u8], tcp: &TcpStream) -> io::Result<(Accepted, Vec<u8>)> {
     let mut acceptor = Acceptor::default();
-    let (accepted, rest) = poll_fn(|cx| poll_client_hello(cx, &mut acceptor, &mut tcp)).await?;
-    Ok((accepted, tcp, rest))
-}
-
-fn poll_client_hello(
-    cx: &mut Context<'_>,
-    acceptor: &mut Acceptor,
-    tcp: &mut TcpStream,
-) -> Poll<io::Result<(Accepted, Vec<u8>)>> {
-    loop {
-        let mut bytes = [0; HELLO_READ_BYTES];
-        let mut read = ReadBuf::new(&mut bytes);
-        ready!(Pin::new(&mut *tcp).poll_read(cx, &mut read))?;
-        let mut left = read.filled();
-        if left.is_empty() {
-            return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
-        }
-        while !left.is_empty() {
-            if acceptor.read_tls(&mut left)? == 0 {
-                return Poll::Ready(Err(io::ErrorKind::InvalidData.into()));
-            }
-            match acceptor.accept() {
-                Ok(Some(accepted)) => return Poll::Ready(Ok((accepted, left.to_vec()))),
-                Ok(None) => {}
-                Err((error, alert)) => return Poll::Ready(Err(send_alert(tcp, error, alert))),
-            }
+    while !bytes.is_empty() && acceptor.read_tls(&mut bytes)? > 0 {
+        if let Some(accepted) = acceptor.accept().map_err(|(error, alert)| send_alert(tcp, error, alert))? {
+            return Ok((accepted, bytes.to_vec()));
         }
     }
+    Err(io::Error::new(io::ErrorKind::InvalidData, "the client sent no complete ClientHello"))
 }
 
 /// Sends a TLS alert to a client, as far as the kernel accepts it immediately, and converts the error.

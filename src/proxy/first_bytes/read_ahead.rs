@@ -1,39 +1,48 @@
-//! Reads the first bytes of a connection before they are relayed.
+//! The reader of the first bytes of a connection, for all protocols.
 
 use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
 
-use super::buffer::BufferPool;
-use super::deadline_timer::DeadlineTimer;
-use super::stream::{BufferedStream, Stream};
+use crate::buffer::BufferPool;
+use crate::deadline_timer::DeadlineTimer;
 use crate::model::bounds::RELAY_BUFFER_BYTES;
+use crate::stream::{BufferedStream, Stream};
 use crate::sys;
 
+/// The reason why the expected first bytes of a connection did not arrive.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum ReadAheadError {
+    /// The connection has ended.
+    Ended,
+    Timeout,
+    /// The buffer is full at its maximum size.
+    TooLong,
+}
+
 /// Reads the first bytes of a connection until the function `find` returns something for them. The bytes stay in the
-/// buffer of the connection. `None`: the connection has ended, `timeout` has expired, or the buffer is full at its
-/// maximum size.
+/// buffer of the connection.
 pub(crate) async fn read_ahead<T>(
     from: &mut BufferedStream<Stream>,
     timer: &mut DeadlineTimer,
     buffers: &BufferPool,
     timeout: Duration,
     find: impl Fn(&[u8]) -> Option<T>,
-) -> Option<T> {
+) -> Result<T, ReadAheadError> {
     timer.set_deadline(sys::now() + timeout);
     poll_fn(|cx| {
         loop {
             if let Some(found) = find(from.input.filled()) {
-                return Poll::Ready(Some(found));
+                return Poll::Ready(Ok(found));
             }
             if from.input.len() >= RELAY_BUFFER_BYTES {
-                return Poll::Ready(None);
+                return Poll::Ready(Err(ReadAheadError::TooLong));
             }
             match from.poll_fill(cx, buffers) {
                 Poll::Ready(Ok(1..)) => {}
                 // The relay reads the end of the connection again.
-                Poll::Ready(_) => return Poll::Ready(None),
-                Poll::Pending if timer.poll(cx).is_ready() => return Poll::Ready(None),
+                Poll::Ready(_) => return Poll::Ready(Err(ReadAheadError::Ended)),
+                Poll::Pending if timer.poll(cx).is_ready() => return Poll::Ready(Err(ReadAheadError::Timeout)),
                 Poll::Pending => return Poll::Pending,
             }
         }
@@ -62,6 +71,6 @@ mod tests {
         let (mut timer, buffers) = (DeadlineTimer::new(sys::now()), BufferPool::default());
         let is_whole = |bytes: &[u8]| (bytes.len() == LENGTH).then_some(());
         let found = read_ahead(&mut from, &mut timer, &buffers, Duration::from_secs(10), is_whole).await;
-        assert_eq!(found, Some(()));
+        assert_eq!(found, Ok(()));
     }
 }

@@ -1,6 +1,7 @@
 //! One client connection, or one stream of it in HTTP/2. Closes it so that the client still receives the last response.
 
 use std::future::poll_fn;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use super::origin::RequestOrigin;
 use crate::buffer::BufferSize;
 use crate::deadline_timer::DeadlineTimer;
 use crate::listen::OpenListener;
+use crate::model::ConnectionInfo;
 use crate::settings::HttpSettings;
 use crate::stream::{AbortOnClose, BufferedStream, Stream};
 use crate::sys;
@@ -33,6 +35,7 @@ pub(crate) struct ConnectionContext<'a> {
     pub(crate) listener: &'a Arc<OpenListener>,
     pub(crate) settings: &'a HttpSettings,
     pub(crate) origin: RequestOrigin,
+    info: &'a ConnectionInfo,
     /// The IP address of the sender as text, which nodes get with each request.
     pub(crate) sender: Box<str>,
 }
@@ -42,9 +45,18 @@ impl<'a> ConnectionContext<'a> {
         worker: &'a Rc<Worker>,
         listener: &'a Arc<OpenListener>,
         settings: &'a HttpSettings,
-        origin: RequestOrigin,
+        (origin, info): (RequestOrigin, &'a ConnectionInfo),
     ) -> Self {
-        Self { worker, listener, settings, origin, sender: origin.client.ip().to_string().into() }
+        Self { worker, listener, settings, origin, info, sender: origin.client.ip().to_string().into() }
+    }
+
+    /// Returns the PROXY header for a request of this client, if the picked node expects one.
+    pub(crate) fn proxy_header(&self, picked: &PickedNode, client: IpAddr) -> Option<Box<[u8]>> {
+        let version = picked.pool().pool.proxy_protocol?;
+        // `X-Forwarded-For` has no port.
+        let port = if client == self.info.client.ip() { self.info.client.port() } else { 0 };
+        let info = ConnectionInfo { client: SocketAddr::new(client, port), ..self.info.clone() };
+        Some(version.header(Some(&info)).into())
     }
 
     /// Returns true if this peer can keep the connection open for another request.

@@ -106,6 +106,7 @@ async fn send_with_retries(
     let pick_request = inputs.pick_request(&target);
     let Exchange { request, routed, .. } = &connection.exchange;
     let request = build_request_head(request, &check.path, routed.scheme(connection.context.listener));
+    let client_ip = routed.client;
     let ClientConnection { context, client, timer, .. } = connection;
     let ConnectionContext { worker, listener, .. } = &*context;
     let response = async {
@@ -118,7 +119,7 @@ async fn send_with_retries(
         let Ok(Ok(mut picked)) = first else { return Err(AttemptError::Connect) };
         let mut fresh_only = false;
         loop {
-            let message = Subrequest::new(context, (&request, &[]), &picked, (&request.target, None));
+            let message = Subrequest::new(context, (&request, &[], client_ip), &picked, (&request.target, None));
             let now = sys::now();
             let attempt_until = now + attempts.attempt_timeout(&picked, until.saturating_duration_since(now));
             let response_limits = (BodyHandling::Bytes(EXTERNAL_CHECK_ANSWER_BYTES_MAX), attempt_until);
@@ -159,7 +160,6 @@ mod tests {
     use crate::http::head_writer::HeadWriter;
     use crate::http::message::RequestHead;
     use crate::http::origin::RequestOrigin;
-    use crate::settings::HttpSettings;
 
     #[test]
     fn nodes_get_the_copied_fields_and_not_those_of_the_client() {
@@ -170,8 +170,7 @@ mod tests {
             head.fields.push(name.as_bytes(), b"forged");
         }
         replace_fields(&mut head.fields, &["x-forwarded-user".parse().unwrap()], &response);
-        let settings = HttpSettings::default();
-        let origin = RequestOrigin::new(SocketAddr::new(Ipv4Addr::LOCALHOST.into(), 5_000), false, &settings);
+        let origin = RequestOrigin::new(SocketAddr::new(Ipv4Addr::LOCALHOST.into(), 5_000), false, &[]);
         let mut out = Vec::new();
         write_client_fields(&head, origin, None, &mut HeadWriter::new(false, &mut out));
         let written = String::from_utf8(out).unwrap();

@@ -7,8 +7,7 @@ use super::head_writer::HeadWriter;
 use super::message::{Length, RequestHead, ResponseHead};
 use super::origin::RequestOrigin;
 use super::routing::FieldEdits;
-use crate::model::{HostHeaderSource, Scheme, Transport};
-use crate::settings::HttpSettings;
+use crate::model::{Cidr, HostHeaderSource, Scheme, Transport};
 use crate::sticky::CookieKeysCell;
 use crate::view::PickedNode;
 
@@ -37,7 +36,12 @@ pub(crate) fn write_head_for_node(
     out.request_line(head.method.as_bytes(), scheme, host, target);
     write_client_fields(head, context.origin, edits, &mut out);
     write_upgrade_fields(head, &mut out);
-    write_forwarded_fields(head, (context.origin, &context.sender), context.settings, &mut out);
+    write_forwarded_fields(
+        head,
+        (context.origin, &context.sender),
+        &context.listener.settings().trusted_proxies,
+        &mut out,
+    );
     if context.settings.via {
         let version = match (head.is_http10, head.is_http2) {
             (true, _) => b"1.0 ",
@@ -127,7 +131,7 @@ fn write_upgrade_fields(head: &RequestHead, out: &mut HeadWriter<'_>) {
 pub(super) fn write_forwarded_fields(
     head: &RequestHead,
     (origin, sender): (RequestOrigin, &str),
-    settings: &HttpSettings,
+    proxies: &[Cidr],
     out: &mut HeadWriter<'_>,
 ) {
     let is_forwarded = |known| origin.trusted && head.fields.values(known).next().is_some();
@@ -142,7 +146,7 @@ pub(super) fn write_forwarded_fields(
         out.extend_from_slice(sender.as_bytes());
     });
     if !is_forwarded(KnownField::XForwardedProto) {
-        let (_, scheme) = origin.find_client(&head.fields, settings);
+        let (_, scheme) = origin.find_client(&head.fields, proxies);
         out.field(b"X-Forwarded-Proto", scheme.as_str().as_bytes());
     }
     if !is_forwarded(KnownField::XForwardedHost) && !head.authority.is_empty() {
@@ -293,7 +297,7 @@ mod tests {
 
     #[test]
     fn forwarded_does_not_contradict_the_other_fields_of_a_trusted_proxy() {
-        let settings = HttpSettings { trusted_proxies: vec!["10.0.0.0/8".parse().unwrap()], ..HttpSettings::default() };
+        let proxies = ["10.0.0.0/8".parse().unwrap()];
         let (address, scheme) = (("X-Forwarded-For", "198.51.100.7"), ("X-Forwarded-Proto", "https"));
         let chain = ("Forwarded", "for=198.51.100.7;proto=https");
         for (sender, fields, forwarded) in [
@@ -309,9 +313,9 @@ mod tests {
         ] {
             let mut head = RequestHead { authority: b"a".to_vec(), ..RequestHead::default() };
             fields.iter().for_each(|(name, value)| head.fields.push(name.as_bytes(), value.as_bytes()));
-            let origin = RequestOrigin::new(SocketAddr::new(sender.parse().unwrap(), 5_000), false, &settings);
+            let origin = RequestOrigin::new(SocketAddr::new(sender.parse().unwrap(), 5_000), false, &proxies);
             let mut out = Vec::new();
-            write_forwarded_fields(&head, (origin, sender), &settings, &mut HeadWriter::new(false, &mut out));
+            write_forwarded_fields(&head, (origin, sender), &proxies, &mut HeadWriter::new(false, &mut out));
             let written = String::from_utf8(out).unwrap();
             let line = written.lines().find_map(|line| line.strip_prefix("Forwarded: "));
             assert_eq!(line, forwarded, "{sender} {fields:?}");

@@ -35,7 +35,12 @@ pub(super) fn probe_hanging_node(
     let now = sys::now();
     let Some(hanging) = picked.pick_hanging_node(pick_request, now) else { return };
     let edits = routed.request_edits(listener, request);
-    let message = Subrequest::new(context, (request, &[]), &hanging, (routed.target_for_node(request), edits.as_ref()));
+    let message = Subrequest::new(
+        context,
+        (request, &[], routed.client),
+        &hanging,
+        (routed.target_for_node(request), edits.as_ref()),
+    );
     let (worker, other) = (Rc::clone(worker), Arc::clone(&picked.node().live));
     spawn_local(async move {
         // The head of the response is sufficient. It ends the hang.

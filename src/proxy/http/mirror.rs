@@ -75,7 +75,12 @@ fn try_start_copy(context: &ConnectionContext<'_>, exchange: &Exchange, mirror: 
     let inputs = PickInputs::from_request(context, exchange, &target);
     let picked = pick_now(worker, &inputs.pick_request(&target), &AttemptedNodes::default()).ok()?;
     let edits = routed.request_edits(listener, request);
-    let message = Subrequest::new(context, (request, body), &picked, (routed.target_for_node(request), edits.as_ref()));
+    let message = Subrequest::new(
+        context,
+        (request, body, routed.client),
+        &picked,
+        (routed.target_for_node(request), edits.as_ref()),
+    );
     let listener = Arc::clone(listener);
     increment(&listener.counts.mirrors_total);
     spawn_local(async move {

@@ -4,8 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use super::fields::{Fields, KnownField};
 use crate::access_log::TlsVersionName;
-use crate::model::Scheme;
-use crate::settings::HttpSettings;
+use crate::model::{Cidr, Scheme};
 
 /// The sender of the requests on one connection.
 #[derive(Clone, Copy, Debug)]
@@ -15,14 +14,16 @@ pub(crate) struct RequestOrigin {
     pub(crate) trusted: bool,
     /// True if the connection uses TLS.
     pub(crate) over_tls: bool,
+    /// True if the client uses TLS, with this peer or with a proxy that reports a server name in its PROXY header.
+    pub(crate) has_server_name: bool,
     /// Version of TLS, if it is known.
     pub(crate) tls: Option<TlsVersionName>,
 }
 
 impl RequestOrigin {
-    pub(crate) fn new(client: SocketAddr, over_tls: bool, settings: &HttpSettings) -> Self {
+    pub(crate) fn new(client: SocketAddr, over_tls: bool, proxies: &[Cidr]) -> Self {
         let client = SocketAddr::new(client.ip().to_canonical(), client.port());
-        Self { client, trusted: is_trusted_proxy(client.ip(), settings), over_tls, tls: None }
+        Self { client, trusted: is_trusted_proxy(client.ip(), proxies), over_tls, has_server_name: over_tls, tls: None }
     }
 
     /// Returns the scheme of this connection.
@@ -34,7 +35,7 @@ impl RequestOrigin {
     /// is the last address in their chain that is not a trusted proxy. The addresses before it are not trusted.
     /// `Forwarded` is only used without `X-Forwarded-For`: a proxy that sends only the latter passes on the former from
     /// any client.
-    pub(crate) fn find_client(self, fields: &Fields, settings: &HttpSettings) -> (IpAddr, Scheme) {
+    pub(crate) fn find_client(self, fields: &Fields, proxies: &[Cidr]) -> (IpAddr, Scheme) {
         let mut client = self.client.ip();
         if !self.trusted {
             return (client, self.scheme());
@@ -48,7 +49,7 @@ impl RequestOrigin {
             let Some(ip) = ip else { break };
             client = ip;
             depth += 1;
-            if !is_trusted_proxy(ip, settings) {
+            if !is_trusted_proxy(ip, proxies) {
                 break;
             }
         }
@@ -68,8 +69,8 @@ fn links_from_end(fields: &Fields, known: KnownField) -> impl Iterator<Item = &[
     links.map(<[u8]>::trim_ascii).filter(|link| !link.is_empty())
 }
 
-fn is_trusted_proxy(ip: IpAddr, settings: &HttpSettings) -> bool {
-    settings.trusted_proxies.iter().any(|range| range.contains(ip))
+fn is_trusted_proxy(ip: IpAddr, proxies: &[Cidr]) -> bool {
+    proxies.iter().any(|range| range.contains(ip))
 }
 
 /// Returns the value of a parameter in an element of `Forwarded` (RFC 7239 section 4), such as `for=`.
@@ -106,14 +107,11 @@ mod tests {
 
     /// Returns the address and the scheme of the client of a request from this sender.
     fn find_client(sender: &str, over_tls: bool, headers: &[(&str, &str)]) -> (IpAddr, &'static str) {
-        let settings = HttpSettings {
-            trusted_proxies: vec!["10.0.0.0/8".parse().unwrap(), "2001:db8::/32".parse().unwrap()],
-            ..HttpSettings::default()
-        };
+        let proxies = ["10.0.0.0/8".parse().unwrap(), "2001:db8::/32".parse().unwrap()];
         let mut fields = Fields::default();
         headers.iter().for_each(|(name, value)| fields.push(name.as_bytes(), value.as_bytes()));
-        let origin = RequestOrigin::new(SocketAddr::new(sender.parse().unwrap(), 5_000), over_tls, &settings);
-        let (client, scheme) = origin.find_client(&fields, &settings);
+        let origin = RequestOrigin::new(SocketAddr::new(sender.parse().unwrap(), 5_000), over_tls, &proxies);
+        let (client, scheme) = origin.find_client(&fields, &proxies);
         (client, scheme.as_str())
     }
 

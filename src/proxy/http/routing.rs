@@ -16,9 +16,10 @@ use crate::geo::GeoCell;
 use crate::listen::OpenListener;
 use crate::model::{Actions, ListenerName, RegionName, Scheme, SecurityHeaders};
 use crate::rate_limit::ConcurrencyPermit;
-use crate::route::{RequestFacts, RequestTarget, RouteDecision, path};
+use crate::route::{RequestFacts, RequestTarget, RouteDecision, host_of, path};
 use crate::settings::HttpSettings;
 use crate::sys::{self, Rng};
+use crate::tcp::routing::{find_address_region, find_passthrough};
 use crate::view::{Regions, View};
 pub(crate) use field_edits::FieldEdits;
 
@@ -83,15 +84,21 @@ impl RoutingResult {
         request: &RequestHead,
         rng: &mut Rng,
     ) -> Self {
-        let (client, scheme) = origin.find_client(&request.fields, settings);
+        let (client, scheme) = origin.find_client(&request.fields, &listener.settings().trusted_proxies);
         let client_scheme = Some(scheme);
         if view.routes().is_empty() {
             return Self { client, client_scheme, ..Self::default() };
         }
         let place = RegionSources { regions: view.regions(), settings, is_trusted: origin.trusted, geo };
-        let facts =
-            HttpRequestFacts { place: Some(place), ..HttpRequestFacts::new(listener, request, (client, scheme)) };
-        let decision = view.routes().find(&facts, rng).decision();
+        let server_name = origin.has_server_name.then(|| host_of(&request.authority));
+        let facts = HttpRequestFacts {
+            place: Some(place),
+            server_name,
+            ..HttpRequestFacts::new(listener, request, (client, scheme))
+        };
+        // No route for requests may take one whose host a connection of its own would not reach.
+        let passed_through = find_passthrough(view, listener, (origin.client.ip(), server_name), geo, rng);
+        let decision = passed_through.unwrap_or_else(|| view.routes().find(&facts, rng).decision());
         let any = |is: fn(&Actions) -> bool| decision.routes().any(|route| is(&route.then));
         let (edits_request, edits_response) =
             (any(|then| !then.request_fields.is_empty()), any(|then| !then.answer_fields.is_empty()));
@@ -227,6 +234,7 @@ pub(crate) struct HttpRequestFacts<'a> {
     request: &'a RequestHead,
     client: IpAddr,
     scheme: Scheme,
+    server_name: Option<&'a [u8]>,
     path: Cow<'a, [u8]>,
     /// Sources for the region of the client. Only set while routes are matched.
     place: Option<RegionSources<'a>>,
@@ -255,12 +263,6 @@ impl RegionSources<'_> {
     }
 }
 
-/// Returns the region of an address, from the address ranges in the catalog or from the country or continent in the
-/// GeoIP file of this peer.
-pub(crate) fn find_address_region<'r>(regions: &'r Regions, geo: &GeoCell, client: IpAddr) -> Option<&'r RegionName> {
-    regions.region_of_address(client, |client| geo.locate(client))
-}
-
 impl<'a> HttpRequestFacts<'a> {
     fn new(listener: &'a OpenListener, request: &'a RequestHead, (client, scheme): (IpAddr, Scheme)) -> Self {
         Self {
@@ -268,6 +270,7 @@ impl<'a> HttpRequestFacts<'a> {
             request,
             client,
             scheme,
+            server_name: None,
             path: path::normalize(path::without_query(&request.target)),
             place: None,
             region: OnceCell::new(),
@@ -282,6 +285,10 @@ impl RequestFacts for HttpRequestFacts<'_> {
 
     fn scheme(&self) -> Scheme {
         self.scheme
+    }
+
+    fn server_name(&self) -> Option<&[u8]> {
+        self.server_name
     }
 
     fn client(&self) -> IpAddr {

@@ -2,6 +2,7 @@
 //! mirroring. The request is complete before it is sent, and the response is complete before it is used.
 
 use std::future::poll_fn;
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Instant;
 
@@ -33,13 +34,14 @@ pub(super) struct Subrequest {
     /// The properties of the request that determine how its response is read.
     pub(super) request: RequestHead,
     encoded: EncodedMessage,
+    proxy_header: Option<Box<[u8]>>,
 }
 
 impl Subrequest {
     /// Creates a request for the picked node, with this target and these changes to its fields.
     pub(super) fn new(
         context: &ConnectionContext<'_>,
-        (request, body): (&RequestHead, &[u8]),
+        (request, body, client): (&RequestHead, &[u8], IpAddr),
         picked: &PickedNode,
         target: (&[u8], Option<&FieldEdits<'_>>),
     ) -> Self {
@@ -48,7 +50,8 @@ impl Subrequest {
             forward::write_head_for_node(context, request, picked, target, HeadWriter::new(is_http2, out));
         };
         let encoded = EncodedMessage::new(head, body, Encoder::new(request.length, is_http2));
-        Self { request: RequestHead { method: request.method.clone(), is_http2, ..RequestHead::default() }, encoded }
+        let request = RequestHead { method: request.method.clone(), is_http2, ..RequestHead::default() };
+        Self { request, encoded, proxy_header: context.proxy_header(picked, client) }
     }
 }
 
@@ -84,7 +87,13 @@ pub(super) async fn send(
     let live = &picked.node().live;
     let RequestHead { method, is_http2, .. } = &message.request;
     let head_bytes = message.encoded.head().len();
-    let needs = ConnectionNeeds { is_http2: *is_http2, head_bytes, is_replayable: method.is_idempotent(), fresh_only };
+    let needs = ConnectionNeeds {
+        is_http2: *is_http2,
+        head_bytes,
+        is_replayable: method.is_idempotent(),
+        fresh_only,
+        proxy_header: message.proxy_header.clone(),
+    };
     let opened = timeout_at(until.into(), reuse_or_connect(worker, picked, needs, alternatives)).await;
     let mut connection = match opened {
         Ok(Ok((opened, idle_time))) => UpstreamConnection::new(picked, opened, idle_time),

@@ -1,12 +1,8 @@
 //! A connection to a node while one request uses it: reads the heads of the responses, and keeps the connection for
 //! the next request afterwards.
 
-use std::net::SocketAddr;
-use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
-
-use rustls::ClientConfig;
 
 use super::body::Decoder;
 use super::h1::error::{ProtocolError, Tolerance};
@@ -17,16 +13,14 @@ use super::message::{Length, RequestHead, ResponseHead};
 use super::retry::AttemptError;
 use crate::buffer::BufferPool;
 use crate::stream::{BufferedStream, Stream};
-use crate::upstream_pool::NodeConnection;
+use crate::upstream_pool::{ConnectionSetup, NodeConnection};
 use crate::view::PickedNode;
 use crate::worker::Worker;
 
 /// A connection to a node while one request uses it.
 pub(crate) struct UpstreamConnection {
     pub(crate) stream: BufferedStream<Stream>,
-    address: SocketAddr,
-    opened: Instant,
-    tls: Option<Arc<ClientConfig>>,
+    setup: ConnectionSetup,
     /// Time for which the connection was idle before; `None`: it is new. The node may have closed an idle one since.
     pub(crate) idle_time: Option<Duration>,
     /// True if the node has sent any part of a response.
@@ -37,9 +31,9 @@ pub(crate) struct UpstreamConnection {
 impl UpstreamConnection {
     /// Begins to use this connection to the picked node.
     pub(super) fn new(picked: &PickedNode, connection: NodeConnection, idle_time: Option<Duration>) -> Self {
-        let NodeConnection { stream, address, opened, tls } = connection;
+        let NodeConnection { stream, setup } = connection;
         let (stream, heads) = (BufferedStream::new(stream), ResponseReader::for_pool(&picked.pool().pool));
-        Self { stream, address, opened, tls, idle_time, has_received: false, heads }
+        Self { stream, setup, idle_time, has_received: false, heads }
     }
 
     /// Reads the head of the next response, interim or final, into `response`. If there is none, logs the reason.
@@ -102,11 +96,11 @@ impl UpstreamConnection {
     /// Keeps the connection for the next request, after a complete request and a complete response that permits it.
     /// `may_receive_more`: the node may still send data that belongs to no response.
     pub(super) fn keep(self, worker: &Worker, picked: &PickedNode, now: Instant, may_receive_more: bool) {
-        let Self { mut stream, address, opened, tls, .. } = self;
+        let Self { mut stream, setup, .. } = self;
         // Bytes after a response belong to no request. No other client may get them.
         if stream.input.is_empty() {
             stream.input.release_if_empty(&worker.buffers);
-            let connection = NodeConnection { stream: stream.io, address, opened, tls };
+            let connection = NodeConnection { stream: stream.io, setup };
             worker.keep_idle_connection(&picked.node().live, connection, now, may_receive_more);
         }
     }

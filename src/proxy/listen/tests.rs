@@ -11,6 +11,8 @@ fn listener(name: &str, address: SocketAddr) -> ListenerSettings {
         pool: "web".parse().unwrap(),
         connections_max: 10,
         connections_per_client_max: None,
+        trusted_proxies: Vec::new(),
+        proxy_protocol: false,
         protocol: Protocol::Http(HttpSettings::default()),
         tls: None,
         access_log: None,

@@ -12,7 +12,7 @@ use crate::access_log::ExchangeEnd;
 use crate::connect::{ConnectError, UpstreamTls, connect};
 use crate::listen::OpenListener;
 use crate::listener_counters::increment;
-use crate::model::{ListenerRole, PoolName, Verdict};
+use crate::model::{ConnectionInfo, ListenerRole, PoolName, Verdict};
 use crate::tls_stream::ScratchBuffer;
 use crate::view::NodeView;
 use crate::worker::Worker;
@@ -32,7 +32,7 @@ pub(crate) async fn cancel_query(
     worker: &Worker,
     listener: &OpenListener,
     pools: &[PoolName],
-    role: Option<ListenerRole>,
+    (info, role): (&ConnectionInfo, Option<ListenerRole>),
     request: &[u8],
 ) -> ExchangeEnd {
     let request: Arc<[u8]> = request.into();
@@ -44,10 +44,11 @@ pub(crate) async fn cancel_query(
                 is_delivered |= matches!(sending.join_next().await, Some(Ok(true)));
             }
             let tls = UpstreamTls::for_relay(worker, &pool.pool, &node.node, role);
+            let proxy_header = pool.pool.proxy_protocol.map(|version| version.header(Some(info)));
             let (connect_timeout, scratch) = (pool.pool.connect_timeout, worker.scratch.clone());
             // Many clients may cancel at once. The semaphore is never closed, so a permit always comes.
             let permit = Arc::clone(&worker.cancels).acquire_owned().await;
-            let sent = send_cancel_request(node, connect_timeout, tls, scratch, Arc::clone(&request));
+            let sent = send_cancel_request(node, connect_timeout, (tls, proxy_header), scratch, Arc::clone(&request));
             sending.spawn_local(async move {
                 let _permit = permit;
                 sent.await
@@ -69,7 +70,7 @@ pub(crate) async fn cancel_query(
 async fn send_cancel_request(
     node: Arc<NodeView>,
     connect_timeout: Duration,
-    tls: Result<Option<UpstreamTls>, ConnectError>,
+    (tls, proxy_header): (Result<Option<UpstreamTls>, ConnectError>, Option<Vec<u8>>),
     scratch: ScratchBuffer,
     request: Arc<[u8]>,
 ) -> bool {
@@ -78,7 +79,8 @@ async fn send_cancel_request(
     let sending = async {
         let tls = tls?;
         increment(&node.live.counts.connections);
-        let mut server = connect(&node, connect_timeout, tls.as_ref(), &scratch).await?.stream;
+        let mut server =
+            connect(&node, connect_timeout, (tls.as_ref(), proxy_header.as_deref()), &scratch).await?.stream;
         server.write_all(&request).await.map_err(ConnectError::Failed)?;
         server.flush().await.map_err(ConnectError::Failed)?;
         // A server sends no response. It closes the connection once it has looked for the session.

@@ -10,7 +10,7 @@ use super::FIRST_MESSAGE_TIMEOUT;
 use super::first_message::{ENCRYPTION_REQUEST_BYTES, FirstMessage, parse_first_message};
 use crate::buffer::BufferPool;
 use crate::deadline_timer::DeadlineTimer;
-use crate::read_ahead::read_ahead;
+use crate::first_bytes::read_ahead;
 use crate::stream::{BufferedStream, Stream};
 
 /// Maximum number of encryption requests on a connection: a client sends one for GSSAPI and one for TLS.
@@ -36,12 +36,12 @@ pub(crate) async fn relay_encryption_requests(
     for _ in 0..REQUESTS_MAX {
         forward_buffered(client, server, ENCRYPTION_REQUEST_BYTES, count_from_client).await.ok()?;
         let first_byte = |bytes: &[u8]| bytes.first().copied();
-        let response = read_ahead(server, timer, buffers, FIRST_MESSAGE_TIMEOUT, first_byte).await?;
+        let response = read_ahead(server, timer, buffers, FIRST_MESSAGE_TIMEOUT, first_byte).await.ok()?;
         forward_buffered(server, client, 1, count_to_client).await.ok()?;
         if response != REFUSAL {
             return None;
         }
-        let next = read_ahead(client, timer, buffers, FIRST_MESSAGE_TIMEOUT, parse_first_message).await?;
+        let next = read_ahead(client, timer, buffers, FIRST_MESSAGE_TIMEOUT, parse_first_message).await.ok()?;
         if next != FirstMessage::EncryptionRequest {
             return Some(next);
         }
@@ -58,7 +58,7 @@ pub(crate) async fn refuse_encryption_and_read_cancel_request(
 ) -> Option<usize> {
     let mut timeout = REJECTED_TIMEOUT;
     for _ in 0..=REQUESTS_MAX {
-        match read_ahead(client, timer, buffers, timeout, parse_first_message).await? {
+        match read_ahead(client, timer, buffers, timeout, parse_first_message).await.ok()? {
             FirstMessage::CancelRequest { length } => return Some(length),
             FirstMessage::EncryptionRequest => {
                 client.input.consume(ENCRYPTION_REQUEST_BYTES);

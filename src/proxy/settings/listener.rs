@@ -1,14 +1,14 @@
 //! `[[listener]]`: an address that accepts client traffic.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU32;
 
-use evenkeel_core::settings::{SettingType, inline, integer, optional_table, section};
+use evenkeel_core::settings::{Bool, ListOf, SectionReader, SettingType, inline, integer, optional_table, section};
 
 use super::protocol::Protocol;
 use super::tls::ListenerTls;
 use crate::access_log;
-use crate::model::{LISTEN_ADDRESS, ListenerName, ListenerRole, PoolName, Scheme};
+use crate::model::{Cidr, LISTEN_ADDRESS, ListenerName, ListenerRole, PoolName, Scheme};
 
 section! {
     /// A listener for client traffic.
@@ -28,6 +28,12 @@ section! {
         /// they send the requests of many clients.
         connections_per_client_max: Option<NonZeroU32> =
             integer(1, 1_000_000).optional("`max_connections`").named("max_connections_per_client"),
+        /// Proxies whose `Forwarded` and `X-Forwarded-*` headers are trusted and extended. From all other clients,
+        /// these headers are replaced.
+        trusted_proxies: Vec<Cidr> = ListOf(Cidr::SETTING, 1_024).default_empty(),
+        /// Expects a PROXY header, version 1 or 2, from `trusted_proxies`. The client that it names then takes the
+        /// place of the proxy everywhere. Other senders are served as clients, and closed if they send such a header.
+        proxy_protocol: bool = Bool.default(false),
         /// The protocol that clients use.
         protocol: Protocol = inline(Protocol::read),
         /// TLS for connections from clients. Without this section, they do not use TLS.
@@ -37,9 +43,22 @@ section! {
         /// nothing is logged.
         access_log: Option<access_log::Settings> = optional_table(access_log::Settings::read),
     }
+    check: Self::check
 }
 
 impl ListenerSettings {
+    fn check(&self, s: &mut SectionReader<'_>) {
+        if self.proxy_protocol && self.trusted_proxies.is_empty() {
+            let hint = "add trusted_proxies = [\"10.0.0.0/8\"], with the addresses of your load balancers";
+            s.error("proxy_protocol", "only trusted proxies may send a PROXY header, and there are none", hint);
+        }
+    }
+
+    /// Returns true if this address is one of `trusted_proxies`.
+    pub fn trusts(&self, sender: IpAddr) -> bool {
+        self.trusted_proxies.iter().any(|range| range.contains(sender))
+    }
+
     /// Returns the scheme of the listener's URLs.
     pub fn scheme(&self) -> Scheme {
         if self.tls.is_some() { Scheme::Https } else { Scheme::Http }
@@ -47,7 +66,7 @@ impl ListenerSettings {
 
     /// Returns true if clients of the listener can use this scheme. Trusted proxies can have clients with both.
     pub fn may_have_scheme(&self, scheme: Scheme) -> bool {
-        let has_proxies = matches!(&self.protocol, Protocol::Http(http) if !http.trusted_proxies.is_empty());
+        let has_proxies = matches!(self.protocol, Protocol::Http(_)) && !self.trusted_proxies.is_empty();
         scheme == self.scheme() || has_proxies
     }
 

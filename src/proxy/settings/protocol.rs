@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_core::settings::{
-    BYTES, Bool, Choice, Field, ListOf, OneOf, SectionReader, SettingType, Text, ValueError, defaults, duration,
-    inline, is_one_of, optional_table, quote, section,
+    BYTES, Bool, Choice, Field, OneOf, SectionReader, SettingType, Text, ValueError, defaults, duration, inline,
+    is_one_of, optional_table, quote, section,
 };
 
 use super::folder::StaticFolder;
-use crate::model::{Cidr, FieldName, ListenerRole, SecurityHeaders};
+use crate::model::{FieldName, ListenerRole, SecurityHeaders};
 use crate::{Compression, ErrorPages};
 
 /// The protocol of a listener.
@@ -67,9 +67,6 @@ section! {
     /// Settings of an HTTP listener.
     #[derive(Clone, Debug, PartialEq)]
     pub struct HttpSettings {
-        /// Proxies whose `Forwarded` and `X-Forwarded-*` headers are trusted and extended. From all other clients,
-        /// these headers are replaced.
-        trusted_proxies: Vec<Cidr> = ListOf(Cidr::SETTING, 1_024).default_empty(),
         /// Header in which `trusted_proxies` send the region of the client. Its value is the name of a region.
         region_header: Option<FieldName> = REGION_HEADER.optional("none"),
         /// Lets clients use HTTP/2: over TLS by ALPN, without TLS by prior knowledge. For nodes, see `http2` of the

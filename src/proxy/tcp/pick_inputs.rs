@@ -6,9 +6,9 @@ use std::time::Duration;
 use crate::balance::hash;
 use crate::buffer::BufferPool;
 use crate::deadline_timer::DeadlineTimer;
+use crate::first_bytes::read_ahead;
 use crate::model::{HashKey, ListenerRole, PoolName, Sticky, Strategy};
 use crate::mqtt::{FirstPacket, parse_first_packet};
-use crate::read_ahead::read_ahead;
 use crate::stream::{BufferedStream, Stream};
 use crate::sys;
 use crate::upstream_target::UpstreamTarget;
@@ -80,5 +80,5 @@ async fn read_mqtt_client_id_hash(
         FirstPacket::Other => Some(None),
         FirstPacket::More => None,
     };
-    read_ahead(client, timer, buffers, CLIENT_ID_TIMEOUT, client_id).await.flatten()
+    read_ahead(client, timer, buffers, CLIENT_ID_TIMEOUT, client_id).await.ok().flatten()
 }

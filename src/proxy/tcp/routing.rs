@@ -5,33 +5,50 @@ use std::net::IpAddr;
 use jiff::Timestamp;
 
 use crate::geo::GeoCell;
-use crate::http::routing::find_address_region;
 use crate::listen::OpenListener;
 use crate::model::{ListenerName, PoolName, RegionName, Scheme};
 use crate::route::{RequestFacts, RequestTarget, RouteDecision};
+use crate::settings::Protocol;
 use crate::sys::{self, Rng};
 use crate::upstream_target::RouteAction;
-use crate::view::View;
+use crate::view::{Regions, View};
 
 /// The properties of a connection that routes match.
 struct ConnectionFacts<'a> {
     listener: &'a OpenListener,
     client: IpAddr,
+    server_name: Option<&'a [u8]>,
     region: Option<RegionName>,
 }
 
-/// Returns the routes that apply to a connection.
+/// Returns the routes that apply to a connection of this client with this server name.
 pub(crate) fn match_routes(
     view: &View,
     listener: &OpenListener,
-    (client, geo): (IpAddr, &GeoCell),
+    (client, server_name): (IpAddr, Option<&[u8]>),
+    geo: &GeoCell,
     rng: &mut Rng,
 ) -> RouteDecision {
     if view.routes().is_empty() {
         return RouteDecision::default();
     }
     let region = client_region(view, geo, client).unwrap_or_else(|| view.regions().own().clone());
-    view.routes().find(&ConnectionFacts { listener, client, region: Some(region) }, rng).decision()
+    view.routes().find(&ConnectionFacts { listener, client, server_name, region: Some(region) }, rng).decision()
+}
+
+/// Returns the routes that apply to a TLS connection, if they pass it through without decrypting it.
+pub(crate) fn find_passthrough(
+    view: &View,
+    listener: &OpenListener,
+    (client, server_name): (IpAddr, Option<&[u8]>),
+    geo: &GeoCell,
+    rng: &mut Rng,
+) -> Option<RouteDecision> {
+    if !view.routes().has_passthrough() || server_name.is_none() {
+        return None;
+    }
+    let decision = match_routes(view, listener, (client, server_name), geo, rng);
+    decision.end.as_ref().is_some_and(|entry| entry.route.then.is_passthrough()).then_some(decision)
 }
 
 /// Returns the pools to which earlier connections of this client may have gone, through this listener at any peer.
@@ -44,7 +61,9 @@ pub(super) fn find_possible_pools(
     // Each peer assigns clients without a region to its own.
     let region = client_region(view, geo, client);
     let mut pools = Vec::new();
-    for entry in view.routes().find_possible_final_routes(&ConnectionFacts { listener, client, region }) {
+    for entry in
+        view.routes().find_possible_final_routes(&ConnectionFacts { listener, client, server_name: None, region })
+    {
         let end = entry.as_ref().and_then(|entry| entry.route.then.end.as_ref());
         if let Some(RouteAction::Forward(target)) =
             RouteAction::from_route_end(end, listener.current_pool_name(view), view)
@@ -65,6 +84,12 @@ pub(crate) fn client_region(view: &View, geo: &GeoCell, client: IpAddr) -> Optio
     find_address_region(view.regions(), geo, client).cloned()
 }
 
+/// Returns the region of an address, from the address ranges in the catalog or from the country or continent in the
+/// GeoIP file of this peer.
+pub(crate) fn find_address_region<'r>(regions: &'r Regions, geo: &GeoCell, client: IpAddr) -> Option<&'r RegionName> {
+    regions.region_of_address(client, |client| geo.locate(client))
+}
+
 impl RequestFacts for ConnectionFacts<'_> {
     fn listener(&self) -> &ListenerName {
         &self.listener.settings().name
@@ -72,6 +97,14 @@ impl RequestFacts for ConnectionFacts<'_> {
 
     fn scheme(&self) -> Scheme {
         self.listener.settings().scheme()
+    }
+
+    fn is_http_listener(&self) -> bool {
+        matches!(self.listener.settings().protocol, Protocol::Http(_))
+    }
+
+    fn server_name(&self) -> Option<&[u8]> {
+        self.server_name
     }
 
     fn client(&self) -> IpAddr {

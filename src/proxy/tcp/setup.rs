@@ -1,26 +1,20 @@
 //! Sets up a TCP connection: applies the routes and their limits, and connects to a node of the pool.
-//!
-//! The first message of a PostgreSQL client may be a request to cancel the query of another connection. Every server to
-//! which that connection may have gone gets it, and the client is not connected to a node. Limits of routes do not
-//! count such a request, and do not reject it.
 
-use std::net::IpAddr;
-
+use super::cancel_requests::{handle_cancel_request, reject_unless_cancel_request};
 use super::pick_inputs::TcpPickInputs;
-use super::routing::{find_possible_pools, match_routes};
+use super::routing::match_routes;
 use super::upstream::connect_with_fallback;
 use crate::access_log::ExchangeEnd;
 use crate::client_disconnect::run_until_disconnect;
 use crate::deadline_timer::DeadlineTimer;
+use crate::first_bytes::read_ahead;
 use crate::listen::OpenListener;
 use crate::listener_counters::increment;
-use crate::postgres::{
-    self, FirstMessage, ServerConnection, cancel_query, parse_first_message, relay_encryption_requests,
-};
+use crate::model::ConnectionInfo;
+use crate::postgres::{self, FirstMessage, ServerConnection, parse_first_message, relay_encryption_requests};
 use crate::rate_limit::ConcurrencyPermit;
-use crate::read_ahead::read_ahead;
 use crate::relay::RelayedBytes;
-use crate::request_limits::{UncountedRejection, refund_rate_limits, try_limits};
+use crate::request_limits::try_limits;
 use crate::route::RouteDecision;
 use crate::settings::TcpSettings;
 use crate::stream::{BufferedStream, Stream};
@@ -45,46 +39,53 @@ pub(super) struct ConnectedNode {
 pub(super) async fn route_and_connect(
     worker: &Worker,
     (listener, settings): (&OpenListener, &TcpSettings),
-    ip: IpAddr,
+    info: &ConnectionInfo,
     client: &mut BufferedStream<Stream>,
     timer: &mut DeadlineTimer,
     relayed: &RelayedBytes<'_>,
 ) -> Result<ConnectedNode, ExchangeEnd> {
+    let (ip, server_name) = (info.client.ip(), info.server_name.as_deref().map(str::as_bytes));
     let mut counted = None;
     loop {
-        let of = (ip, &worker.shared.geo);
-        let decision = worker.with_view(|view| match_routes(view, listener, of, &mut worker.rng.borrow_mut()));
+        let (of, geo) = ((ip, server_name), &worker.shared.geo);
+        let decision = worker.with_view(|view| match_routes(view, listener, of, geo, &mut worker.rng.borrow_mut()));
         let ask = || try_limits(&worker.shared.limiter, &decision, ip, |_| None, sys::now());
         let permits = match counted.take().map_or_else(ask, Ok) {
             Ok(permits) => permits,
             Err(rejection) => {
                 let rejected = (&decision, Some(rejection));
                 return Err(
-                    reject_unless_cancel_request(worker, (listener, settings), ip, client, timer, rejected).await
+                    reject_unless_cancel_request(worker, (listener, settings), info, client, timer, rejected).await
                 );
             }
         };
         let end = decision.end.as_ref().and_then(|entry| entry.route.then.end.as_ref());
         let action = worker.with_view(|view| RouteAction::from_route_end(end, listener.current_pool_name(view), view));
         let target = match action.ok_or(ExchangeEnd::NoNode)? {
-            RouteAction::Forward(target) => target,
+            // The routes may have changed since the peer decided whether to decrypt the connection.
+            RouteAction::Forward(target)
+                if listener.settings().tls.is_none()
+                    || target.is_passthrough == matches!(client.io, Stream::Plain(_)) =>
+            {
+                target
+            }
             // TCP has no message for a rejection.
-            RouteAction::Refuse(_) | RouteAction::Redirect(_) | RouteAction::Answer(_) | RouteAction::Files(_) => {
+            _ => {
                 let rejected = (&decision, None);
                 return Err(
-                    reject_unless_cancel_request(worker, (listener, settings), ip, client, timer, rejected).await
+                    reject_unless_cancel_request(worker, (listener, settings), info, client, timer, rejected).await
                 );
             }
         };
         let is_postgres = settings.role.is_some() || worker.with_view(|view| target.leads_to_postgres(view));
         let mut first = if is_postgres {
-            read_ahead(client, timer, &worker.buffers, postgres::FIRST_MESSAGE_TIMEOUT, parse_first_message).await
+            read_ahead(client, timer, &worker.buffers, postgres::FIRST_MESSAGE_TIMEOUT, parse_first_message).await.ok()
         } else {
             None
         };
         if !matches!(first, Some(FirstMessage::CancelRequest { .. })) {
             let inputs = TcpPickInputs::from_client(worker, &target, (ip, settings.role), client, timer).await;
-            let reach = connect_with_fallback(worker, listener, &target, inputs);
+            let reach = connect_with_fallback(worker, listener, &target, inputs, info);
             let (picked, connection) = match run_until_disconnect(client, timer, &worker.buffers, reach).await {
                 Some(Some(reached)) => reached,
                 // The pool may be renamed or removed while the first bytes of the client arrive, together with the
@@ -99,7 +100,8 @@ pub(super) async fn route_and_connect(
                     return Err(ExchangeEnd::ClientGone);
                 }
             };
-            let server = if is_postgres { ServerConnection::open(picked.node(), connection.address) } else { None };
+            let server =
+                if is_postgres { ServerConnection::open(picked.node(), connection.setup.address) } else { None };
             let mut stream = BufferedStream::new(connection.stream);
             if first == Some(FirstMessage::EncryptionRequest) {
                 let live = &picked.node().live;
@@ -113,45 +115,6 @@ pub(super) async fn route_and_connect(
             }
         }
         drop(permits);
-        return Err(handle_cancel_request(worker, (listener, settings), ip, &decision, client.input.filled()).await);
+        return Err(handle_cancel_request(worker, (listener, settings), info, &decision, client.input.filled()).await);
     }
-}
-
-/// Serves a client that gets no session, because of its routes or their limits: it may still cancel a query.
-async fn reject_unless_cancel_request(
-    worker: &Worker,
-    (listener, settings): (&OpenListener, &TcpSettings),
-    ip: IpAddr,
-    client: &mut BufferedStream<Stream>,
-    timer: &mut DeadlineTimer,
-    (decision, rejection): (&RouteDecision, Option<UncountedRejection<'_>>),
-) -> ExchangeEnd {
-    let pools = worker.with_view(|view| find_possible_pools(view, listener, ip, &worker.shared.geo));
-    if !pools.is_empty()
-        && let Some(length) = postgres::refuse_encryption_and_read_cancel_request(client, timer, &worker.buffers).await
-    {
-        refund_rate_limits(&worker.shared.limiter, decision, ip, rejection.as_ref());
-        return cancel_query(worker, listener, &pools, settings.role, &client.input.filled()[..length]).await;
-    }
-    if let Some(rejection) = rejection {
-        rejection.count();
-    }
-    increment(&listener.counts.connections_refused);
-    ExchangeEnd::Refused
-}
-
-/// Cancels a query for a client that was routed like a new session. `received` begins with its cancel request.
-pub(super) async fn handle_cancel_request(
-    worker: &Worker,
-    (listener, settings): (&OpenListener, &TcpSettings),
-    ip: IpAddr,
-    decision: &RouteDecision,
-    received: &[u8],
-) -> ExchangeEnd {
-    let Some(FirstMessage::CancelRequest { length }) = parse_first_message(received) else {
-        return ExchangeEnd::Refused;
-    };
-    refund_rate_limits(&worker.shared.limiter, decision, ip, None);
-    let pools = worker.with_view(|view| find_possible_pools(view, listener, ip, &worker.shared.geo));
-    cancel_query(worker, listener, &pools, settings.role, &received[..length]).await
 }

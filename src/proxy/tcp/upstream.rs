@@ -7,7 +7,7 @@ use crate::connect::{ConnectError, UpstreamTls, connect, connect_or_fail_early, 
 use crate::http::retry::AttemptError;
 use crate::listen::OpenListener;
 use crate::listener_counters::increment;
-use crate::model::PoolName;
+use crate::model::{ConnectionInfo, PoolName};
 use crate::pick::pick_or_wait;
 use crate::sys;
 use crate::upstream_pool::NodeConnection;
@@ -22,12 +22,13 @@ pub(super) async fn connect_with_fallback(
     listener: &OpenListener,
     target: &UpstreamTarget<'_>,
     inputs: TcpPickInputs,
+    info: &ConnectionInfo,
 ) -> Option<(PickedNode, NodeConnection)> {
     let region = worker.with_view(|view| client_region(view, &worker.shared.geo, inputs.client));
     let ask = |pool: &PoolName| worker.with_view(|view| inputs.pick_context(pool, view));
     let role = inputs.role;
     let pick_request = PickRequest { role, ..target.pick_request(ask(&target.pool), region.as_ref()) };
-    if let Some(reached) = connect_to_pool(worker, listener, &pick_request).await {
+    if let Some(reached) = connect_to_pool(worker, listener, &pick_request, (info, target.is_passthrough)).await {
         return Some(reached);
     }
     if worker.was_pool_replaced(listener, &target.pool) {
@@ -40,7 +41,7 @@ pub(super) async fn connect_with_fallback(
         client_region: region.as_ref(),
         ..PickRequest::one_of(&fallback.pool, ask(&fallback.pool))
     };
-    connect_to_pool(worker, listener, &pick_request).await
+    connect_to_pool(worker, listener, &pick_request, (info, target.is_passthrough)).await
 }
 
 /// Opens a connection to a node of one pool, with as many attempts as the pool permits.
@@ -48,16 +49,20 @@ async fn connect_to_pool(
     worker: &Worker,
     listener: &OpenListener,
     pick_request: &PickRequest<'_>,
+    (info, is_passthrough): (&ConnectionInfo, bool),
 ) -> Option<(PickedNode, NodeConnection)> {
     let mut attempts = Attempts::default();
     let mut picked = pick_or_wait(worker, listener, pick_request, attempts.nodes(), || false).await.ok()?;
     loop {
-        let node = picked.node();
+        let (node, pool) = (picked.node(), &picked.pool().pool);
         increment(&node.live.counts.connections);
-        let tls = UpstreamTls::for_relay(worker, &picked.pool().pool, &node.node, pick_request.role);
+        let tls =
+            if is_passthrough { Ok(None) } else { UpstreamTls::for_relay(worker, pool, &node.node, pick_request.role) };
+        let header = pool.proxy_protocol.map(|version| version.header(Some(info)));
         let connected = match tls {
             Ok(tls) => {
-                let connecting = connect(node, picked.pool().pool.connect_timeout, tls.as_ref(), &worker.scratch);
+                let connecting =
+                    connect(node, pool.connect_timeout, (tls.as_ref(), header.as_deref()), &worker.scratch);
                 connect_or_fail_early(worker, &picked, false, (pick_request, &attempts), connecting).await
             }
             Err(error) => Err(error),

@@ -17,14 +17,16 @@ use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::sleep;
 
 use super::Worker;
+use crate::first_bytes::{Arrival, needs_first_bytes};
 use crate::listen::{self, Listeners, OpenListener};
 use crate::listener_counters::increment;
+use crate::model::ConnectionInfo;
 use crate::rate_limit::{ConcurrencyLimitError, ConcurrencyPermit};
 use crate::request_limits::{ProcessConnectionPermit, acquire_client_permit};
-use crate::settings::Protocol;
-use crate::stream::Stream;
+use crate::settings::{Protocol, TcpSettings};
+use crate::stream::{BufferedStream, Stream};
 use crate::sys;
-use crate::{handshake, http, tcp};
+use crate::{http, tcp};
 
 /// Pause of an accept loop after an error, such as a lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -160,7 +162,7 @@ struct ConnectionGuard {
     worker: Rc<Worker>,
     listener: Arc<OpenListener>,
     /// The permits of the limits of the process and of the client.
-    _permits: (Option<ProcessConnectionPermit>, Option<ConcurrencyPermit>),
+    permits: (Option<ProcessConnectionPermit>, Option<ConcurrencyPermit>),
 }
 
 impl Drop for ConnectionGuard {
@@ -177,34 +179,42 @@ fn serve_connection(worker: &Rc<Worker>, listener: &Arc<OpenListener>, stream: T
     let open = listener.counts.connections_open.fetch_add(1, Relaxed);
     worker.connections.set(worker.connections.get() + 1);
     let mut guard =
-        ConnectionGuard { worker: Rc::clone(worker), listener: Arc::clone(listener), _permits: (None, None) };
+        ConnectionGuard { worker: Rc::clone(worker), listener: Arc::clone(listener), permits: (None, None) };
     let acquire_permits = || {
         let of_client = acquire_client_permit(&worker.shared.limiter, listener.settings(), client.ip())?;
         Ok::<_, ConcurrencyLimitError>((worker.shared.cap.try_acquire()?, of_client))
     };
     match acquire_permits() {
-        Ok(permits) if open < u64::from(listener.settings().connections_max) => guard._permits = permits,
+        Ok(permits) if open < u64::from(listener.settings().connections_max) => guard.permits = permits,
         _ => return increment(&listener.counts.connections_refused),
     }
     listen::set_client_socket_options(&stream);
-    let local = worker.shared.moved_addresses.as_ref().and_then(|_| stream.local_addr().ok());
+    let needs_local = listener.address.ip().is_unspecified() || worker.shared.moved_addresses.is_some();
+    let local = needs_local.then(|| stream.local_addr().ok()).flatten();
+    let info = ConnectionInfo::new(client, local.unwrap_or(listener.address));
     let task = spawn_local(async move {
-        let ConnectionGuard { worker, listener, .. } = &guard;
+        let ConnectionGuard { worker, listener, permits: (_, client_permit) } = &mut guard;
         let _registration = worker.register_task().await;
-        let stream = match &listener.settings().tls {
-            None => Stream::Plain(stream),
+        let mut arrival =
+            Arrival { client: BufferedStream::new(Stream::Plain(stream)), info, must_have_no_header: false };
+        if needs_first_bytes(worker, listener.settings()) {
             // Boxed, so that the state of the handshake does not enlarge the task for the rest of the connection.
-            Some(tls) => match Box::pin(handshake::accept(worker, listener, tls, stream, client)).await {
-                Some(stream) => stream,
-                None => return,
-            },
-        };
+            let Some(read) = Box::pin(arrival.read_first_bytes(worker, listener, client_permit)).await else { return };
+            arrival = read;
+        }
+        let is_passed_through = listener.settings().tls.is_some() && matches!(arrival.client.io, Stream::Plain(_));
         match &listener.settings().protocol {
-            Protocol::Http(settings) => http::h1::connection::serve(worker, listener, settings, stream, client).await,
-            Protocol::Tcp(settings) => tcp::serve(worker, listener, settings, stream, client).await,
+            Protocol::Http(settings) if is_passed_through => {
+                let settings = TcpSettings { idle_timeout: settings.tunnel_idle_timeout, role: None };
+                tcp::serve(worker, listener, &settings, arrival).await;
+            }
+            Protocol::Http(settings) => {
+                http::h1::connection::serve(worker, listener, settings, arrival.client, &arrival.info).await;
+            }
+            Protocol::Tcp(settings) => tcp::serve(worker, listener, settings, arrival).await,
         }
     });
-    if let Some(local) = local {
+    if let Some(local) = local.filter(|_| worker.shared.moved_addresses.is_some()) {
         worker.connection_tasks.add(local.ip(), task.abort_handle());
     }
 }

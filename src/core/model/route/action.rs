@@ -86,7 +86,7 @@ impl Actions {
 
     /// Creates an action that only sends requests to this pool.
     pub fn to_pool(pool: PoolName) -> Self {
-        let forward = Forward { to: ForwardTarget::Pool(pool), regions: None, fallback: None };
+        let forward = Forward { to: ForwardTarget::Pool(pool), regions: None, fallback: None, passthrough: false };
         Self { end: Some(FinalAction::Forward(forward)), ..Self::default() }
     }
 
@@ -104,6 +104,26 @@ impl Actions {
         let check = self.check.as_ref().map(|check| &check.pool);
         let mirror = self.mirror.as_ref().map(|mirror| &mirror.pool);
         pool.into_iter().chain(fallback).chain(check).chain(mirror)
+    }
+
+    /// Returns true if the action forwards TLS connections without decrypting them.
+    pub fn is_passthrough(&self) -> bool {
+        matches!(self.end, Some(FinalAction::Forward(Forward { passthrough: true, .. })))
+    }
+
+    /// Returns the keys of the actions that only HTTP requests can have, apart from the final one.
+    pub fn http_keys(&self) -> impl Iterator<Item = &'static str> {
+        let keys = [
+            ("then.request_headers", !self.request_fields.is_empty()),
+            ("then.answer_headers", !self.answer_fields.is_empty()),
+            ("then.rewrite", self.rewrite.is_some()),
+            ("then.max_body", self.max_body.is_some()),
+            ("then.check", self.check.is_some()),
+            ("then.mirror", self.mirror.is_some()),
+            ("then.compression", self.compression.is_some()),
+            ("then.security_headers", self.security_headers.is_some()),
+        ];
+        keys.into_iter().filter_map(|(key, is_set)| is_set.then_some(key))
     }
 
     /// Returns the node to which requests are sent, if the action names one.

@@ -15,6 +15,11 @@ use crate::settings::{
 const HOST: Text<HostPattern> = Text::parsed(
     "host names or addresses without a port; * matches any characters: \"shop.example\", \"*.example.com\"",
 );
+const SERVER_NAME: Text<HostPattern> = Text::new(
+    "host names; * matches any characters: \"mail.example.com\", \"*.example.com\", \"*\"",
+    |text| if text == "*" { Ok(HostPattern::any()) } else { parse_text(text) },
+    quote,
+);
 const PATH: Text<PathPattern> = Text::new(
     "paths that begin with /; * matches any characters: \"/health\", \"/api/*\", \"/*/status\"",
     |text| {
@@ -50,8 +55,8 @@ const PLAIN_NAME: Text<Arc<str>> = Text::new(
 
 section! {
     /// The conditions of a route. For each list that is not empty, the request must match one of its entries. It must
-    /// also match one of `any`, if there are any, and none of `not`.  For connections that are not HTTP, only the
-    /// listener, TLS, the client and the time are known.
+    /// also match one of `any`, if there are any, and none of `not`. For connections that are not HTTP, only the
+    /// listener, TLS, the server name, the client and the time are known.
     #[derive(Clone, Debug, Default, PartialEq)]
     pub struct Conditions(depth: usize) {
         /// Listeners that received the request.
@@ -59,6 +64,9 @@ section! {
         /// Matches clients with TLS (`https`) or without it (`http`). Behind `trusted_proxies`, it is the scheme that
         /// the proxy reports.
         scheme: Option<Scheme> = SCHEME.optional("any"),
+        /// Name that a TLS client requests (SNI), which is known before anything is decrypted. For a request over TLS,
+        /// it is the host, because browsers use one connection for several names.
+        server_names: Vec<HostPattern> = any_of(SERVER_NAME).named("server_name"),
         /// Host of the request, without the port and regardless of upper and lower case.
         hosts: Vec<HostPattern> = any_of(HOST).named("host"),
         /// Path of the request without the query. It is decoded, and empty and dot segments are removed, before it is
@@ -118,6 +126,17 @@ impl Conditions {
             && self.queries.is_empty()
             && self.user_agents.is_empty())
             || self.any.iter().chain(&self.not).any(Self::needs_http)
+    }
+
+    /// Returns whether the server name is compared, so that the first bytes of a connection have to be read.
+    pub fn needs_server_name(&self) -> bool {
+        !self.server_names.is_empty() || self.any.iter().chain(&self.not).any(Self::needs_server_name)
+    }
+
+    /// Returns whether chance decides, so that the same client may match now and not a moment later.
+    pub(super) fn is_random(&self) -> bool {
+        self.share.is_some_and(|share| share.of == ShareBasis::Requests)
+            || self.any.iter().chain(&self.not).any(Self::is_random)
     }
 }
 

@@ -29,6 +29,8 @@ pub struct Forward {
     pub regions: Option<RegionChoice>,
     /// Another pool to try if the request fails.
     pub fallback: Option<Fallback>,
+    /// True if the node gets the TLS connection of the client as it is.
+    pub passthrough: bool,
 }
 
 /// The regions whose nodes get the requests of a route.
@@ -71,6 +73,10 @@ section! {
         /// Another pool for requests that fail, if they can be sent again.
         fallback: Option<Fallback> =
             optional_table(Fallback::read).only_with_keys("`pool` or `node`", &["pool", "node"]),
+        /// Forwards TLS connections without decrypting them, so that the node does the handshake. Needs `server_name`
+        /// in `when`, and no condition or action for HTTP requests. A request for such a name on another connection
+        /// gets 421.
+        passthrough: bool = Bool.default(false).only_with_keys("`pool` or `node`", &["pool", "node"]),
         /// Redirects the client to another URL.
         redirect: Option<Redirect> = optional_table(Redirect::read),
         /// Responds with a fixed text.
@@ -93,10 +99,11 @@ impl FinalAction {
             let hint = "a route can have only one of pool, node, redirect, answer, refuse and files";
             return s.reject(second, format!("it cannot be combined with {first}"), hint);
         }
-        let DestinationKeys { pool, node, region, strict, fallback, redirect, answer, refuse, files } = keys?;
+        let DestinationKeys { pool, node, region, strict, fallback, passthrough, redirect, answer, refuse, files } =
+            keys?;
         let to = pool.map(ForwardTarget::Pool).or(node.map(|node| ForwardTarget::Node { node, strict }));
         let regions = region.map(|prefer| RegionChoice { prefer, strict });
-        let forward = to.map(|to| Self::Forward(Forward { to, regions, fallback }));
+        let forward = to.map(|to| Self::Forward(Forward { to, regions, fallback, passthrough }));
         let local = redirect.map(Self::Redirect).or(answer.map(Self::Answer)).or(files.map(Self::Files));
         Some(forward.or(local).or(refuse.map(Self::Refuse)))
     }

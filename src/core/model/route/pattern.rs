@@ -95,6 +95,13 @@ pattern! {
     TextPattern, parse_text
 }
 
+impl HostPattern {
+    /// Returns the pattern `*`. For hosts it would be no condition, but only TLS clients have a server name.
+    pub(super) fn any() -> Self {
+        Self("*".into())
+    }
+}
+
 fn check_length_and_wildcards(text: &str, bytes_max: usize) -> Result<(), PatternError> {
     if text.len() > bytes_max {
         Err(PatternError::TooLong(bytes_max))

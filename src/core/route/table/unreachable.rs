@@ -108,6 +108,8 @@ impl Table {
             let earlier_when = &self.entries[earlier as usize].route.when;
             self.headers[earlier as usize].ends
                 && (!decides_about_relays || (!earlier_when.needs_http() && !earlier_when.listeners.is_empty()))
+                // Such a route may decide before a connection has requests.
+                && (when.needs_http() || !when.needs_server_name() || !earlier_when.needs_http())
                 && comparison.covers(earlier_when, when)
         };
         std::iter::from_fn(|| lists.next()).take_while(|&earlier| earlier < route_index).find(is_covering)

@@ -76,13 +76,12 @@ mod tests {
     use crate::http::forward::{write_client_fields, write_forwarded_fields};
     use crate::http::head_writer::HeadWriter;
     use crate::http::origin::RequestOrigin;
-    use crate::settings::HttpSettings;
 
     /// Returns the fields that describe a POST request from this sender to an authorization server, sorted. The request
     /// contains forged ones.
     fn describe_request(sender: &str, target: &str) -> Vec<String> {
-        let settings = HttpSettings { trusted_proxies: vec!["10.0.0.0/8".parse().unwrap()], ..HttpSettings::default() };
-        let origin = RequestOrigin::new(SocketAddr::new(sender.parse().unwrap(), 5_000), false, &settings);
+        let proxies = ["10.0.0.0/8".parse().unwrap()];
+        let origin = RequestOrigin::new(SocketAddr::new(sender.parse().unwrap(), 5_000), false, &proxies);
         let mut request = RequestHead {
             method: Method::Post,
             target: target.as_bytes().to_vec(),
@@ -93,12 +92,12 @@ mod tests {
             request.fields.push(name, b"/forged");
         }
         request.fields.push(b"X-Forwarded-Proto", b"https");
-        let (_, scheme) = origin.find_client(&request.fields, &settings);
+        let (_, scheme) = origin.find_client(&request.fields, &proxies);
         let head = build_request_head(&request, "/verify", scheme);
         let mut out = Vec::new();
         let mut writer = HeadWriter::new(false, &mut out);
         write_client_fields(&head, origin, None, &mut writer);
-        write_forwarded_fields(&head, (origin, sender), &settings, &mut writer);
+        write_forwarded_fields(&head, (origin, sender), &proxies, &mut writer);
         let written = String::from_utf8(out).unwrap();
         assert_eq!(
             (head.method, &*head.target, &*head.authority),

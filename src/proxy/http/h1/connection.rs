@@ -2,7 +2,6 @@
 //! uses HTTP/2, `h2/` serves the connection.
 
 use std::future::poll_fn;
-use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -20,6 +19,7 @@ use crate::http::tunnel::relay_tunnel;
 use crate::http::{access_log_record, h2};
 use crate::listen::OpenListener;
 use crate::listener_counters::increment;
+use crate::model::ConnectionInfo;
 use crate::settings::HttpSettings;
 use crate::stream::{AbortOnClose, BufferedStream, Stream};
 use crate::sys;
@@ -42,16 +42,18 @@ pub(crate) async fn serve(
     worker: &Rc<Worker>,
     listener: &Arc<OpenListener>,
     settings: &HttpSettings,
-    stream: Stream,
-    client: SocketAddr,
+    client: BufferedStream<Stream>,
+    info: &ConnectionInfo,
 ) {
-    let mut origin = RequestOrigin::new(client, matches!(stream, Stream::Tls(_)), settings);
-    origin.tls = access_log_record::tls_version(&stream);
-    if matches!(&stream, Stream::Tls(tls) if tls.has_negotiated(b"h2")) {
-        return Box::pin(h2::serve(worker, listener, settings, (BufferedStream::new(stream), origin))).await;
+    let over_tls = matches!(client.io, Stream::Tls(_));
+    let mut origin = RequestOrigin::new(info.client, over_tls, &listener.settings().trusted_proxies);
+    origin.tls = access_log_record::tls_version(&client.io);
+    origin.has_server_name |= info.server_name.is_some();
+    if matches!(&client.io, Stream::Tls(tls) if tls.has_negotiated(b"h2")) {
+        return Box::pin(h2::serve(worker, listener, settings, (client, origin, info))).await;
     }
-    let context = ConnectionContext::new(worker, listener, settings, origin);
-    let mut connection = ClientConnection::new(context, BufferedStream::new(stream));
+    let context = ConnectionContext::new(worker, listener, settings, (origin, info));
+    let mut connection = ClientConnection::new(context, client);
     let mut is_first = true;
     loop {
         match connection.read_head(is_first).await {
@@ -63,7 +65,7 @@ pub(crate) async fn serve(
             HeadResult::Timeout => return connection.reject_unreadable_request(StatusReply::HEAD_TIMEOUT).await,
             HeadResult::Http2 => {
                 let ClientConnection { context: ConnectionContext { origin, .. }, client, .. } = connection;
-                return Box::pin(h2::serve(worker, listener, settings, (client, origin))).await;
+                return Box::pin(h2::serve(worker, listener, settings, (client, origin, info))).await;
             }
             HeadResult::End => return connection.client.io.send_close_notify(),
         }

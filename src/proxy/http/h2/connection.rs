@@ -19,6 +19,7 @@ use crate::deadline_timer::DeadlineTimer;
 use crate::http::origin::RequestOrigin;
 use crate::listen::OpenListener;
 use crate::listener_counters::increment;
+use crate::model::ConnectionInfo;
 use crate::settings::HttpSettings;
 use crate::stream::{BufferedStream, Stream};
 use crate::sys;
@@ -40,7 +41,7 @@ pub(crate) async fn serve(
     worker: &Rc<Worker>,
     listener: &Arc<OpenListener>,
     settings: &HttpSettings,
-    (client, origin): (BufferedStream<Stream>, RequestOrigin),
+    (client, origin, info): (BufferedStream<Stream>, RequestOrigin, &ConnectionInfo),
 ) {
     increment(&listener.counts.http2_connections_total);
     let mut connection = H2Connection {
@@ -48,7 +49,7 @@ pub(crate) async fn serve(
         listener,
         settings,
         transport: Transport::new(Role::Server, client),
-        handlers: Handlers::new(worker, listener, origin),
+        handlers: Handlers::new(worker, listener, origin, info.clone()),
         had_request: false,
         was_busy: false,
         is_going_away: false,

@@ -21,6 +21,7 @@ use crate::http::reply::{Reply, send_reply};
 use crate::http::tunnel::relay_tunnel;
 use crate::listen::OpenListener;
 use crate::listener_counters::increment;
+use crate::model::ConnectionInfo;
 use crate::settings::Protocol;
 use crate::stream::{BufferedStream, Stream};
 use crate::sys;
@@ -37,6 +38,7 @@ struct SharedState {
     worker: Rc<Worker>,
     listener: Arc<OpenListener>,
     origin: RequestOrigin,
+    info: ConnectionInfo,
     /// The handlers that wait for a stream.
     idle: RefCell<Vec<Rc<Mailbox>>>,
     /// Number of handlers that have a request.
@@ -66,10 +68,16 @@ impl Drop for BusyGuard {
 
 impl Handlers {
     /// Creates the handlers of a connection. There are none until it has a stream.
-    pub(super) fn new(worker: &Rc<Worker>, listener: &Arc<OpenListener>, origin: RequestOrigin) -> Self {
+    pub(super) fn new(
+        worker: &Rc<Worker>,
+        listener: &Arc<OpenListener>,
+        origin: RequestOrigin,
+        info: ConnectionInfo,
+    ) -> Self {
         let (worker, listener) = (Rc::clone(worker), Arc::clone(listener));
         let connection = RefCell::new(Waker::noop().clone());
-        let shared = SharedState { worker, listener, origin, idle: RefCell::default(), busy: Cell::new(0), connection };
+        let shared =
+            SharedState { worker, listener, origin, info, idle: RefCell::default(), busy: Cell::new(0), connection };
         Self { tasks: JoinSet::new(), shared: Rc::new(shared) }
     }
 
@@ -111,10 +119,10 @@ impl Handlers {
 /// Handles the request of this stream, and then those that the connection gives to this handler.
 async fn handle_streams(stream: H2Stream, mut busy: BusyGuard) {
     let (shared, mailbox) = (Rc::clone(&busy.0), Rc::new(Mailbox::default()));
-    let SharedState { worker, listener, origin, idle, .. } = &*shared;
+    let SharedState { worker, listener, origin, info, idle, .. } = &*shared;
     let Protocol::Http(settings) = &listener.settings().protocol else { return };
     let _registration = worker.register_task().await;
-    let context = ConnectionContext::new(worker, listener, settings, *origin);
+    let context = ConnectionContext::new(worker, listener, settings, (*origin, info));
     let mut connection = ClientConnection::new(context, BufferedStream::new(Stream::Http2(stream)));
     loop {
         if let ConnectionAction::Tunnel(node, picked) = handle_stream(&mut connection).await {

@@ -136,6 +136,8 @@ mod tests {
             pool: "web".parse().unwrap(),
             connections_max: 10,
             connections_per_client_max: None,
+            trusted_proxies: Vec::new(),
+            proxy_protocol: false,
             protocol: Protocol::Http(HttpSettings::default()),
             access_log: None,
             tls: None,

@@ -1,0 +1,114 @@
+//! Reads the server name from the first message of a TLS client (RFC 8446 section 4.1.2). Pure logic, without I/O.
+//!
+//! rustls would reject versions and parameters that the node of a connection which is passed through may accept. Of an
+//! encrypted ClientHello (ECH), only the outer name can be read.
+
+use std::sync::Arc;
+
+use crate::model::parse_server_name;
+
+/// The start of a record with handshake messages: its type, and the major version of every TLS.
+const HANDSHAKE_RECORD: &[u8] = &[22, 3];
+/// Length of the type, the version and the length of a record.
+const RECORD_HEADER_BYTES: usize = 5;
+const CLIENT_HELLO: u8 = 1;
+/// Length of the type and the length of a handshake message.
+const MESSAGE_HEADER_BYTES: usize = 4;
+/// Length of the version and the random number at the start of a ClientHello.
+const VERSION_AND_RANDOM_BYTES: usize = 34;
+const SERVER_NAME_EXTENSION: &[u8] = &[0, 0];
+const HOST_NAME: &[u8] = &[0];
+
+/// Returns the server name in the first bytes of a connection, or `Some(None)` if they have none or are no ClientHello.
+/// `None`: more bytes are needed.
+pub(crate) fn find_server_name(mut bytes: &[u8]) -> Option<Option<Arc<str>>> {
+    // The message may be divided among several records.
+    let mut message = Vec::new();
+    loop {
+        if !bytes.iter().zip(HANDSHAKE_RECORD).all(|(byte, expected)| byte == expected) {
+            return Some(None);
+        }
+        take(&mut bytes, RECORD_HEADER_BYTES - 2)?;
+        message.extend_from_slice(take_with_length(&mut bytes, 2)?);
+        match message.split_first() {
+            Some((&CLIENT_HELLO, mut rest)) => {
+                if let Some(hello) = take_with_length(&mut rest, MESSAGE_HEADER_BYTES - 1) {
+                    return Some(name_in_hello(hello));
+                }
+            }
+            _ => return Some(None),
+        }
+    }
+}
+
+fn name_in_hello(mut hello: &[u8]) -> Option<Arc<str>> {
+    take(&mut hello, VERSION_AND_RANDOM_BYTES)?;
+    // The session id, the cipher suites and the compression methods.
+    for length_bytes in [1, 2, 1] {
+        take_with_length(&mut hello, length_bytes)?;
+    }
+    let mut extensions = take_with_length(&mut hello, 2)?;
+    loop {
+        let (kind, mut content) = (take(&mut extensions, 2)?, take_with_length(&mut extensions, 2)?);
+        if kind == SERVER_NAME_EXTENSION {
+            // RFC 6066 section 3.
+            let mut names = take_with_length(&mut content, 2)?;
+            take(&mut names, 1).filter(|kind| *kind == HOST_NAME)?;
+            return parse_server_name(take_with_length(&mut names, 2)?);
+        }
+    }
+}
+
+fn take<'b>(bytes: &mut &'b [u8], count: usize) -> Option<&'b [u8]> {
+    bytes.split_off(..count)
+}
+
+/// Takes a field whose length is in the `length_bytes` bytes before it.
+fn take_with_length<'b>(bytes: &mut &'b [u8], length_bytes: usize) -> Option<&'b [u8]> {
+    let length = take(bytes, length_bytes)?.iter().fold(0, |length, byte| (length << 8) | usize::from(*byte));
+    take(bytes, length)
+}
+
+/// Returns a ClientHello with a name after an unknown extension, in records with this many bytes each.
+#[cfg(any(test, fuzzing))]
+pub(crate) fn sample_hello(name: Option<&str>, record_bytes: usize) -> Vec<u8> {
+    let with_length = |length_bytes: usize, bytes: &[u8]| {
+        [&bytes.len().to_be_bytes()[size_of::<usize>() - length_bytes..], bytes].concat()
+    };
+    let mut extensions = [&[0xfe, 0x0d][..], &with_length(2, &[7; 300])].concat();
+    if let Some(name) = name {
+        let names = with_length(2, &[HOST_NAME, &with_length(2, name.as_bytes())].concat());
+        extensions.extend([SERVER_NAME_EXTENSION, &with_length(2, &names)].concat());
+    }
+    let hello = [&[3; VERSION_AND_RANDOM_BYTES][..], &[0, 0, 2, 0x13, 1, 1, 0], &with_length(2, &extensions)].concat();
+    let message = [&[CLIENT_HELLO][..], &with_length(3, &hello)].concat();
+    message.chunks(record_bytes).flat_map(|part| [HANDSHAKE_RECORD, &[1], &with_length(2, part)].concat()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_is_read_once_the_hello_is_complete() {
+        for (name, record_bytes, expected) in [
+            (Some("mail.example.com"), 16_384, Some("mail.example.com")),
+            (Some("Mail.Example.COM."), 100, Some("mail.example.com")),
+            (Some("mail.example.com"), 1, Some("mail.example.com")),
+            (Some("mail\r\n.example.com"), 16_384, None),
+            (Some(""), 16_384, None),
+            (None, 16_384, None),
+        ] {
+            let hello = sample_hello(name, record_bytes);
+            assert!((0..hello.len()).all(|end| find_server_name(&hello[..end]).is_none()), "{name:?}");
+            assert_eq!(find_server_name(&hello), Some(expected.map(Arc::from)), "{name:?} {record_bytes}");
+        }
+    }
+
+    #[test]
+    fn other_protocols_are_recognized_without_waiting() {
+        for bytes in [&b"S"[..], b"\0\x0e8", b"\x16\x00", b"\x16\x03\x01\0\0", b"\x16\x03\x01\0\x01\x02"] {
+            assert_eq!(find_server_name(bytes), Some(None), "{bytes:?}");
+        }
+    }
+}

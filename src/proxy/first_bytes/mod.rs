@@ -1,0 +1,173 @@
+//! The first bytes of a connection, which decide who its client is and whether it is decrypted.
+//!
+//! ```text
+//! PROXY header --> ClientHello --> passthrough? --yes--> relay, with the bytes that were read
+//!                                       '--no--> TLS handshake --> HTTP or relay
+//! ```
+//!
+//! Each step is skipped unless the listener or its routes need it, and one deadline applies to all of them. They read
+//! with [`read_ahead`], as MQTT and PostgreSQL do later: bytes leave the socket once, and stay in the input buffer.
+
+pub(crate) mod client_hello;
+mod handshake;
+mod proxy_header;
+mod read_ahead;
+
+use std::time::{Duration, Instant};
+
+pub(crate) use proxy_header::reject_late_header;
+pub(crate) use read_ahead::read_ahead;
+
+use crate::deadline_timer::DeadlineTimer;
+use crate::listen::OpenListener;
+use crate::listener_counters::increment;
+use crate::model::{ConnectionInfo, ProxyHeaderError, ProxyVersion};
+use crate::rate_limit::ConcurrencyPermit;
+use crate::request_limits::acquire_client_permit;
+use crate::settings::{ListenerSettings, Protocol};
+use crate::stream::{BufferedStream, Stream};
+use crate::sys;
+use crate::tcp::routing::find_passthrough;
+use crate::worker::Worker;
+use client_hello::find_server_name;
+use read_ahead::ReadAheadError;
+
+/// Maximum time for the PROXY header and the ClientHello at a `tcp` listener without TLS.
+const TCP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time without a byte after which the client of such a listener counts as one that waits for its server to begin.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
+
+/// The connection of a client, with what its first bytes have said.
+pub(crate) struct Arrival {
+    pub(crate) client: BufferedStream<Stream>,
+    pub(crate) info: ConnectionInfo,
+    /// True if the connection has to be closed if it begins with a PROXY header, which is not known yet.
+    pub(crate) must_have_no_header: bool,
+}
+
+/// Returns true if the connections of a listener need [`Arrival::read_first_bytes`].
+pub(crate) fn needs_first_bytes(worker: &Worker, listener: &ListenerSettings) -> bool {
+    listener.proxy_protocol || listener.tls.is_some() || routes_need_server_name(worker, listener)
+}
+
+fn routes_need_server_name(worker: &Worker, listener: &ListenerSettings) -> bool {
+    matches!(listener.protocol, Protocol::Tcp(_))
+        && worker.with_view(|view| view.routes().needs_server_name(&listener.name))
+}
+
+impl Arrival {
+    /// Reads the PROXY header and the server name, and decrypts the connection unless a route passes it through.
+    /// `None`: it has failed, and that was counted. `permit` counts the connection for its client.
+    pub(crate) async fn read_first_bytes(
+        mut self,
+        worker: &Worker,
+        listener: &OpenListener,
+        permit: &mut Option<ConcurrencyPermit>,
+    ) -> Option<Self> {
+        let settings = listener.settings();
+        let (timeout, timeouts) = match (&settings.tls, &settings.protocol) {
+            (Some(tls), _) => (tls.handshake_timeout, &listener.failures.timeouts_handshake),
+            (None, Protocol::Http(http)) => (http.head_timeout, &listener.failures.timeouts_head),
+            (None, Protocol::Tcp(_)) => (TCP_TIMEOUT, &listener.failures.timeouts_handshake),
+        };
+        let deadline = sys::now() + timeout;
+        let mut timer = DeadlineTimer::new(deadline);
+        let read = async {
+            if settings.proxy_protocol {
+                self.read_proxy_header(worker, listener, (&mut timer, deadline), permit).await?;
+            }
+            self.read_server_name(worker, settings, (&mut timer, deadline)).await
+        };
+        match read.await {
+            Ok(()) => {}
+            Err(ArrivalError::Header(error)) => {
+                proxy_header::count_rejection(worker, listener, self.info.client, error);
+                return None;
+            }
+            Err(ArrivalError::Timeout) => {
+                increment(timeouts);
+                return None;
+            }
+            Err(ArrivalError::Closed) => return None,
+        }
+        let Some(tls) = settings.tls.as_ref().filter(|_| !self.is_passed_through(worker, listener)) else {
+            return Some(self);
+        };
+        let stream = handshake::accept(worker, listener, tls, self.client, self.info.client, deadline).await?;
+        Some(Self { client: BufferedStream::new(stream), ..self })
+    }
+
+    /// Replaces the sender by the client in its PROXY header, if it is a trusted proxy.
+    async fn read_proxy_header(
+        &mut self,
+        worker: &Worker,
+        listener: &OpenListener,
+        (timer, deadline): (&mut DeadlineTimer, Instant),
+        permit: &mut Option<ConcurrencyPermit>,
+    ) -> Result<(), ArrivalError> {
+        let (settings, timeout) = (listener.settings(), time_until(deadline));
+        if settings.trusts(self.info.client.ip()) {
+            let named = proxy_header::read_header(worker, &mut self.client, timer, timeout).await;
+            if let Some(info) = named.map_err(|error| error.map_or(ArrivalError::Closed, ArrivalError::Header))? {
+                *permit = acquire_client_permit(&worker.shared.limiter, settings, info.client.ip()).map_err(|_| {
+                    increment(&listener.counts.connections_refused);
+                    ArrivalError::Closed
+                })?;
+                self.info = info;
+            }
+            return Ok(());
+        }
+        if settings.tls.is_none() && matches!(settings.protocol, Protocol::Tcp(_)) {
+            // The client may wait for its server to begin, so the relay looks at its first bytes.
+            self.must_have_no_header = true;
+            return Ok(());
+        }
+        match read_ahead(&mut self.client, timer, &worker.buffers, timeout, ProxyVersion::detect).await {
+            Ok(Some(_)) => Err(ArrivalError::Header(ProxyHeaderError::Untrusted)),
+            Err(ReadAheadError::Timeout) => Err(ArrivalError::Timeout),
+            Ok(None) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Reads the ClientHello, if the listener has TLS or its routes need a name that no PROXY header has told.
+    async fn read_server_name(
+        &mut self,
+        worker: &Worker,
+        listener: &ListenerSettings,
+        (timer, deadline): (&mut DeadlineTimer, Instant),
+    ) -> Result<(), ArrivalError> {
+        if listener.tls.is_none() {
+            if self.info.server_name.is_some() || !routes_need_server_name(worker, listener) {
+                return Ok(());
+            }
+            let first_byte = |bytes: &[u8]| bytes.first().copied();
+            if read_ahead(&mut self.client, timer, &worker.buffers, SILENCE_MAX, first_byte).await.is_err() {
+                return Ok(());
+            }
+        }
+        match read_ahead(&mut self.client, timer, &worker.buffers, time_until(deadline), find_server_name).await {
+            Err(ReadAheadError::Timeout) => return Err(ArrivalError::Timeout),
+            // The handshake, or the node, rejects an incomplete message.
+            found => self.info.server_name = found.ok().flatten(),
+        }
+        Ok(())
+    }
+
+    fn is_passed_through(&self, worker: &Worker, listener: &OpenListener) -> bool {
+        let client = (self.info.client.ip(), self.info.server_name.as_deref().map(str::as_bytes));
+        let (geo, rng) = (&worker.shared.geo, &mut worker.rng.borrow_mut());
+        worker.with_view(|view| find_passthrough(view, listener, client, geo, rng)).is_some()
+    }
+}
+
+/// The reason why a connection ends before its TLS handshake, request or relay.
+enum ArrivalError {
+    Header(ProxyHeaderError),
+    Timeout,
+    /// Nothing is left to count.
+    Closed,
+}
+
+fn time_until(deadline: Instant) -> Duration {
+    deadline.saturating_duration_since(sys::now())
+}
