@@ -9,7 +9,7 @@ use super::traffic::TrafficSections;
 use crate::api;
 use crate::api::ListenAddress;
 use crate::model::{Host, NodeAddress, Pool, Route};
-use crate::proxy::ListenerSettings;
+use crate::proxy::{ListenerSettings, Protocol};
 use crate::settings::DocumentReader;
 use crate::sys::receives_at;
 
@@ -90,17 +90,20 @@ fn report_request_loops(reader: &mut DocumentReader, traffic: &TrafficSections) 
     }
 }
 
-/// Returns true if a pool hands connections to another listener on purpose: both use the PROXY protocol, and nothing
-/// leads from that listener to the pool again. A `tcp` listener shares its port with HTTPS in this way.
+/// Returns true if a pool hands connections to an HTTP listener on purpose: both use the PROXY protocol, and only `tcp`
+/// listeners use the pool, so that nothing can return to it. A `tcp` listener shares its port with HTTPS in this way.
 fn is_next_listener(traffic: &TrafficSections, pool: &Pool, listener: &ListenerSettings) -> bool {
-    let leads_to_pool = |route: &Route| {
-        let named = &route.when.listeners;
-        (named.is_empty() || named.contains(&listener.name)) && route.then.pools().any(|name| *name == pool.name)
+    let http = || traffic.listeners.iter().filter(|listener| matches!(listener.protocol, Protocol::Http(_)));
+    let leads_from_http = |Route { when, then, .. }: &Route| {
+        let has_node = pool.nodes.iter().any(|node| then.node() == Some(&node.id));
+        (when.listeners.is_empty() || http().any(|of| when.listeners.contains(&of.name)))
+            && (has_node || then.pools().any(|name| *name == pool.name))
     };
     pool.proxy_protocol.is_some()
         && listener.proxy_protocol
-        && listener.pool != pool.name
-        && !traffic.catalog.routes.iter().any(leads_to_pool)
+        && matches!(listener.protocol, Protocol::Http(_))
+        && http().all(|of| of.pool != pool.name)
+        && !traffic.catalog.routes.iter().any(leads_from_http)
 }
 
 /// Returns the reason why sockets cannot listen on both `this` and `other`; `None` if they can. `owner` names the user

@@ -2,9 +2,9 @@
 
 use std::collections::{HashMap, HashSet};
 
-use crate::model::{Conditions, ListenerName, Method, PathPattern, Route, RouteName, Scheme};
+use crate::model::{Conditions, HostPattern, ListenerName, Method, PathPattern, Route, RouteName, Scheme};
 use crate::proxy::{ListenerSettings, Protocol};
-use crate::route::{Table, UnreachableReason, is_only_for_health_path};
+use crate::route::{Table, UnreachableReason, is_only_for_health_path, matches_pattern};
 use crate::settings::DocumentReader;
 
 /// Warns of routes that never match: other routes take their requests, their conditions exclude each other, or their
@@ -21,6 +21,7 @@ pub(super) fn warn_of_unmatched_requests(
     let found: HashMap<&RouteName, UnreachableReason<'_>> =
         table.find_unreachable(|name| !is_http(name)).into_iter().collect();
     let paths: HashSet<&str> = routes.iter().flat_map(|route| paths(&route.when)).collect();
+    let passthrough: Vec<&Route> = routes.iter().filter(|route| route.enabled && route.then.is_passthrough()).collect();
     for route in routes {
         let reason = match found.get(&route.name) {
             Some(UnreachableReason::Contradiction) => {
@@ -34,6 +35,7 @@ pub(super) fn warn_of_unmatched_requests(
         };
         let message = reason.map(|reason| format!("it never matches: {reason}"));
         let message = message.or_else(|| describe_health_path_conflict(route, listeners));
+        let message = message.or_else(|| describe_passed_through_host(route, &passthrough));
         if let Some(message) = message.or_else(|| describe_missing_wildcard(route, &paths)) {
             reader.warn(&format!("route \"{}\"", route.name), message);
         }
@@ -71,7 +73,11 @@ fn no_requests_reason(route: &Route, listeners: &[ListenerSettings]) -> Option<&
     let has_scheme = |scheme: Scheme| meant.iter().any(|listener| listener.may_have_scheme(scheme));
     let is_relay = |listener: &&ListenerSettings| matches!(listener.protocol, Protocol::Tcp(_));
     let has_server_names = |listener: &&ListenerSettings| {
-        if is_relay(listener) { !when.listeners.is_empty() } else { listener.tls.is_some() || listener.proxy_protocol }
+        if is_relay(listener) {
+            !when.listeners.is_empty()
+        } else {
+            listener.tls.is_some() || (listener.proxy_protocol && !route.then.is_passthrough())
+        }
     };
     match when.scheme {
         Some(Scheme::Https) if !has_scheme(Scheme::Https) => Some(
@@ -116,6 +122,23 @@ fn describe_health_path_conflict(route: &Route, listeners: &[ListenerSettings]) 
              these themselves; remove the route, or change `health_path`"
         )
     })
+}
+
+/// Describes a host of a route whose HTTPS connections one of the routes with `passthrough` takes, wherever that
+/// stands.
+fn describe_passed_through_host(route: &Route, passthrough: &[&Route]) -> Option<String> {
+    let when = &route.when;
+    let takes = |other: &Route, host: &HostPattern| {
+        let is_name = |name: &HostPattern| matches_pattern(name.as_str().as_bytes(), host.as_str().as_bytes(), true);
+        other.when.listeners.is_empty() && other.when.not.is_empty() && other.when.server_names.iter().any(is_name)
+    };
+    let mut hosts = when.hosts.iter().filter(|_| route.enabled && when.scheme != Some(Scheme::Http));
+    let (host, other) = hosts.find_map(|host| Some((host, passthrough.iter().find(|other| takes(other, host))?)))?;
+    Some(format!(
+        "it gets no HTTPS requests for {host}, because route \"{}\" passes them through; add not = {{ server_name = \
+         \"{host}\" }} there, or scheme = \"http\" here",
+        other.name
+    ))
 }
 
 /// Describes a path such as `/api/` without `*`, which also matches all paths below it in nginx and Traefik. If the

@@ -182,8 +182,7 @@ impl Explainer {
         let view = self.view.load();
         let is_trusted = settings.proxy_protocol && settings.trusts(question.proxy.unwrap_or(question.from));
         let client = (question.from.to_canonical(), question.server_name.as_deref().map(str::as_bytes));
-        let is_passed_through =
-            settings.tls.is_some() && find_passthrough(&view, listener, client, &self.beside.geo, rng).is_some();
+        let is_passed_through = find_passthrough(&view, listener, client, &self.beside.geo, rng).is_some();
         let end = match (&settings.protocol, &question.head) {
             _ if is_trusted && question.proxy.is_none() => ExplainedAction::Close(ProxyHeaderError::Missing),
             _ if !is_trusted && question.proxy.is_some() => ExplainedAction::Close(ProxyHeaderError::Untrusted),
@@ -191,7 +190,7 @@ impl Explainer {
                 return Ok(explain_request((listener, http), view, &self.beside, head, question.from, rng));
             }
             (Protocol::Http(_), None) if !is_passed_through => ExplainedAction::Decrypt,
-            _ => return Ok(explain_connection(listener, view, &self.beside, client, rng)),
+            _ => return Ok(explain_connection((listener, !is_passed_through), view, &self.beside, client, rng)),
         };
         let client_region = self.region_of(client.0).unwrap_or_else(|| view.regions().own().clone());
         let (listener, routes, limits) = (settings.name.clone(), Vec::new(), Vec::new());

@@ -67,7 +67,7 @@ counts! {
 counts! {
     /// Failure counters of one listener. Each timeout has its own counter.
     FailureCounts {
-        /// Clients that exceeded `handshake_timeout`, or sent only a part of their ClientHello to a `tcp` listener.
+        /// Clients that exceeded `handshake_timeout`, or whose ClientHello was too late for a `tcp` listener.
         timeouts_handshake,
         /// Clients that exceeded `head_timeout` while they sent a head.
         timeouts_head,

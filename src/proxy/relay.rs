@@ -44,6 +44,8 @@ pub(crate) enum RelayEnd {
     Withheld,
 }
 
+type FirstBytesCheck<'a> = dyn Fn(&[u8]) -> bool + 'a;
+
 /// Conditions that end a relay, apart from its two sides.
 pub(crate) struct RelayLimits<'a> {
     /// Maximum time without traffic before the relay ends.
@@ -53,7 +55,7 @@ pub(crate) struct RelayLimits<'a> {
     pub(crate) over: &'a dyn Fn() -> Option<RelayEnd>,
     /// Function that checks the first bytes of the client before the node gets them. If it returns true, the relay ends
     /// with [`RelayEnd::Withheld`].
-    pub(crate) withholds: Option<fn(&[u8]) -> bool>,
+    pub(crate) withholds: Option<&'a FirstBytesCheck<'a>>,
 }
 
 /// The number of relayed bytes of one connection. They also count for its listener and its node.

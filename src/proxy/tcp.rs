@@ -13,7 +13,7 @@ mod upstream;
 use super::access_log::ExchangeEnd;
 use super::deadline_timer::DeadlineTimer;
 use super::drains::count_closed_by_drain;
-use super::first_bytes::{Arrival, reject_late_header};
+use super::first_bytes::Arrival;
 use super::listen::OpenListener;
 use super::listener_counters::increment;
 use super::postgres::{FirstMessage, parse_first_message, relay_encryption_requests};
@@ -21,7 +21,6 @@ use super::relay::{RelayEnd, RelayLimits, RelayedBytes, relay};
 use super::settings::TcpSettings;
 use super::stream::{AbortOnClose, BufferedStream, Stream};
 use super::worker::Worker;
-use crate::model::ProxyVersion;
 use crate::sys;
 use access_log_record::ConnectionLogGuard;
 use cancel_requests::handle_cancel_request;
@@ -32,7 +31,7 @@ pub(crate) async fn serve(
     worker: &Worker,
     listener: &OpenListener,
     settings: &TcpSettings,
-    Arrival { mut client, info, must_have_no_header }: Arrival,
+    Arrival { mut client, info, forbidden }: Arrival,
 ) {
     let began = sys::now();
     let mut log_guard = ConnectionLogGuard::new(worker, listener, &client.io, info.client, began);
@@ -53,15 +52,14 @@ pub(crate) async fn serve(
     let count_up = |bytes| relayed.count_from_client(&node.live, bytes);
     let count_down = |bytes| relayed.count_to_client(&node.live, bytes);
     let over = || worker.take_closing_reason(&node.live, settings.role);
-    let limits =
-        |withholds: Option<fn(&[u8]) -> bool>| RelayLimits { idle: settings.idle_timeout, over: &over, withholds };
+    let limits = RelayLimits { idle: settings.idle_timeout, over: &over, withholds: None };
     let buffers = &worker.buffers;
-    let first_limits =
-        limits(Some(if must_have_no_header { may_be_header_or_for_every_server } else { concerns_every_server }));
+    let withholds = |bytes: &[u8]| concerns_every_server(bytes) || forbidden.may_begin_with(bytes);
+    let first_limits = RelayLimits { withholds: Some(&withholds), ..limits };
     let mut ended =
         relay(&mut client, &mut node_stream, &mut timer, first_limits, buffers, &count_up, &count_down).await;
     if matches!(ended, RelayEnd::Withheld) {
-        if must_have_no_header && reject_late_header(worker, listener, &info, &mut client, &mut timer).await {
+        if forbidden.reject(worker, (listener, info.client), &mut client, &mut timer).await {
             log_guard.record_end(&relayed, ExchangeEnd::Refused);
             return close_unrelayed(&mut client, ExchangeEnd::Refused);
         }
@@ -78,7 +76,7 @@ pub(crate) async fn serve(
             log_guard.record_end(&relayed, end);
             return close_unrelayed(&mut client, end);
         }
-        ended = relay(&mut client, &mut node_stream, &mut timer, limits(None), buffers, &count_up, &count_down).await;
+        ended = relay(&mut client, &mut node_stream, &mut timer, limits, buffers, &count_up, &count_down).await;
     }
     log_guard.record_end(&relayed, ended.into());
     match ended {
@@ -107,9 +105,4 @@ fn close_unrelayed(client: &mut BufferedStream<Stream>, end: ExchangeEnd) {
 /// because in another protocol the node may send first.
 fn concerns_every_server(bytes: &[u8]) -> bool {
     matches!(parse_first_message(bytes), Some(FirstMessage::CancelRequest { .. } | FirstMessage::EncryptionRequest))
-}
-
-/// Returns true if [`concerns_every_server`] does, or if the first bytes of a client may begin a PROXY header.
-fn may_be_header_or_for_every_server(bytes: &[u8]) -> bool {
-    concerns_every_server(bytes) || (!bytes.is_empty() && ProxyVersion::detect(bytes) != Some(None))
 }

@@ -229,6 +229,13 @@ impl ConnectionPool {
         }
     }
 
+    /// Closes the idle connections to a node that began with this PROXY header.
+    pub(crate) fn close_with_header(&mut self, live: &Arc<NodeActivity>, header: &[u8]) {
+        if let Some(shelf) = self.nodes.get_mut(&Arc::as_ptr(live)) {
+            shelf.connections.retain(|idle| idle.connection.setup.proxy_header.as_deref() != Some(header));
+        }
+    }
+
     /// Closes connections that were idle for too long, are too old or were closed by the node, and all connections to
     /// nodes that get no new requests.
     pub(crate) fn close_unusable(&mut self, now: Instant, settings: &Settings, view: &View) {

@@ -27,12 +27,13 @@ const FORGED_REQUEST: &str =
 /// Returns a header of version 2 with the addresses of [`V1`] and these extra fields.
 fn v2(fields: &[u8]) -> Vec<u8> {
     let content = [&[203, 0, 113, 7, 192, 0, 2, 1, 0x13, 0x88, 0x01, 0xbb], fields].concat();
-    [V2_SIGNATURE, &[0x21, 0x11], &u16::try_from(content.len()).unwrap().to_be_bytes(), &content].concat()
+    [V2_SIGNATURE, &[0x21, 0x11], &u16::try_from(content.len()).expect("the header is short").to_be_bytes(), &content]
+        .concat()
 }
 
 fn connect_with(to: SocketAddr, header: &[u8]) -> RawClient {
     let mut client = RawClient::connect(to);
-    client.send(header).unwrap();
+    client.send(header).expect("the peer accepts the header");
     client
 }
 
@@ -57,7 +58,8 @@ fn start_nginx() -> Option<Nginx> {
     let (address, seen) = (ports::free(), "$proxy_protocol_addr $proxy_protocol_server_addr $connection");
     let lines = format!(
         "log_format seen 'client {seen}'; \
-         server {{ listen {address} proxy_protocol; access_log /dev/stderr seen; return 200 '{seen}'; }}"
+         server {{ listen {address} proxy_protocol; access_log /dev/stderr seen; location / {{ return 200 '{seen}'; }} \
+         location /status {{ stub_status; }} }}"
     );
     Nginx::start_http(&lines, address)
 }
@@ -65,7 +67,7 @@ fn start_nginx() -> Option<Nginx> {
 fn wait_until_all_nodes_are_up(peer: &Peer) {
     wait_until("the health checks to pass", || {
         let nodes = peer.json("/api/v1/nodes");
-        nodes["items"].as_array().unwrap().iter().all(|node| node["state"]["verdict"] == "up")
+        nodes["items"].as_array().expect("the response is a list").iter().all(|node| node["state"]["verdict"] == "up")
     });
 }
 
@@ -152,6 +154,9 @@ fn clients_share_no_connection_to_a_node() {
         seen.insert(text);
     }
     assert_eq!(seen.len(), 2, "each client keeps its connection: {seen:?}");
+    drop(proxy);
+    let status = || connect_with(nginx.address(), V1).get("/status").text();
+    wait_until("the connections to end with their client", || status().starts_with("Active connections: 1 "));
 }
 
 #[test]

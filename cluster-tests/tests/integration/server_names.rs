@@ -32,13 +32,14 @@ struct Site {
 
 impl Site {
     fn start() -> Option<Self> {
-        let (authority, folder, web) = (Authority::new(), tempfile::tempdir().unwrap(), TestNode::start("web app"));
+        let (authority, folder, web) =
+            (Authority::new(), tempfile::tempdir().expect("a temporary folder"), TestNode::start("web app"));
         let (mail_address, inner) = (ports::free(), ports::free());
         let (certificate, key) = authority.issue_to(folder.path(), "mail", &["mail.test"]);
         let mut mail = Spawn::new("s_server", &need::program("openssl")?, Signal::KILL)
             .args(["s_server", "-www", "-accept", &mail_address.to_string()])
             .args(["-cert".as_ref(), certificate.as_path(), "-key".as_ref(), key.as_path()])
-            .start(tempfile::tempdir().unwrap());
+            .start(tempfile::tempdir().expect("a temporary folder"));
         mail.wait_log("an open port", WAIT_TIMEOUT, |_| TcpStream::connect(mail_address).ok());
         let ssh = tcp_server::start(|mut stream| {
             stream.write_all(b"hello ")?;
@@ -63,6 +64,7 @@ pool = [
 ]
 route = [
   {{ name = "block", when.client = "203.0.113.8", then.refuse = 403 }},
+  {{ name = "canary", when.share = {{ percent = 50, of = "requests" }}, then.pool = "web" }},
   {{ name = "sites", when.host = "*.test", then.pool = "web" }},
   {{ name = "mail", when.server_name = "mail.test", then = {mail} }},
   {{ name = "tcp-mail", when = {{ listener = ["shared", "tls"], server_name = "mail.test" }}, then = {mail} }},
@@ -97,10 +99,15 @@ route = [
                 .arg(format!("--user-data-dir={}", self.folder.path().join("profile").display()))
                 .args(["--dump-dom", &url]),
         };
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let mut child = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .expect("the client starts");
         // Only openssl reads it.
-        let _ = write!(child.stdin.take().unwrap(), "GET / HTTP/1.0\r\nHost: {host}\r\n\r\n");
-        let output = child.wait_with_output().unwrap();
+        let _ = write!(child.stdin.take().expect("its input is a pipe"), "GET / HTTP/1.0\r\nHost: {host}\r\n\r\n");
+        let output = child.wait_with_output().expect("the client ends");
         Some(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
     }
 
@@ -109,8 +116,9 @@ route = [
         let client = self.authority.client(name);
         let mut config = Arc::unwrap_or_clone(client.config);
         config.alpn_protocols = vec![b"http/1.1".to_vec(), vec![b'x'; 200], vec![b'y'; 200]];
-        let (mut tls, mut hello) = (ClientConnection::new(Arc::new(config), client.name).unwrap(), Vec::new());
-        tls.write_tls(&mut hello).unwrap();
+        let (mut tls, mut hello) =
+            (ClientConnection::new(Arc::new(config), client.name).expect("the settings are valid"), Vec::new());
+        tls.write_tls(&mut hello).expect("a vector takes all bytes");
         assert!(hello.len() >= 1_800, "{} bytes", hello.len());
         (tls, hello)
     }
@@ -177,6 +185,10 @@ fn what_is_no_tls_goes_to_the_pool_of_a_tcp_listener() {
         client.send(first).unwrap();
         assert_eq!(client.bytes(6 + first.len()).unwrap(), [b"hello ", first].concat());
     }
+    let mut late = RawClient::connect(site.peer.listener("shared"));
+    assert_eq!(late.bytes(6).unwrap(), b"hello ");
+    late.send(site.long_hello("mail.test").1).unwrap();
+    assert_eq!(late.end(WAIT_TIMEOUT), End::Reset, "a late name must not get past its routes");
     let mut client = RawClient::connect(site.peer.listener("tls"));
     client.send("SSH-2.0-OpenSSH_9.2\r\n").unwrap();
     let received = client.read_to_end().unwrap_or_default();
@@ -190,7 +202,7 @@ fn explain_shows_what_happens_to_a_connection() {
         ("https://mail.test/", "Route mail forwards to pool mail without decrypting"),
         ("https://mail.test/ --from 203.0.113.8", "Route block rejects the request with 403"),
         ("https://mail.test/ --server-name shop.test", "Route mail rejects the request with 421"),
-        ("https://shop.test/", "Route sites forwards to pool web: node"),
+        ("https://shop.test/", "forwards to pool web: node"),
         ("--server-name mail.test", "Route tcp-mail forwards to pool mail without decrypting"),
         ("--server-name shop.test --listener https", "The listener decrypts the connection"),
         ("--server-name shop.test --listener shared", "The node gets a PROXY header (v2)"),

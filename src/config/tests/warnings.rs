@@ -200,6 +200,15 @@ fn a_route_for_tcp_listeners_that_names_none_gets_a_warning() {
 }
 
 #[test]
+fn a_host_that_is_passed_through_gets_a_warning() {
+    let routes = "[[route]]\nname = \"block\"\nwhen.host = \"a.example.com\"\nthen.refuse = 403\n[[route]]\nname = \
+        \"mail\"\nwhen.server_name = \"*.example.com\"\nthen = { pool = \"web\", passthrough = true }\n";
+    let messages = warnings(&format!("{GOOD}{routes}"));
+    let expected = "route \"block\": it gets no HTTPS requests for a.example.com, because route \"mail\" passes";
+    assert!(messages[0].contains(expected), "{messages:?}");
+}
+
+#[test]
 fn a_route_with_an_invalid_condition_hides_no_other_route() {
     let routes = "[[route]]\nname = \"a\"\nwhen = { path = \"a\" }\nthen = { refuse = 403 }\n\
                   [[route]]\nname = \"b\"\nwhen = { path = \"/b\" }\nthen = { refuse = 403 }\n";

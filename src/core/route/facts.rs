@@ -12,9 +12,9 @@ pub trait RequestFacts {
     fn listener(&self) -> &ListenerName;
     /// Returns the scheme, which says whether it arrived over TLS.
     fn scheme(&self) -> Scheme;
-    /// Returns true if the listener is one for HTTP, to which also the routes apply that name no listener.
-    fn is_http_listener(&self) -> bool {
-        self.head().is_some()
+    /// Returns the protocol of a listener with TLS that has not decrypted the connection; `None` in all other cases.
+    fn undecrypted(&self) -> Option<Undecrypted> {
+        None
     }
     /// Returns the name that a TLS client requests; `None` if there is none.
     fn server_name(&self) -> Option<&[u8]> {
@@ -30,6 +30,15 @@ pub trait RequestFacts {
     fn head(&self) -> Option<RequestTarget<'_>>;
     /// Returns whether a header field with this name, in lower case, has a value for which `is_it` returns true.
     fn has_field(&self, name: &str, is_it: &mut dyn FnMut(&[u8]) -> bool) -> bool;
+}
+
+/// The kind of listener that has a TLS connection which it has not decrypted.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Undecrypted {
+    /// An HTTPS listener, to which also the routes apply that name no listener.
+    Https,
+    /// A `tcp` listener with TLS.
+    Tcp,
 }
 
 /// The parts of an HTTP request's head that routes check, without the header fields.

@@ -13,7 +13,7 @@ pub use unreachable::{UnreachableReason, is_only_for_health_path};
 
 use super::checks::{ChecksBuilder, ConditionChecks, IndexedConditions, ListRange};
 use super::earlier::MatchFrequency;
-use super::facts::RequestFacts;
+use super::facts::{RequestFacts, Undecrypted};
 use super::trie::{ForestBuilder, NodeValues, RadixForest, TreeId, TrieTexts};
 use crate::model::bounds::HOST_BYTES_MAX;
 use crate::model::{HostPattern, ListenerName, PathPattern, Route};
@@ -51,6 +51,9 @@ struct RouteHeader {
     checks: ListRange,
     /// True if the route has a final action, so that no later route is checked.
     ends: bool,
+    is_passthrough: bool,
+    /// True if chance decides whether the route matches.
+    is_random: bool,
 }
 
 /// A route that is enabled.
@@ -248,7 +251,8 @@ impl Table {
             let seed = xxhash_rust::xxh3::xxh3_64(route.name.as_str().as_bytes());
             let limited = counted.get(&route.name).map(|limited| Arc::clone(limited)).unwrap_or_default();
             let checks = checks.add(when, conditions_checked_by_index(route, indexed), seed);
-            headers.push(RouteHeader { checks, ends: route.then.end.is_some() });
+            let (is_passthrough, is_random) = (route.then.is_passthrough(), when.is_random());
+            headers.push(RouteHeader { checks, ends: route.then.end.is_some(), is_passthrough, is_random });
             entries.push(Arc::new(RouteEntry { route: route.clone(), seed, limited }));
         }
         Self {
@@ -298,7 +302,7 @@ impl Table {
             }
             None => {
                 lists.add(self.tcp_routes.get(facts.listener()).map_or(&[], Vec::as_slice));
-                if facts.is_http_listener() {
+                if facts.undecrypted() == Some(Undecrypted::Https) {
                     lists.add(&self.shared_routes);
                 }
             }
@@ -306,7 +310,11 @@ impl Table {
         let mut matched = MatchedRoutes { table: self, before: Vec::new(), end: None };
         while let Some(route_index) = lists.next() {
             let header = self.headers[route_index as usize];
-            if !self.checks.all_hold(header.checks, facts, rng) {
+            // The decision to decrypt has to be the same each time: a request for a name that is passed through gets
+            // 421.
+            let is_skipped = (header.is_passthrough && facts.head().is_some())
+                || (header.is_random && facts.undecrypted().is_some());
+            if is_skipped || !self.checks.all_hold(header.checks, facts, rng) {
                 continue;
             }
             if header.ends {

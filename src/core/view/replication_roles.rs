@@ -120,7 +120,7 @@ impl ReplicationRoles {
         node.replication.is_some_and(|replication| !replication.is_primary() || replication.timeline < self.newest)
     }
 
-    /// Returns the instance-readable reason why a node's own role speaks against it for clients of this role.
+    /// Returns the machine-readable reason why a node's own role speaks against it for clients of this role.
     pub(super) fn rank_reason(&self, node: &NodeView, role: ListenerRole) -> Option<&'static str> {
         let Some(replication) = node.replication else { return Some("role_unknown") };
         match (replication.is_primary(), role) {

@@ -14,7 +14,7 @@ use crate::view::View;
 
 /// Explains how a listener would handle a connection that is not HTTP.
 pub(super) fn explain_connection(
-    listener: &OpenListener,
+    (listener, is_decrypted): (&OpenListener, bool),
     view: Arc<View>,
     ExplainContext { geo, limiter, .. }: &ExplainContext,
     (client, server_name): (IpAddr, Option<&[u8]>),
@@ -24,7 +24,7 @@ pub(super) fn explain_connection(
     let client_region = client_region(&view, geo, client);
     // An explained connection has no MQTT client id.
     let inputs = TcpPickInputs { client, client_id: None, role };
-    let decision = match_routes(&view, listener, (client, server_name), geo, rng);
+    let decision = match_routes(&view, (listener, is_decrypted), (client, server_name), geo, rng);
     let end = decision.end.as_ref().and_then(|entry| entry.route.then.end.as_ref());
     let ended = match RouteAction::from_route_end(end, &listener.settings().pool, &view) {
         Some(RouteAction::Forward(target)) => explain_forward(

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::model::parse_server_name;
 
 /// The start of a record with handshake messages: its type, and the major version of every TLS.
-const HANDSHAKE_RECORD: &[u8] = &[22, 3];
+pub(super) const HANDSHAKE_RECORD: &[u8] = &[22, 3];
 /// Length of the type, the version and the length of a record.
 const RECORD_HEADER_BYTES: usize = 5;
 const CLIENT_HELLO: u8 = 1;

@@ -9,13 +9,14 @@
 //! with [`read_ahead`], as MQTT and PostgreSQL do later: bytes leave the socket once, and stay in the input buffer.
 
 pub(crate) mod client_hello;
+mod forbidden;
 mod handshake;
 mod proxy_header;
 mod read_ahead;
 
 use std::time::{Duration, Instant};
 
-pub(crate) use proxy_header::reject_late_header;
+pub(crate) use forbidden::ForbiddenBytes;
 pub(crate) use read_ahead::read_ahead;
 
 use crate::deadline_timer::DeadlineTimer;
@@ -41,8 +42,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(3);
 pub(crate) struct Arrival {
     pub(crate) client: BufferedStream<Stream>,
     pub(crate) info: ConnectionInfo,
-    /// True if the connection has to be closed if it begins with a PROXY header, which is not known yet.
-    pub(crate) must_have_no_header: bool,
+    /// The first bytes that the connection must not have, if they have not arrived yet.
+    pub(crate) forbidden: ForbiddenBytes,
 }
 
 /// Returns true if the connections of a listener need [`Arrival::read_first_bytes`].
@@ -119,7 +120,7 @@ impl Arrival {
         }
         if settings.tls.is_none() && matches!(settings.protocol, Protocol::Tcp(_)) {
             // The client may wait for its server to begin, so the relay looks at its first bytes.
-            self.must_have_no_header = true;
+            self.forbidden.proxy_header = true;
             return Ok(());
         }
         match read_ahead(&mut self.client, timer, &worker.buffers, timeout, ProxyVersion::detect).await {
@@ -142,11 +143,16 @@ impl Arrival {
             }
             let first_byte = |bytes: &[u8]| bytes.first().copied();
             if read_ahead(&mut self.client, timer, &worker.buffers, SILENCE_MAX, first_byte).await.is_err() {
+                self.forbidden.client_hello = true;
                 return Ok(());
             }
         }
         match read_ahead(&mut self.client, timer, &worker.buffers, time_until(deadline), find_server_name).await {
             Err(ReadAheadError::Timeout) => return Err(ArrivalError::Timeout),
+            // A health check of a proxy has only sent its header.
+            Err(ReadAheadError::Ended) if listener.proxy_protocol && self.client.input.is_empty() => {
+                return Err(ArrivalError::Closed);
+            }
             // The handshake, or the node, rejects an incomplete message.
             found => self.info.server_name = found.ok().flatten(),
         }

@@ -1,4 +1,4 @@
-//! Reads the PROXY header of a trusted proxy, and rejects that of any other sender.
+//! Reads the PROXY header of a trusted proxy.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -7,13 +7,10 @@ use super::read_ahead::{ReadAheadError, read_ahead};
 use crate::deadline_timer::DeadlineTimer;
 use crate::listen::OpenListener;
 use crate::listener_counters::increment;
-use crate::model::{ConnectionInfo, ProxyHeader, ProxyHeaderError, ProxyVersion};
+use crate::model::{ConnectionInfo, ProxyHeader, ProxyHeaderError};
 use crate::stream::{BufferedStream, Stream};
 use crate::sys;
 use crate::worker::Worker;
-
-/// Maximum time for which bytes that may begin a PROXY header are kept from the node.
-const LATE_HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Consumes the header of a trusted proxy, and returns the connection that it names. `Err(None)`: the proxy has closed
 /// the connection without a byte, as its health checks may do.
@@ -30,24 +27,6 @@ pub(super) async fn read_header(
     };
     stream.input.consume(header.length);
     Ok(header.connection)
-}
-
-/// Returns true, and counts it, if a sender that is not trusted begins with a PROXY header. For connections that are
-/// relayed already, whose first bytes may begin one.
-pub(crate) async fn reject_late_header(
-    worker: &Worker,
-    listener: &OpenListener,
-    info: &ConnectionInfo,
-    stream: &mut BufferedStream<Stream>,
-    timer: &mut DeadlineTimer,
-) -> bool {
-    let found = read_ahead(stream, timer, &worker.buffers, LATE_HEADER_TIMEOUT, ProxyVersion::detect).await;
-    // The rest of a header may follow after the timeout.
-    let is_header = matches!(found, Ok(Some(_)) | Err(ReadAheadError::Timeout));
-    if is_header {
-        count_rejection(worker, listener, info.client, ProxyHeaderError::Untrusted);
-    }
-    is_header
 }
 
 /// Counts and logs a connection that is closed because of its header.

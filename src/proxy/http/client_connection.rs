@@ -1,7 +1,6 @@
 //! One client connection, or one stream of it in HTTP/2. Closes it so that the client still receives the last response.
 
 use std::future::poll_fn;
-use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -12,6 +11,7 @@ use tokio::io::AsyncWrite;
 
 use super::exchange::Exchange;
 use super::origin::RequestOrigin;
+use super::own_connections::OwnConnections;
 use crate::buffer::BufferSize;
 use crate::deadline_timer::DeadlineTimer;
 use crate::listen::OpenListener;
@@ -35,7 +35,7 @@ pub(crate) struct ConnectionContext<'a> {
     pub(crate) listener: &'a Arc<OpenListener>,
     pub(crate) settings: &'a HttpSettings,
     pub(crate) origin: RequestOrigin,
-    info: &'a ConnectionInfo,
+    pub(super) own_connections: OwnConnections<'a>,
     /// The IP address of the sender as text, which nodes get with each request.
     pub(crate) sender: Box<str>,
 }
@@ -47,16 +47,8 @@ impl<'a> ConnectionContext<'a> {
         settings: &'a HttpSettings,
         (origin, info): (RequestOrigin, &'a ConnectionInfo),
     ) -> Self {
-        Self { worker, listener, settings, origin, info, sender: origin.client.ip().to_string().into() }
-    }
-
-    /// Returns the PROXY header for a request of this client, if the picked node expects one.
-    pub(crate) fn proxy_header(&self, picked: &PickedNode, client: IpAddr) -> Option<Box<[u8]>> {
-        let version = picked.pool().pool.proxy_protocol?;
-        // `X-Forwarded-For` has no port.
-        let port = if client == self.info.client.ip() { self.info.client.port() } else { 0 };
-        let info = ConnectionInfo { client: SocketAddr::new(client, port), ..self.info.clone() };
-        Some(version.header(Some(&info)).into())
+        let own_connections = OwnConnections::new(worker, info);
+        Self { worker, listener, settings, origin, own_connections, sender: origin.client.ip().to_string().into() }
     }
 
     /// Returns true if this peer can keep the connection open for another request.

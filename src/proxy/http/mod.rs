@@ -48,6 +48,7 @@ pub(crate) mod local_reply;
 pub(crate) mod message;
 pub(crate) mod mirror;
 pub(crate) mod origin;
+mod own_connections;
 mod pick_inputs;
 pub(crate) mod rate_limit;
 mod reply;

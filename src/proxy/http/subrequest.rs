@@ -51,7 +51,7 @@ impl Subrequest {
         };
         let encoded = EncodedMessage::new(head, body, Encoder::new(request.length, is_http2));
         let request = RequestHead { method: request.method.clone(), is_http2, ..RequestHead::default() };
-        Self { request, encoded, proxy_header: context.proxy_header(picked, client) }
+        Self { request, encoded, proxy_header: context.own_connections.proxy_header(picked, client) }
     }
 }
 

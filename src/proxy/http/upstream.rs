@@ -103,7 +103,7 @@ async fn try_node(
         head_bytes: exchange.request.target.len() + exchange.request.fields.text_bytes(),
         is_replayable: exchange.request.is_always_replayable(),
         fresh_only: request.fresh_only,
-        proxy_header: connection.context.proxy_header(&picked, exchange.routed.client),
+        proxy_header: connection.context.own_connections.proxy_header(&picked, exchange.routed.client),
     };
     let opened = match reuse_or_connect(worker, &picked, needs, Some(request.pick_parameters())).await {
         Ok((opened, idle_time)) => UpstreamConnection::new(&picked, opened, idle_time),

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use crate::geo::GeoCell;
 use crate::listen::OpenListener;
 use crate::model::{ListenerName, PoolName, RegionName, Scheme};
-use crate::route::{RequestFacts, RequestTarget, RouteDecision};
+use crate::route::{RequestFacts, RequestTarget, RouteDecision, Undecrypted};
 use crate::settings::Protocol;
 use crate::sys::{self, Rng};
 use crate::upstream_target::RouteAction;
@@ -18,13 +18,15 @@ struct ConnectionFacts<'a> {
     listener: &'a OpenListener,
     client: IpAddr,
     server_name: Option<&'a [u8]>,
+    is_decrypted: bool,
     region: Option<RegionName>,
 }
 
-/// Returns the routes that apply to a connection of this client with this server name.
+/// Returns the routes that apply to a connection of this client with this server name. `is_decrypted` matters only
+/// if the listener has TLS.
 pub(crate) fn match_routes(
     view: &View,
-    listener: &OpenListener,
+    (listener, is_decrypted): (&OpenListener, bool),
     (client, server_name): (IpAddr, Option<&[u8]>),
     geo: &GeoCell,
     rng: &mut Rng,
@@ -33,7 +35,9 @@ pub(crate) fn match_routes(
         return RouteDecision::default();
     }
     let region = client_region(view, geo, client).unwrap_or_else(|| view.regions().own().clone());
-    view.routes().find(&ConnectionFacts { listener, client, server_name, region: Some(region) }, rng).decision()
+    view.routes()
+        .find(&ConnectionFacts { listener, client, server_name, is_decrypted, region: Some(region) }, rng)
+        .decision()
 }
 
 /// Returns the routes that apply to a TLS connection, if they pass it through without decrypting it.
@@ -44,10 +48,10 @@ pub(crate) fn find_passthrough(
     geo: &GeoCell,
     rng: &mut Rng,
 ) -> Option<RouteDecision> {
-    if !view.routes().has_passthrough() || server_name.is_none() {
+    if !view.routes().has_passthrough() || server_name.is_none() || listener.settings().tls.is_none() {
         return None;
     }
-    let decision = match_routes(view, listener, (client, server_name), geo, rng);
+    let decision = match_routes(view, (listener, false), (client, server_name), geo, rng);
     decision.end.as_ref().is_some_and(|entry| entry.route.then.is_passthrough()).then_some(decision)
 }
 
@@ -61,9 +65,13 @@ pub(super) fn find_possible_pools(
     // Each peer assigns clients without a region to its own.
     let region = client_region(view, geo, client);
     let mut pools = Vec::new();
-    for entry in
-        view.routes().find_possible_final_routes(&ConnectionFacts { listener, client, server_name: None, region })
-    {
+    for entry in view.routes().find_possible_final_routes(&ConnectionFacts {
+        listener,
+        client,
+        server_name: None,
+        is_decrypted: true,
+        region,
+    }) {
         let end = entry.as_ref().and_then(|entry| entry.route.then.end.as_ref());
         if let Some(RouteAction::Forward(target)) =
             RouteAction::from_route_end(end, listener.current_pool_name(view), view)
@@ -99,8 +107,10 @@ impl RequestFacts for ConnectionFacts<'_> {
         self.listener.settings().scheme()
     }
 
-    fn is_http_listener(&self) -> bool {
-        matches!(self.listener.settings().protocol, Protocol::Http(_))
+    fn undecrypted(&self) -> Option<Undecrypted> {
+        let settings = self.listener.settings();
+        let kind = if matches!(settings.protocol, Protocol::Http(_)) { Undecrypted::Https } else { Undecrypted::Tcp };
+        (settings.tls.is_some() && !self.is_decrypted).then_some(kind)
     }
 
     fn server_name(&self) -> Option<&[u8]> {

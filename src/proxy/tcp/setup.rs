@@ -45,10 +45,12 @@ pub(super) async fn route_and_connect(
     relayed: &RelayedBytes<'_>,
 ) -> Result<ConnectedNode, ExchangeEnd> {
     let (ip, server_name) = (info.client.ip(), info.server_name.as_deref().map(str::as_bytes));
+    let is_decrypted = matches!(client.io, Stream::Tls(_));
     let mut counted = None;
     loop {
         let (of, geo) = ((ip, server_name), &worker.shared.geo);
-        let decision = worker.with_view(|view| match_routes(view, listener, of, geo, &mut worker.rng.borrow_mut()));
+        let decision = worker
+            .with_view(|view| match_routes(view, (listener, is_decrypted), of, geo, &mut worker.rng.borrow_mut()));
         let ask = || try_limits(&worker.shared.limiter, &decision, ip, |_| None, sys::now());
         let permits = match counted.take().map_or_else(ask, Ok) {
             Ok(permits) => permits,
@@ -64,8 +66,7 @@ pub(super) async fn route_and_connect(
         let target = match action.ok_or(ExchangeEnd::NoNode)? {
             // The routes may have changed since the peer decided whether to decrypt the connection.
             RouteAction::Forward(target)
-                if listener.settings().tls.is_none()
-                    || target.is_passthrough == matches!(client.io, Stream::Plain(_)) =>
+                if listener.settings().tls.is_none() || target.is_passthrough != is_decrypted =>
             {
                 target
             }

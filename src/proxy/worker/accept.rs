@@ -17,7 +17,7 @@ use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::sleep;
 
 use super::Worker;
-use crate::first_bytes::{Arrival, needs_first_bytes};
+use crate::first_bytes::{Arrival, ForbiddenBytes, needs_first_bytes};
 use crate::listen::{self, Listeners, OpenListener};
 use crate::listener_counters::increment;
 use crate::model::ConnectionInfo;
@@ -196,7 +196,7 @@ fn serve_connection(worker: &Rc<Worker>, listener: &Arc<OpenListener>, stream: T
         let ConnectionGuard { worker, listener, permits: (_, client_permit) } = &mut guard;
         let _registration = worker.register_task().await;
         let mut arrival =
-            Arrival { client: BufferedStream::new(Stream::Plain(stream)), info, must_have_no_header: false };
+            Arrival { client: BufferedStream::new(Stream::Plain(stream)), info, forbidden: ForbiddenBytes::default() };
         if needs_first_bytes(worker, listener.settings()) {
             // Boxed, so that the state of the handshake does not enlarge the task for the rest of the connection.
             let Some(read) = Box::pin(arrival.read_first_bytes(worker, listener, client_permit)).await else { return };

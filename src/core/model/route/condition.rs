@@ -134,7 +134,7 @@ impl Conditions {
     }
 
     /// Returns whether chance decides, so that the same client may match now and not a moment later.
-    pub(super) fn is_random(&self) -> bool {
+    pub fn is_random(&self) -> bool {
         self.share.is_some_and(|share| share.of == ShareBasis::Requests)
             || self.any.iter().chain(&self.not).any(Self::is_random)
     }
