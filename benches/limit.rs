@@ -12,7 +12,7 @@ use std::num::NonZeroU32;
 use std::sync::{Arc, Barrier};
 use std::time::Instant;
 
-use evenkeel::model::{ConnectionLimit, Ipv6Prefix, LimitKeySource, RateLimit};
+use evenkeel::model::{ConnectionLimit, Ipv6Prefix, LimitKeySource, LimitPolicy, RateLimit};
 use evenkeel::sys::now;
 use evenkeel_core::rate_limit::{CounterScope, LimitKey, Limiter};
 
@@ -25,12 +25,23 @@ fn main() {
     let rate = RateLimit::new(per.clone(), "10/s".parse().expect("a rate"), burst, 429).expect("a limit");
     let whole = RateLimit::new(LimitKeySource::Route, "1000000/s".parse().expect("a rate"), NonZeroU32::MIN, 429)
         .expect("a limit");
-    let connections = ConnectionLimit { per, max: NonZeroU32::new(100).expect("not 0"), status: 429 };
+    let connections =
+        ConnectionLimit { per, max: NonZeroU32::new(100).expect("not 0"), status: 429, policy: LimitPolicy::default() };
     println!("limit: ns a check, mean of {CHECKS}");
     println!("{:34}{:>14}{:>14}", "", "one thread", "two threads");
     for (name, clients) in [("1 client", 1), ("1000 clients", 1_000), ("1000000 clients", 1_000_000)] {
         row(&format!("rate, {name}"), &|limiter, turn, now| {
             let _ = black_box(limiter.pass(ROUTE, &rate, client(turn, clients), now));
+        });
+    }
+    let shared = RateLimit { policy: LimitPolicy { is_shared: true, ban: None }, ..rate.clone() };
+    let open = RateLimit { rate: whole.rate, burst: NonZeroU32::new(1_000_000).expect("not 0"), ..shared.clone() };
+    for (name, limit, clients) in [("1 client", &open, 1), ("1000000 clients", &shared, 1_000_000)] {
+        row(&format!("rate of 3 peers, {name}"), &|limiter, turn, now| {
+            if turn == 0 {
+                limiter.set_peers(3);
+            }
+            let _ = black_box(limiter.pass(ROUTE, limit, client(turn, clients), now));
         });
     }
     row("rate of a route", &|limiter, _, now| {

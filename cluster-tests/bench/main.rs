@@ -33,9 +33,9 @@ const WARM_UP: Duration = Duration::from_secs(1);
 #[derive(Parser)]
 #[command(about = "Compare the CPU time per request of Evenkeel, nginx and HAProxy on the same workload")]
 struct Arguments {
-    /// Workloads: http (128 bytes), http-1m (1 MiB), https and https-1m (the same over TLS), http2 and http2-1m (the
-    /// same over HTTP/2 with TLS), http2-nodes (HTTP/2 on both sides), grpc (unary calls),
-    /// handshake and resume (a new TLS connection for each request, with a full handshake
+    /// Workloads: http (128 bytes), limit (the same with a rate limit, only Evenkeel), http-1m (1 MiB), https and
+    /// https-1m (the same over TLS), http2 and http2-1m (the same over HTTP/2 with TLS), http2-nodes (HTTP/2 on both
+    /// sides), grpc (unary calls), handshake and resume (a new TLS connection for each request, with a full handshake
     /// or a resumed session), tcp and tcp-1m (the same through a TCP proxy)
     #[arg(
         long,
@@ -136,6 +136,7 @@ fn run(work: Work, arguments: &Arguments, binary: Option<&std::path::Path>, orig
     let (nginx, new_nginx) = (need::find("nginx"), arguments.new_nginx.canonicalize().ok());
     let kinds = arguments.only.iter().copied().chain(before.map(|_| Kind::Before));
     let contenders: Vec<Contender> = kinds
+        .filter(|kind| work != Work::Limit || matches!(kind, Kind::Evenkeel | Kind::Before))
         .filter_map(|kind| {
             let binary = match kind {
                 Kind::Before => before,

@@ -18,6 +18,8 @@ const NODES: usize = 2;
 pub(crate) enum Work {
     /// Responses of 128 bytes over kept HTTP/1.1 connections.
     Http,
+    /// The requests of `http`, each of which a rate limit counts. Only for Evenkeel.
+    Limit,
     /// Responses of 1 MiB over kept HTTP/1.1 connections.
     #[value(name = "http-1m")]
     Http1m,
@@ -51,9 +53,14 @@ impl Work {
     /// Returns the path that the client requests.
     pub(crate) fn path(self) -> &'static str {
         match self {
-            Self::Http | Self::Https | Self::Http2 | Self::Http2Nodes | Self::Handshake | Self::Resume | Self::Tcp => {
-                "/small"
-            }
+            Self::Http
+            | Self::Limit
+            | Self::Https
+            | Self::Http2
+            | Self::Http2Nodes
+            | Self::Handshake
+            | Self::Resume
+            | Self::Tcp => "/small",
             Self::Grpc => "/call.grpc",
             Self::Http1m | Self::Https1m | Self::Http21m | Self::Tcp1m => "/1m",
         }
@@ -73,6 +80,8 @@ impl Work {
         };
         let settings = Settings::default().peer_line("workers = 1").serve(protocol, pool);
         let settings = if self.is_over_tls() { settings.over_tls(&origin.certificate) } else { settings };
+        let limit = "[[route]]\nname = \"limit\"\nthen.rate_limit.rate = \"1000000/s\"";
+        let settings = if self == Self::Limit { settings.listener_line(limit) } else { settings };
         Settings { core: Some(core), ..settings }
     }
 

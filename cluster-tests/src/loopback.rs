@@ -29,6 +29,8 @@ pub struct Loopback {
     folder: TempDir,
     /// The setting `peer.announce`.
     announce: &'static str,
+    /// Further lines of the section `[peer]`.
+    peer_lines: &'static str,
 }
 
 impl Loopback {
@@ -38,7 +40,7 @@ impl Loopback {
         let key = ClusterKey::generate().expect("can generate a cluster key").to_text();
         std::fs::write(folder.path().join("cluster.key"), key.as_bytes()).expect("can write to the temporary folder");
         let members = (1..=peers).map(|peer| (format!("p{peer}"), None)).collect();
-        Self { addresses: (0..peers).map(|_| ports::free()).collect(), members, folder, announce: "0s" }
+        Self { addresses: (0..peers).map(|_| ports::free()).collect(), members, folder, announce: "0s", peer_lines: "" }
     }
 
     /// Sets the ID and the region of each peer.
@@ -50,6 +52,12 @@ impl Loopback {
     /// connections.
     pub fn with_announce(self, announce: &'static str) -> Self {
         Self { announce, ..self }
+    }
+
+    /// Adds lines to the section `[peer]`.
+    #[must_use]
+    pub fn with_peer_lines(self, peer_lines: &'static str) -> Self {
+        Self { peer_lines, ..self }
     }
 
     /// Returns the ID of a peer.
@@ -96,11 +104,12 @@ impl Loopback {
     pub fn toml(&self, peer: usize, sections: &str) -> String {
         let region = self.members[peer].1.map(|region| format!("region = {region:?}\n")).unwrap_or_default();
         format!(
-            "[peer]\nid = \"{}\"\nannounce = \"{}\"\ndata_dir = {:?}\n{region}\
+            "[peer]\nid = \"{}\"\nannounce = \"{}\"\ndata_dir = {:?}\n{}{region}\
              [cluster]\nlisten = \"{}\"\nseeds = {:?}\npreset = \"lan\"\nkey_file = {:?}\n{sections}",
             self.id(peer),
             self.announce,
             self.data_folder(peer),
+            self.peer_lines,
             self.addresses[peer],
             self.addresses.iter().map(ToString::to_string).collect::<Vec<_>>(),
             self.folder.path().join("cluster.key"),

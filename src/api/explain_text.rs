@@ -15,7 +15,7 @@ pub(crate) fn describe_explanation(explanation: &Value) -> Vec<String> {
         format_value(&explanation["client_region"]),
     )];
     // Such a connection ends, or is only decrypted, before any route applies.
-    if matches!(explanation["end"]["action"].as_str(), Some("close" | "decrypt")) {
+    if matches!(explanation["end"]["action"].as_str(), Some("close" | "decrypt" | "banned")) {
         lines.push(describe_result(explanation));
         return lines;
     }
@@ -122,6 +122,7 @@ fn describe_result(explanation: &Value) -> String {
         "refuse" => format!("{by} rejects the request with {status}"),
         "reset" => format!("{by} resets the connection"),
         "close" => format!("The listener closes the connection: {}", format_value(&end["reason"])),
+        "banned" => "The client is banned; `evenkeel bans` shows why, and until when".to_owned(),
         "decrypt" => "The listener decrypts the connection; explain a URL to see where its requests go".to_owned(),
         "file" => format!("{by} serves a file from folder {}", end["folder"].as_str().unwrap_or_default()),
         _ => {

@@ -10,6 +10,7 @@ pub mod access;
 mod actor;
 mod addresses;
 mod alerts;
+mod bans;
 mod body_error;
 mod catalog;
 mod certificates;

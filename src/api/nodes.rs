@@ -115,6 +115,8 @@ pub(super) struct NodeResponse<'a> {
     connections: u32,
     /// Maximum number of active requests and connections of each peer.
     max_connections: u32,
+    /// The limit of all peers together; `null` if there is none.
+    max_connections_total: Option<u32>,
     /// Active requests and connections of this peer.
     in_flight: u32,
     cpu_percent: Option<f64>,
@@ -272,6 +274,7 @@ impl<'a> NodeResponse<'a> {
             response_ms: live.response_time().map(to_ms),
             connections: live.in_flight_everywhere(),
             max_connections: node.max_connections.get(),
+            max_connections_total: node.max_connections_total.map(std::num::NonZeroU32::get),
             in_flight: live.in_flight(),
             role: view.replication.map(|replication| replication.role.name()),
             former_primary: pool.is_outdated_primary(view),

@@ -64,6 +64,7 @@ parameters! {
         else the first HTTP listener." (name_schema());
     SERVER_NAME = "server_name" "Name that the client requests in its TLS handshake. Default: the host of an HTTPS URL."
         { "type": "string", "pattern": "^[a-z0-9-]{1,20}\\.[a-z]{1,10}$" };
+    BANNED_CLIENT = "client" "The banned address or range. Required." { "type": "string", "examples": ["203.0.113.7"] };
     PROXY = "proxy" "Address of a proxy that opens the connection, and names the client in a PROXY header."
         { "anyOf": [{ "type": "string", "format": "ipv4" }, { "type": "string", "format": "ipv6" }] };
     FROM = "from" "Client address. Default: 127.0.0.1 for `/api/v1/explain`, otherwise the address that sends this \

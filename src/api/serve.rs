@@ -36,7 +36,7 @@ use super::restart::{RestartCell, RestartControl};
 use super::settings::{InsecureSettingsError, ListenAddress, Settings};
 use super::state::SettingsCell;
 use crate::model::bounds::{API_CONNECTIONS_MAX, API_CONNECTIONS_OF_ONE_MAX, HEAD_BYTES_MAX};
-use crate::model::{ConnectionLimit, Ipv6Prefix, LIMITED_STATUS_DEFAULT, LimitKeySource};
+use crate::model::{ConnectionLimit, Ipv6Prefix, LIMITED_STATUS_DEFAULT, LimitKeySource, LimitPolicy};
 use crate::proxy::ListenerTls;
 use crate::rate_limit::{ConcurrencyPermit, CounterScope, Limiter};
 use crate::settings::Setting;
@@ -307,6 +307,7 @@ pub(super) async fn serve(listener: ApiListener, router: Router, limiter: Arc<Li
         per: LimitKeySource::Client(Ipv6Prefix::DEFAULT),
         max: API_CONNECTIONS_OF_ONE_MAX,
         status: LIMITED_STATUS_DEFAULT,
+        policy: LimitPolicy::default(),
     };
     let places = Arc::new(Semaphore::new(API_CONNECTIONS_MAX));
     // Dropping this future also closes all connections.

@@ -286,7 +286,8 @@ async fn a_node_has_the_expected_json() {
         "weight": 3, "effective_weight": 3.0, "backup": false,
         "state": {"admin": "enabled", "run": "running", "verdict": "up", "local": "admitted"},
         "health_score": 100.0, "band": "excellent", "latency_ms": 1.5, "response_ms": null,
-        "connections": 0, "max_connections": 1024, "in_flight": 0, "cpu_percent": null, "memory_mb": null, "speed": null,
+        "connections": 0, "max_connections": 1024, "max_connections_total": null,
+        "in_flight": 0, "cpu_percent": null, "memory_mb": null, "speed": null,
         "labels": {},
         "role": "replica", "former_primary": false, "timeline": 3, "replication_lag_ms": 1500,
         "totals": {

@@ -22,7 +22,7 @@ pub(super) struct CommandLine {
 }
 
 /// Commands that support `--watch`: they show the current state and change nothing.
-const WATCHABLE: [&str; 22] = [
+const WATCHABLE: [&str; 23] = [
     "status",
     "pools",
     "nodes",
@@ -31,6 +31,7 @@ const WATCHABLE: [&str; 22] = [
     "electors",
     "certificates",
     "addresses",
+    "bans",
     "alerts",
     "alerts silences",
     "events",

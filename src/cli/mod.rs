@@ -8,6 +8,7 @@ mod api_address;
 mod api_user;
 mod apply;
 mod args;
+mod bans;
 mod catalog;
 mod catalog_diff;
 mod certificates;

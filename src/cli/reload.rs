@@ -430,6 +430,7 @@ fn sections_needing_restart(current: &Settings, new_settings: &Settings) -> Vec<
         dns,
         addresses,
         sources,
+        lists,
         cluster,
     } = peer;
     let proxy::Settings { workers, listeners: _, announce, drain, idle, connections_max, traces } = proxy;
@@ -447,6 +448,7 @@ fn sections_needing_restart(current: &Settings, new_settings: &Settings) -> Vec<
         ("[catalog]", *follow_file != old.follow_file),
         ("[[address]]", *addresses != old.addresses),
         ("[[discover]]", *sources != old.sources),
+        ("[[list]]", *lists != old.lists),
         ("[history]", *history != old.history),
         ("[dns]", dns.as_ref().map(dns_addresses) != old.dns.as_ref().map(dns_addresses)),
     ];

@@ -4,7 +4,7 @@
 //! the catalog, but not the other sections of their files, so there is no warning about a part that another peer may
 //! have.
 
-use super::{client_regions, listener_parts, node_identity, node_regions};
+use super::{client_regions, limits, listener_parts, node_identity, node_regions};
 use crate::model::{AlertPolicy, FailoverDriver, Pool, RegionStrategy, RegionWeight, Remedy, Sticky, Strategy, Weight};
 use crate::peer::Settings;
 use crate::settings::DocumentReader;
@@ -33,6 +33,7 @@ pub(super) fn warn_of_missing_peer_parts(reader: &mut DocumentReader, peer: &Set
         listener_parts::find_problems(peer),
     ];
     found.into_iter().flatten().for_each(|part| reader.warn(&part.key, part.message));
+    limits::warn_of_limits(reader, peer);
     let has_listeners = !peer.proxy.listeners.is_empty();
     if !peer.catalog.pools().is_empty() && !has_listeners && peer.dns.as_ref().is_none_or(|dns| dns.listen.is_empty()) {
         reader.warn("", "there is no listener, so this peer accepts no traffic");

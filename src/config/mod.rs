@@ -20,6 +20,7 @@ mod file;
 pub(crate) mod fuzzing;
 mod geoip;
 mod launch;
+mod limits;
 mod listener_parts;
 mod loaded;
 mod missing_parts;

@@ -15,7 +15,8 @@ const GRPC: &str = "gRPC";
 const POSTGRES: &str = "PostgreSQL";
 
 /// The keys of a pool that concern only HTTP requests.
-const HTTP_KEYS: [&str; 8] = [
+const HTTP_KEYS: [&str; 9] = [
+    "idle_connections",
     "host",
     "response_timeout",
     "avoid_silent_nodes",

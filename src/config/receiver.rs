@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use http::{HeaderName, HeaderValue};
 
-use crate::alert::{BodyTemplate, MessageFormat, Receivers, Secret, Webhook, WebhookUrl};
+use crate::alert::{BodyTemplate, MessageFormat, Receivers, Secret, Webhook};
+use crate::http_client::SecretUrl;
 use crate::model::bounds::{RECEIVERS_MAX, TARGET_BYTES_MAX};
 use crate::model::{CommandName, ReceiverName, TlsName};
 use crate::settings::{
@@ -26,7 +27,7 @@ const ALERTMANAGER_API: &str = "/api/v2/alerts";
 const FORMAT: OneOf = OneOf(&["json", "slack", "teams", "pagerduty", "alertmanager", "template"]);
 const PAGERDUTY: &str = "format = \"pagerduty\"";
 const OWN_TEMPLATE: &str = "format = \"template\"";
-const URL: Text<WebhookUrl> = Text::secret("a URL with http:// or https://", parse_text);
+const URL: Text<SecretUrl> = Text::secret("a URL with http:// or https://", parse_text);
 const TEMPLATE: Text<BodyTemplate> = Text::secret("JSON with placeholders in double braces", parse_text);
 const HEADERS: TextTable<String> = TextTable::new("{ Authorization = \"Bearer ...\" }", 32, TARGET_BYTES_MAX).secret();
 
@@ -89,7 +90,7 @@ section! {
         format: &'static str = FORMAT.default("json"),
         /// URL of the service. It may be a secret and is never shown. With `format = "alertmanager"`, the path of the
         /// API can be left out.
-        url: Option<WebhookUrl> = URL.optional("`url_file`; for PagerDuty, its public URL"),
+        url: Option<SecretUrl> = URL.optional("`url_file`; for PagerDuty, its public URL"),
         /// File with the URL on its first line, instead of `url`.
         url_file: Option<PathBuf> = SECRET_FILE.optional("`url`"),
         /// Integration key of a PagerDuty service (Events API v2). It is never shown.

@@ -16,6 +16,7 @@ use crate::addresses::FloatingAddress;
 use crate::alert::Receivers;
 use crate::discovery::SourceSettings;
 use crate::driver::DriverSettings;
+use crate::limits::ListSource;
 use crate::model::bounds::{DRIVERS_MAX, FLOATING_ADDRESSES_MAX, SOURCES_MAX};
 use crate::model::{DriverName, PoolName};
 use crate::peer::ClusterSettings;
@@ -51,6 +52,9 @@ section! {
         /// A source of nodes or servers that are not written in the catalog. All peers use what one of them finds. See
         /// docs/manual/discovery.md.
         discover: Vec<SourceSettings> = list(SourceSettings::read).at_most(SOURCES_MAX),
+        /// A list of client addresses for routes. The leader reads it and sends it to all peers, so give every elector
+        /// the same section. See docs/manual/limits.md.
+        lists: Vec<ListSource> = list(ListSource::read).at_most(ListSource::COUNT_MAX).named("list"),
         traffic: TrafficSections = inline(|s| {
             let with_source = pools_with_source(api.as_ref(), discover.as_deref().unwrap_or_default());
             TrafficSections::read_and_check(s, parts, api.as_ref(), &with_source)

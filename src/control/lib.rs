@@ -20,6 +20,7 @@ pub mod dns;
 pub mod failover;
 pub mod health;
 pub mod history;
+pub mod limits;
 pub mod problems;
 mod schema;
 pub mod speed_test;

@@ -10,6 +10,7 @@ use crate::containers::ContainerEngines;
 use crate::discovery::DiscoveryHandle;
 use crate::election::ElectionStatus;
 use crate::failover::FailoverHandle;
+use crate::limits::LimitsHandle;
 use crate::speed_test::SpeedHandle;
 use crate::sys::DataFolder;
 
@@ -28,6 +29,7 @@ pub struct ConsensusHandles {
     pub(crate) certificates: CertificateHandle,
     pub(crate) addresses: AddressHandle,
     pub(crate) discovery: DiscoveryHandle,
+    pub(crate) limits: LimitsHandle,
     pub(crate) data_folder: DataFolder,
 }
 

@@ -9,11 +9,12 @@ use tokio::time::{Sleep, sleep};
 
 use super::cluster::ClusterLink;
 use super::cluster_thread::ClusterThread;
-use super::consensus::{build_catalog, build_services};
+use super::consensus::build_catalog;
 use super::consensus_handles::ConsensusHandles;
 use super::health::build_health;
 use super::resources::PeerResources;
 use super::rpc_server::queries_child;
+use super::services::build_services;
 use super::settings::Settings;
 use super::start_error::PeerStartError;
 use crate::context::PeerContext;

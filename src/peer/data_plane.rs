@@ -1,7 +1,6 @@
 //! The data plane of a peer: its listeners, and the workers that serve their clients.
 
 use std::future::ready;
-use std::hash::RandomState;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,7 +79,7 @@ impl DataPlane {
     pub(super) async fn start(
         settings: &Settings,
         resources: &PeerResources,
-        ControlPlane { context, suspects, supervisor, .. }: &ControlPlane,
+        ControlPlane { context, agreed, suspects, supervisor, .. }: &ControlPlane,
     ) -> Result<Self, AddChildError> {
         let PeerResources { listeners, traces, tls, saved, .. } = resources;
         let plane = Self {
@@ -89,7 +88,7 @@ impl DataPlane {
             listeners: listeners.clone(),
             cookie_keys: saved.cookie_keys.clone(),
             geo: GeoCell::default(),
-            limiter: Arc::new(Limiter::new(RandomState::new(), sys::now())),
+            limiter: Arc::clone(&agreed.limits.limiter),
             traces: traces.clone(),
             phase: watch::Sender::new(TrafficPhase::Starting),
             moved_addresses: watch::Sender::default(),
@@ -107,6 +106,7 @@ impl DataPlane {
             geo: plane.geo.clone(),
             traces: plane.traces.clone(),
             suspects: suspects.clone(),
+            silences: watch::Sender::default(),
             phase: plane.phase.subscribe(),
             moved_addresses: (!settings.addresses.is_empty()).then(|| plane.moved_addresses.subscribe()),
             limiter: Arc::clone(&plane.limiter),

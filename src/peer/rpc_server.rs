@@ -37,6 +37,7 @@ enum QueryKind {
     Secrets,
     Addresses,
     Discovery,
+    Limits,
 }
 
 impl QueryKind {
@@ -54,6 +55,7 @@ impl QueryKind {
             Query::Secrets(_) => Self::Secrets,
             Query::Addresses(_) => Self::Addresses,
             Query::Discovery(_) => Self::Discovery,
+            Query::Limits(_) => Self::Limits,
         }
     }
 }
@@ -125,7 +127,7 @@ impl Part for QueryServer {
 /// Returns the response to a query of another peer; `None`: the query cannot be read or has no response, and the
 /// other peer does not wait for one.
 async fn answer(agreed: ConsensusHandles, checker: ManualChecker, from: PeerId, query: Query) -> Option<QueryResponse> {
-    let ConsensusHandles { catalog, failover, speed, alerts, certificates, addresses, discovery, .. } = &agreed;
+    let ConsensusHandles { catalog, failover, speed, alerts, certificates, addresses, discovery, limits, .. } = &agreed;
     let context = catalog.context();
     match query {
         Query::Value(hash) => Some(QueryResponse::Bytes(catalog.read_value(hash).await)),
@@ -151,6 +153,7 @@ async fn answer(agreed: ConsensusHandles, checker: ManualChecker, from: PeerId, 
         Query::Secrets(request) => encode_outcome(&certificates.secrets.handle_request(parse_json(&request)?)),
         Query::Addresses(request) => encode_outcome(&addresses.handle_request(from, parse_json(&request)?).await?),
         Query::Discovery(request) => encode_outcome(&discovery.handle_request(from, parse_json(&request)?)),
+        Query::Limits(request) => encode_outcome(&limits.handle_request(from, &request)?),
         Query::Traffic => encode_outcome(&alerts.status_report()),
         Query::Notice(notice) => encode_outcome(&alerts.send_notice_for_peer(parse_json(&notice)?).await),
     }

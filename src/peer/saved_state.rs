@@ -9,6 +9,7 @@ use crate::discovery::{DISCOVERED, Reports};
 use crate::election::{CommittedValue, ElectionStore};
 use crate::health::{HOST_ADDRESSES, SavedHostAddresses};
 use crate::keys::KeyRing;
+use crate::limits::{CLIENTS, ClientUpdate};
 use crate::model::NodeId;
 use crate::proxy::{CookieKeys, CookieKeysCell};
 use crate::secrets::{SecretTable, load_secrets};
@@ -34,6 +35,8 @@ pub(super) struct SavedState {
     pub(super) secrets: SecretTable,
     /// The last instances that the sources of all peers have found.
     pub(super) discovered: Reports,
+    /// The bans and lists of clients.
+    pub(super) clients: Vec<ClientUpdate>,
 }
 
 impl SavedState {
@@ -68,6 +71,7 @@ impl SavedState {
         let versions = VersionStore::new(folder.create_subfolder("catalog"));
         let (names, alerts) = (Arc::new(HOST_ADDRESSES.load(&folder)), Arc::new(OWN_ALERTS.load(&folder)));
         let (secrets, discovered) = (load_secrets(&folder), DISCOVERED.load(&folder));
+        let clients = CLIENTS.load(&folder);
         Ok((
             Self {
                 folder,
@@ -80,6 +84,7 @@ impl SavedState {
                 alerts,
                 secrets,
                 discovered,
+                clients,
             },
             applied,
         ))

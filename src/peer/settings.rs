@@ -64,6 +64,8 @@ pub struct Settings {
     pub addresses: Vec<FloatingAddress>,
     /// Sources from which this peer learns of nodes and servers.
     pub sources: Vec<SourceSettings>,
+    /// Sources of lists of clients.
+    pub lists: Vec<crate::limits::ListSource>,
     /// Settings of the cluster; `None`: a cluster of one.
     pub cluster: Option<ClusterSettings>,
 }

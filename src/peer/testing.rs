@@ -44,7 +44,7 @@ pub(crate) fn consensus_handles(context: &PeerContext, folder: &Path) -> (Consen
         failover: failover.clone(),
         own: watch::Sender::default(),
         current: Arc::default(),
-        telling: Notifier::new(Receivers::default(), tls),
+        telling: Notifier::new(Receivers::default(), tls.clone()),
         history,
         writer_pools: Arc::new(BTreeSet::new),
         certificates: CertificateList::default(),
@@ -59,6 +59,8 @@ pub(crate) fn consensus_handles(context: &PeerContext, folder: &Path) -> (Consen
         (&[], &Default::default()),
         (&data_folder, Default::default()),
     );
+    let (limits, _) =
+        crate::limits::LimitsHandle::new(context, Arc::new(Vec::new), (&[], &tls), (&data_folder, Vec::new()));
     let handles = ConsensusHandles {
         catalog,
         file,
@@ -69,6 +71,7 @@ pub(crate) fn consensus_handles(context: &PeerContext, folder: &Path) -> (Consen
         certificates,
         addresses,
         discovery,
+        limits,
         data_folder,
     };
     (handles, catalog_child)

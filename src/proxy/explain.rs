@@ -84,6 +84,8 @@ pub enum ExplainedAction {
     Reset,
     /// The listener closes the connection because of its PROXY header.
     Close(ProxyHeaderError),
+    /// The peer rejects the request or connection, because its client is banned.
+    Banned,
     /// The listener decrypts the connection, and routes each of its requests.
     Decrypt,
     /// The peer serves a file from this folder, or responds that there is none.
@@ -174,6 +176,16 @@ impl Explainer {
     /// Explains how this request would be handled now. The picked node is one of several possible ones: it depends on
     /// chance and rotation, as for real requests.
     pub fn explain(&self, question: &ExplainRequest, rng: &mut Rng) -> Result<Explanation, ExplainError> {
+        use ExplainedAction::{Banned, Close, Health, Malformed};
+        let explanation = self.explain_without_bans(question, rng)?;
+        let is_banned = explanation.view.client_lists().banned.contains(explanation.client);
+        if is_banned && !matches!(explanation.end, Close(_) | Health | Malformed(..)) {
+            return Ok(Explanation { routes: Vec::new(), limits: Vec::new(), end: Banned, ..explanation });
+        }
+        Ok(explanation)
+    }
+
+    fn explain_without_bans(&self, question: &ExplainRequest, rng: &mut Rng) -> Result<Explanation, ExplainError> {
         let listener = &self.choose_listener(question)?;
         let settings = listener.settings();
         if question.proxy.is_some() && !settings.proxy_protocol {

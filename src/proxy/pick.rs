@@ -243,5 +243,5 @@ async fn wait_for_node(
 
 /// Returns true if a healthy node of the pool has a free slot.
 fn has_free_slot(pool: &PoolView) -> bool {
-    pool.instances.iter().any(|node| is_healthy(node) && node.live.slots_in_use() < node.node.max_connections.get())
+    pool.instances.iter().any(|node| is_healthy(node) && !node.is_full())
 }

@@ -16,8 +16,10 @@ use std::time::{Duration, Instant};
 use super::listen::OpenListener;
 use super::listener_counters::increment;
 use super::settings::ListenerSettings;
-use crate::model::{ConnectionLimit, FieldName, Ipv6Prefix, LIMITED_STATUS_DEFAULT, LimitKeySource, Rate, RouteName};
-use crate::rate_limit::{ConcurrencyLimitError, ConcurrencyPermit, CounterScope, LimitKey, Limiter};
+use crate::model::{
+    Cidr, ConnectionLimit, FieldName, Ipv6Prefix, LIMITED_STATUS_DEFAULT, LimitKeySource, LimitPolicy, Rate, RouteName,
+};
+use crate::rate_limit::{ConcurrencyLimitError, ConcurrencyPermit, CounterScope, LimitKey, Limiter, Offense};
 use crate::route::{RouteDecision, RouteEntry};
 use crate::view::PickedNode;
 
@@ -38,12 +40,18 @@ pub(crate) struct UncountedRejection<'d> {
     error: LimitExceededError,
     /// The counter of the limit's rejections.
     rejections: &'d AtomicU64,
+    limiter: &'d Limiter,
+    /// The ban that follows.
+    offense: Option<Box<Offense>>,
 }
 
 impl UncountedRejection<'_> {
-    /// Counts the rejection, and returns what it tells the client.
+    /// Counts the rejection, bans the client if the limit says so, and returns what it tells the client.
     pub(crate) fn count(self) -> LimitExceededError {
         increment(self.rejections);
+        if let Some(offense) = self.offense {
+            self.limiter.report_offense(*offense);
+        }
         self.error
     }
 }
@@ -62,7 +70,7 @@ pub(crate) fn check_limits<'a>(
 
 /// Checks every limit of these routes like [`check_limits`], and leaves it to the caller to count a rejection.
 pub(crate) fn try_limits<'a, 'd>(
-    limiter: &Arc<Limiter>,
+    limiter: &'d Arc<Limiter>,
     decision: &'d RouteDecision,
     client: IpAddr,
     field: impl Fn(&FieldName) -> Option<&'a [u8]>,
@@ -75,7 +83,8 @@ pub(crate) fn try_limits<'a, 'd>(
             let key = LimitKey::of(limit.per(), client, &field);
             if let Err(wait) = limiter.pass(counter_scope(entry), limit, key, now) {
                 let error = LimitExceededError { status: limit.status(), retry_after_s: retry_after_seconds(wait) };
-                return Err(UncountedRejection { error, rejections: &entry.limited.by_rate });
+                let offense = find_offense(entry, limit.per(), limit.policy.ban, client);
+                return Err(UncountedRejection { error, rejections: &entry.limited.by_rate, limiter, offense });
             }
         }
         if let Some(limit) = &then.connection_limit {
@@ -85,12 +94,30 @@ pub(crate) fn try_limits<'a, 'd>(
                 Err(ConcurrencyLimitError) => {
                     // The end of the other connections cannot be predicted.
                     let error = LimitExceededError { status: limit.status, retry_after_s: 1 };
-                    return Err(UncountedRejection { error, rejections: &entry.limited.by_connections });
+                    let offense = find_offense(entry, &limit.per, limit.policy.ban, client);
+                    return Err(UncountedRejection {
+                        error,
+                        rejections: &entry.limited.by_connections,
+                        limiter,
+                        offense,
+                    });
                 }
             }
         }
     }
     Ok(permits)
+}
+
+/// Returns the ban for a client that has exceeded a limit of this route, if the limit has one.
+fn find_offense(
+    entry: &RouteEntry,
+    per: &LimitKeySource,
+    ban: Option<Duration>,
+    client: IpAddr,
+) -> Option<Box<Offense>> {
+    let (ban, LimitKeySource::Client(prefix)) = (ban?, per) else { return None };
+    let client = Cidr::new(client, if client.is_ipv4() { 32 } else { prefix.get() })?.normalized();
+    Some(Box::new(Offense { client, ban, route: entry.route.name.clone() }))
 }
 
 /// Takes back what a connection has counted against the rate limits of its routes. `rejection` is that of the limit at
@@ -239,8 +266,12 @@ pub(crate) fn acquire_client_permit(
     client: IpAddr,
 ) -> Result<Option<ConcurrencyPermit>, ConcurrencyLimitError> {
     let Some(max) = listener.connections_per_client_max.filter(|_| !listener.trusts(client)) else { return Ok(None) };
-    let limit =
-        ConnectionLimit { per: LimitKeySource::Client(Ipv6Prefix::DEFAULT), max, status: LIMITED_STATUS_DEFAULT };
+    let limit = ConnectionLimit {
+        per: LimitKeySource::Client(Ipv6Prefix::DEFAULT),
+        max,
+        status: LIMITED_STATUS_DEFAULT,
+        policy: LimitPolicy::default(),
+    };
     limiter
         .enter(CounterScope::Listener(listener.name.as_str()), &limit, LimitKey::client(client, Ipv6Prefix::DEFAULT))
         .map(Some)
@@ -269,7 +300,7 @@ fn is_node_in_demand(picked: &PickedNode) -> bool {
         return !pool.live.queue.is_empty();
     }
     // Without a queue, requests for a full node are rejected immediately.
-    node.live.slots_in_use() >= node.node.max_connections.get()
+    node.is_full()
 }
 
 #[cfg(test)]
@@ -291,7 +322,7 @@ mod tests {
             .map(|rate| RateLimit::new(LimitKeySource::Route, rate.parse().unwrap(), NonZeroU32::MIN, 429).unwrap());
         let connection_limit = max.map(|max| {
             let max = NonZeroU32::new(max).unwrap();
-            ConnectionLimit { per: LimitKeySource::Route, max, status: 503 }
+            ConnectionLimit { per: LimitKeySource::Route, max, status: 503, policy: LimitPolicy::default() }
         });
         Actions { rate_limit: rate, connection_limit, ..Actions::default() }
     }

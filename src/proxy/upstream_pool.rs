@@ -1,7 +1,7 @@
 //! Connections to nodes, kept for further requests by the worker that opened them: idle ones of HTTP/1.1, and those of
 //! HTTP/2, which requests share.
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ use super::settings::ConnectionPoolSettings as Settings;
 use super::stream::Stream;
 use crate::balance::NodeActivity;
 use crate::model::AdminState;
-use crate::view::{NodeView, View};
+use crate::view::{NodeView, PoolView, View};
 
 /// Maximum idle time of a connection for a request that cannot be sent twice. The longer a connection was idle, the
 /// more likely the node is just closing it.
@@ -208,17 +208,17 @@ impl ConnectionPool {
         live: &Arc<NodeActivity>,
         connection: NodeConnection,
         (since, may_receive_more): (Instant, bool),
-        settings: &Settings,
+        count_max: usize,
     ) {
         let shelf = self.node_connections(live);
-        if shelf.connections.len() >= settings.connections_max {
+        if shelf.connections.len() >= count_max {
             if shelf.closes_early {
                 // The oldest connection shows whether the node still does that.
                 return;
             }
             shelf.connections.pop_front();
         }
-        if settings.connections_max > 0 {
+        if count_max > 0 {
             let idle_connection = IdleConnection { connection, since, may_receive_more };
             if may_receive_more {
                 // Others are used first.
@@ -229,6 +229,15 @@ impl ConnectionPool {
         }
     }
 
+    /// Closes the idle connections to nodes that do not respond. A server that serves few connections at a time may be
+    /// waiting for their end, while the request of another worker waits for the server.
+    pub(crate) fn close_to_silent_nodes(&mut self) {
+        for shelf in self.nodes.values_mut().filter(|shelf| shelf.live.is_silent() && !shelf.connections.is_empty()) {
+            shelf.connections.clear();
+            shelf.live.record_blocked_by_idle();
+        }
+    }
+
     /// Closes the idle connections to a node that began with this PROXY header.
     pub(crate) fn close_with_header(&mut self, live: &Arc<NodeActivity>, header: &[u8]) {
         if let Some(shelf) = self.nodes.get_mut(&Arc::as_ptr(live)) {
@@ -236,17 +245,26 @@ impl ConnectionPool {
         }
     }
 
-    /// Closes connections that were idle for too long, are too old or were closed by the node, and all connections to
-    /// nodes that get no new requests.
-    pub(crate) fn close_unusable(&mut self, now: Instant, settings: &Settings, view: &View) {
+    /// Closes connections that were idle for too long, are too old, were closed by the node or exceed the number that
+    /// `idle_max` returns, and all connections to nodes that get no new requests.
+    pub(crate) fn close_unusable(
+        &mut self,
+        now: Instant,
+        settings: &Settings,
+        view: &View,
+        idle_max: impl Fn(&PoolView, &NodeView) -> usize,
+    ) {
         if self.nodes.is_empty() {
             return;
         }
-        let nodes =
-            view.pools().flat_map(|pool| pool.instances.iter()).filter(|node| node.state.admin == AdminState::Enabled);
-        let serving: HashSet<*const NodeActivity> = nodes.map(|node| Arc::as_ptr(&node.live)).collect();
-        self.nodes.retain(|live, _| serving.contains(live));
-        for shelf in self.nodes.values_mut() {
+        let nodes = view.pools().flat_map(|pool| pool.instances.iter().map(move |node| (pool, node)));
+        let serving: HashMap<*const NodeActivity, usize> = nodes
+            .filter(|(_, node)| node.state.admin == AdminState::Enabled)
+            .map(|(pool, node)| (Arc::as_ptr(&node.live), idle_max(pool, node)))
+            .collect();
+        self.nodes.retain(|live, _| serving.contains_key(live));
+        for (live, shelf) in &mut self.nodes {
+            shelf.connections.drain(..shelf.connections.len().saturating_sub(serving[live]));
             shelf.connections.retain(|IdleConnection { connection, since, .. }| {
                 connection.is_in_time(*since, now, settings) && !connection.stream.kernel_reports_stale()
             });

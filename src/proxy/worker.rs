@@ -30,7 +30,7 @@ use super::upstream_pool::{ConnectionPool, NodeConnection};
 use crate::balance::NodeActivity;
 use crate::model::{AdminState, ListenerRole, PoolName, TrafficFailure};
 use crate::sys::{self, Rng};
-use crate::view::{ConnectionClosure, NodeView, PickContext, PoolView, View, ViewCache};
+use crate::view::{ConnectionClosure, NodeView, PickContext, PickedNode, PoolView, View, ViewCache};
 use context::{TrafficPhase, WorkerContext};
 use moved_addresses::ConnectionTasks;
 
@@ -124,6 +124,11 @@ impl Worker {
     /// Calls the function `ask` with the current view of the nodes.
     pub(crate) fn with_view<T>(&self, ask: impl FnOnce(&View) -> T) -> T {
         ask(self.view.borrow_mut().load())
+    }
+
+    /// Returns true if all requests and connections of this client are rejected.
+    pub(crate) fn is_banned(&self, client: std::net::IpAddr) -> bool {
+        self.with_view(|view| view.client_lists().banned.contains(client))
     }
 
     /// Returns the current state of the pool with this name.
@@ -254,6 +259,7 @@ impl Worker {
         let is_checked = self.is_still_checked(node);
         if is_checked && node.live.suspect_silent() {
             let _ = self.shared.suspects.try_send(TrafficFailure::Silent(node.key));
+            self.shared.silences.send_replace(());
         }
         is_checked
     }
@@ -279,14 +285,27 @@ impl Worker {
     /// Keeps a connection to a node for the next request.
     pub(crate) fn keep_idle_connection(
         &self,
-        live: &Arc<NodeActivity>,
+        picked: &PickedNode,
         connection: NodeConnection,
         now: Instant,
         may_receive_more: bool,
     ) {
-        if !self.is_draining() {
-            self.idle.borrow_mut().keep(live, connection, (now, may_receive_more), &self.shared.settings.idle);
+        let node = picked.node();
+        if !self.is_draining() && !node.live.take_close() {
+            let count_max = self.idle_connections_max(picked.pool(), node);
+            self.idle.borrow_mut().keep(&node.live, connection, (now, may_receive_more), count_max);
         }
+    }
+
+    /// Returns the number of idle connections that this worker may keep to a node.
+    fn idle_connections_max(&self, pool: &PoolView, node: &NodeView) -> usize {
+        let settings = &self.shared.settings;
+        let count_max = pool.pool.idle_connections.map_or(settings.idle.connections_max, |count| count as usize);
+        if node.node.max_connections_total.is_none() {
+            return count_max;
+        }
+        // Idle connections occupy a server too. One place stays free for other workers and for health checks.
+        count_max.min((node.slots_max() as usize - 1) / settings.workers)
     }
 }
 

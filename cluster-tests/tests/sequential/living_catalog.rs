@@ -75,6 +75,7 @@ impl Peer {
                 dns: None,
                 addresses: Vec::new(),
                 sources: Vec::new(),
+                lists: Vec::new(),
                 history: None,
                 speed: evenkeel_control::speed_test::Settings::default(),
                 catalog: Catalog::default(),

@@ -45,6 +45,7 @@ mod postgres_roles;
 mod problems;
 mod region_shifts;
 mod regions;
+mod shared_limits;
 mod speed_tests;
 mod versions;
 mod witness;

@@ -45,6 +45,7 @@ impl LaterVersion {
                 dns: None,
                 addresses: Vec::new(),
                 sources: Vec::new(),
+                lists: Vec::new(),
                 history: None,
                 speed: evenkeel_control::speed_test::Settings::default(),
                 proxy: proxy::Settings {

@@ -3,6 +3,7 @@
 
 mod addresses;
 mod alerts;
+mod bans;
 mod catalog;
 mod certificates;
 mod cluster;
@@ -31,6 +32,7 @@ pub(super) fn operations() -> Vec<ApiOperation> {
         failover::operations,
         routing::operations,
         addresses::operations,
+        bans::operations,
         certificates::operations,
         alerts::operations,
         speed_tests::operations,

@@ -106,6 +106,7 @@ fn find_problems(handles: &Handles, now: Now) -> Vec<Problem> {
     found.extend(handles.agreed.certificates.problems(now.ms));
     found.extend(handles.agreed.addresses.problems());
     found.extend(handles.agreed.discovery.problems());
+    found.extend(handles.agreed.limits.problems());
     found.extend(problems::region_problems(&view, managed, now.at));
     for alert in handles.agreed.alerts.raised() {
         let subject = &alert.alert.alert.subject;

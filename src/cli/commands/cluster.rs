@@ -4,6 +4,7 @@ use clap::Subcommand;
 
 use crate::cli::addresses::{self, AddressesArgs};
 use crate::cli::apply::{self, ApplyArgs};
+use crate::cli::bans::{self, BansArgs};
 use crate::cli::catalog::{self, CatalogArgs};
 use crate::cli::certificates::{self, CertificatesArgs};
 use crate::cli::electors::{self, ElectorsArgs};
@@ -36,6 +37,8 @@ pub(in crate::cli) enum ClusterCommand {
     Certificates(CertificatesArgs),
     /// List floating addresses with their holders, or move one to another peer
     Addresses(AddressesArgs),
+    /// List banned clients, or add or remove a ban
+    Bans(BansArgs),
 }
 
 impl ClusterCommand {
@@ -53,6 +56,7 @@ impl ClusterCommand {
             Self::Catalog(args) => catalog::catalog(args, color),
             Self::Certificates(args) => certificates::certificates(args, color),
             Self::Addresses(args) => addresses::addresses(args, color),
+            Self::Bans(args) => bans::bans(args, color),
         }
     }
 }

@@ -141,6 +141,7 @@ fn settings(number: u16, nodes: &[SampleNode], folder: &Path) -> Result<config::
             dns: None,
             addresses: Vec::new(),
             sources: Vec::new(),
+            lists: Vec::new(),
             history: Some(history::Settings { interval: Duration::from_secs(5), ..history::Settings::default() }),
             speed: speed_test::Settings::default(),
             id,

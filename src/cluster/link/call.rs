@@ -102,7 +102,8 @@ impl dyn Link + '_ {
             | Query::Drain(_)
             | Query::Speed(_)
             | Query::Addresses(_)
-            | Query::Discovery(_) => self.ask_at_once(peer.clone(), bytes, limit),
+            | Query::Discovery(_)
+            | Query::Limits(_) => self.ask_at_once(peer.clone(), bytes, limit),
             _ => self.ask(peer.clone(), bytes, limit),
         };
         let response = response.await?;

@@ -54,6 +54,8 @@ pub enum Query {
     Addresses(Vec<u8>),
     /// Reports or removes discovered instances; the request is JSON.
     Discovery(Vec<u8>),
+    /// Reports the use of shared limits, or delivers bans and lists; the request is bincode.
+    Limits(Vec<u8>),
 }
 
 /// A change of the list of electors, the peers that vote in elections.
@@ -130,6 +132,7 @@ pub(super) mod samples {
             Query::Secrets(b"{}".to_vec()),
             Query::Addresses(b"{}".to_vec()),
             Query::Discovery(b"{}".to_vec()),
+            Query::Limits(vec![0, 0, 0, 0]),
         ]
     }
 

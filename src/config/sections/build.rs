@@ -46,6 +46,7 @@ impl FileSections {
             dns: traffic.dns,
             addresses: self.address,
             sources: self.discover,
+            lists: self.lists,
             cluster,
         };
         Some(Settings { peer, api, log })

@@ -12,7 +12,7 @@ fn an_error_shows_the_line_the_value_what_is_allowed_and_the_nearest_name() {
     let expected = r#"evenkeel.toml line 13: pool "web" node "web-1" weigth
     found:   weigth
     wrong:   there is no such key
-    allowed: address, backup, check_port, id, labels, max_connections, region, server, weight
+    allowed: address, backup, check_port, id, labels, max_connections, max_connections_total, region, server, weight
     hint:    did you mean weight?
 
 evenkeel.toml line 15: upstream.idle_timeout

@@ -200,6 +200,24 @@ fn a_route_for_tcp_listeners_that_names_none_gets_a_warning() {
 }
 
 #[test]
+fn a_cluster_with_limits_of_each_peer_gets_one_suggestion() {
+    let route = |name: &str, count: &str| {
+        format!("[[route]]\nname = \"{name}\"\nthen = {{ rate_limit = {{ rate = \"1/s\"{count} }} }}\n")
+    };
+    let folder = tempfile::tempdir().unwrap();
+    let key = folder.path().join("cluster.key");
+    std::fs::write(&key, format!("{}\n", *crate::keys::ClusterKey::generate().unwrap().to_text())).unwrap();
+    let cluster = format!("[cluster]\nlisten = \"127.0.0.1:7946\"\nkey_file = {key:?}\n");
+    for (cluster, count, expected) in
+        [("", "", 0), (&cluster, "", 1), (&cluster, ", count = \"peer\"", 0), (&cluster, ", count = \"cluster\"", 0)]
+    {
+        let messages = warnings(&format!("{GOOD}{cluster}{}{}", route("a", count), route("b", count)));
+        let suggestions = messages.iter().filter(|message| message.contains("add count = \"cluster\""));
+        assert_eq!(suggestions.count(), expected, "{count}: {messages:?}");
+    }
+}
+
+#[test]
 fn a_host_that_is_passed_through_gets_a_warning() {
     let routes = "[[route]]\nname = \"block\"\nwhen.host = \"a.example.com\"\nthen.refuse = 403\n[[route]]\nname = \
         \"mail\"\nwhen.server_name = \"*.example.com\"\nthen = { pool = \"web\", passthrough = true }\n";

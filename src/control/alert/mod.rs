@@ -54,7 +54,7 @@ pub use receiver::{Notifier, Receivers};
 pub use reply::ReceiverReply;
 pub use secret::Secret;
 pub use test_message::{ReceiverTest, UnknownReceiverError};
-pub use webhook::{Webhook, WebhookUrl, WebhookUrlError};
+pub use webhook::Webhook;
 
 /// The file with the alerts that this peer has raised itself, because there was no leader. After a restart, it can
 /// still tell their receivers that they are over.

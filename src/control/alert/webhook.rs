@@ -1,8 +1,6 @@
 //! Sends notifications over HTTP: one POST request, over a connection of its own.
 
 use std::fmt;
-use std::str::FromStr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,8 +13,8 @@ use tokio_rustls::TlsConnector;
 use super::format::MessageFormat;
 use super::reply::ReceiverReply;
 use super::secret::Redactor;
-use crate::http_client::{self, BoxedStream, ResponseBody};
-use crate::model::{AddressError, NodeAddress, TlsName, Transport, sanitize_line};
+use crate::http_client::{self, BoxedStream, ResponseBody, SecretUrl};
+use crate::model::{TlsName, Transport, sanitize_line};
 use crate::sys::NameResolver;
 use crate::tls::{ClientHandshakeError, InnerProtocol, NodeTls};
 
@@ -31,7 +29,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Clone, PartialEq)]
 pub struct Webhook {
     /// URL to which notifications are posted.
-    pub url: WebhookUrl,
+    pub url: SecretUrl,
     /// Headers of the request in addition to the usual ones. They replace usual ones of the same name.
     pub headers: Vec<(HeaderName, HeaderValue)>,
     /// The TLS profile; `None`: the system's trusted certificates.
@@ -40,57 +38,6 @@ pub struct Webhook {
     pub timeout: Duration,
     /// The format of the message body.
     pub format: MessageFormat,
-}
-
-/// A URL. It is never shown, because it may be a secret, as the webhook URLs of chat services are.
-#[derive(Clone, Eq, PartialEq)]
-pub struct WebhookUrl {
-    address: NodeAddress,
-    path: Arc<str>,
-}
-
-/// The reason why a text is not a valid URL.
-#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-pub enum WebhookUrlError {
-    /// The scheme is neither `http` nor `https`.
-    #[error("the URL does not begin with http:// or https://")]
-    Scheme,
-    /// The part before the path is not a valid host. The error does not contain it, because it may have a password.
-    #[error("the {} in the URL is invalid; write https://host or https://host:port, and put passwords into \
-        headers", invalid_part(.0))]
-    Address(#[from] AddressError),
-    /// The URL contains a character that is not allowed in a request.
-    #[error("a URL cannot contain {0:?}; percent-encode it")]
-    Character(char),
-}
-
-fn invalid_part(error: &AddressError) -> &'static str {
-    match error {
-        AddressError::Port(_) => "port",
-        _ => "host",
-    }
-}
-
-impl FromStr for WebhookUrl {
-    type Err = WebhookUrlError;
-
-    fn from_str(text: &str) -> Result<Self, WebhookUrlError> {
-        if let Some(character) = text.chars().find(|c| !c.is_ascii_graphic() || *c == '#') {
-            return Err(WebhookUrlError::Character(character));
-        }
-        let (scheme, rest) = text.split_once("://").ok_or(WebhookUrlError::Scheme)?;
-        if !matches!(scheme, "http" | "https") {
-            return Err(WebhookUrlError::Scheme);
-        }
-        let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-        let hide_text = |error: AddressError| match error {
-            AddressError::Port(_) => AddressError::Port("***".to_owned()),
-            _ => AddressError::Host("***".to_owned()),
-        };
-        let address = format!("{scheme}://{authority}").parse::<NodeAddress>().map_err(hide_text)?;
-        let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
-        Ok(Self { address, path: path.into() })
-    }
 }
 
 /// Prints the names of the headers without their values.
@@ -104,32 +51,6 @@ impl fmt::Debug for Webhook {
             .field("timeout", timeout)
             .field("format", format)
             .finish()
-    }
-}
-
-impl WebhookUrl {
-    /// Appends the path of an API to this URL, unless it ends with that path already.
-    pub fn with_api(self, path: &str) -> Self {
-        let (before, query) = self.path.split_at(self.path.find('?').unwrap_or(self.path.len()));
-        if before.ends_with(path) {
-            return self;
-        }
-        let path = format!("{}{path}{query}", before.trim_end_matches('/')).into();
-        Self { path, ..self }
-    }
-}
-
-/// Prints the URL without its path, for programs that embed a peer. Messages about a webhook have its name instead.
-impl fmt::Display for WebhookUrl {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let scheme = if self.address.tls { "https" } else { "http" };
-        write!(f, "{scheme}://{}/...", self.address.authority())
-    }
-}
-
-impl fmt::Debug for WebhookUrl {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("WebhookUrl(***)")
     }
 }
 
@@ -186,7 +107,7 @@ impl Webhook {
         redactor: &Redactor,
     ) -> Result<(Response<ResponseBody>, String), PostError> {
         let describe = |error: &dyn fmt::Display| redactor.redact(&error.to_string());
-        let WebhookUrl { address, path } = &self.url;
+        let SecretUrl { address, path } = &self.url;
         let transport = match (&self.tls, address.tls) {
             (Some(profile), _) => Transport::Profile(profile.clone()),
             (None, true) => Transport::Tls,
@@ -259,12 +180,12 @@ mod tests {
 
     #[test]
     fn the_path_of_a_url_is_parsed_and_never_displayed() {
-        let url: WebhookUrl = "https://hooks.example/services/T0/B0/secret?x=1".parse().unwrap();
+        let url: SecretUrl = "https://hooks.example/services/T0/B0/secret?x=1".parse().unwrap();
         assert_eq!((url.to_string().as_str(), &*url.path), ("https://hooks.example/...", "/services/T0/B0/secret?x=1"));
-        assert_eq!(format!("{url:?}"), "WebhookUrl(***)");
-        assert_eq!(&*"http://10.0.0.1:9".parse::<WebhookUrl>().unwrap().path, "/");
+        assert_eq!(format!("{url:?}"), "SecretUrl(***)");
+        assert_eq!(&*"http://10.0.0.1:9".parse::<SecretUrl>().unwrap().path, "/");
         for invalid in ["", "hooks.example/x", "ftp://a/x", "http://", "http://a/b c", "http://a/#b"] {
-            assert!(invalid.parse::<WebhookUrl>().is_err(), "{invalid}");
+            assert!(invalid.parse::<SecretUrl>().is_err(), "{invalid}");
         }
     }
 
@@ -405,16 +326,16 @@ mod tests {
         for url in
             ["https://ada:S3cret@hooks.example/x", "https://S3cret secret/x", "https://a:S3cret/x", "https://S3cret"]
         {
-            if let Err(error) = url.parse::<WebhookUrl>() {
+            if let Err(error) = url.parse::<SecretUrl>() {
                 assert!(!format!("{error} {error:?}").contains("S3cret"), "{error:?}");
             }
         }
-        assert!("https://ada:S3cret@hooks.example/x".parse::<WebhookUrl>().is_err());
+        assert!("https://ada:S3cret@hooks.example/x".parse::<SecretUrl>().is_err());
     }
 
     #[test]
     fn the_api_path_is_added_if_it_is_missing() {
-        let path = |url: &str| url.parse::<WebhookUrl>().unwrap().with_api("/api/v2/alerts").path.to_string();
+        let path = |url: &str| url.parse::<SecretUrl>().unwrap().with_api("/api/v2/alerts").path.to_string();
         assert_eq!(path("http://am:9093"), "/api/v2/alerts");
         assert_eq!(path("http://am:9093/am/"), "/am/api/v2/alerts");
         assert_eq!(path("http://am:9093/am?x=1"), "/am/api/v2/alerts?x=1");

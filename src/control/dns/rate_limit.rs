@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use crate::model::bounds::DNS_CONNECTIONS_OF_ONE_MAX;
-use crate::model::{ConnectionLimit, Ipv6Prefix, LIMITED_STATUS_DEFAULT, LimitKeySource, Rate, RateLimit};
+use crate::model::{ConnectionLimit, Ipv6Prefix, LIMITED_STATUS_DEFAULT, LimitKeySource, LimitPolicy, Rate, RateLimit};
 use crate::rate_limit::{ConcurrencyPermit, CounterScope, LimitKey, Limiter};
 
 /// Name of the limits in the table of counters. The table has no other limits.
@@ -34,6 +34,7 @@ impl DnsClientLimits {
             per: self.per_network.clone(),
             max: DNS_CONNECTIONS_OF_ONE_MAX,
             status: LIMITED_STATUS_DEFAULT,
+            policy: LimitPolicy::default(),
         };
         self.limiter.enter(SCOPE, &limit, LimitKey::client(client, Ipv6Prefix::DEFAULT)).ok()
     }

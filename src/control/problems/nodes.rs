@@ -30,7 +30,9 @@ pub fn is_unexpectedly_down(node: &NodeView) -> bool {
 pub fn is_full(view: &View, node: &NodeView) -> bool {
     let max = node.node.max_connections.get();
     // Most nodes have few connections, and the sum is quick to read.
-    node.live.in_flight_everywhere() >= max && view.highest_in_flight_at_one_peer(node) >= max
+    let sum = node.live.in_flight_everywhere();
+    let is_total = || node.node.max_connections_total.is_some_and(|total| sum >= total.get());
+    sum >= max && (is_total() || view.highest_in_flight_at_one_peer(node) >= max)
 }
 
 /// Finds the problems of the nodes of a pool.

@@ -67,6 +67,7 @@ pub enum ProblemCode {
     AddressUnusable,
     ListenerWithoutAddress,
     DiscoveryFailing,
+    ListFailing,
     Alert,
 }
 

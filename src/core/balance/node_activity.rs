@@ -19,6 +19,10 @@ use super::silence::SilenceHistory;
 /// section 2).
 const AVERAGE_SHIFT: u32 = 3;
 
+/// Number of connections that are closed after their request when idle ones may have blocked the node. It limits the
+/// cost of a wrong guess about a busy node.
+const CLOSED_AFTER_BLOCK: u32 = 100;
+
 /// Live counters of one node at this peer.
 #[derive(Debug, Default)]
 pub struct NodeActivity {
@@ -44,6 +48,8 @@ struct PickCounters {
     /// Requests and connections in flight from other peers, by their latest reports. On the same cache line, so that
     /// reading it costs a picker nothing more.
     elsewhere: AtomicU32,
+    /// The part of `max_connections_total` that this peer may use; 0: the node has no such limit.
+    places: AtomicU32,
     /// True after a connection was refused or reset, until a health check succeeds.
     suspect: AtomicBool,
     /// True if the node is suspect because it responds to no request.
@@ -69,6 +75,38 @@ impl NodeActivity {
     /// Returns the number of requests and connections that occupy a slot now, which `max_connections` limits.
     pub fn slots_in_use(&self) -> u32 {
         self.picking.in_flight.load(Relaxed)
+    }
+
+    /// Returns the number of slots that this peer may use, of a node with this `max_connections`.
+    pub fn slots_max(&self, max_connections: u32) -> u32 {
+        match self.picking.places.load(Relaxed) {
+            0 => max_connections,
+            places => places.min(max_connections),
+        }
+    }
+
+    /// Returns true if this peer may use another slot, of a node with this `max_connections`.
+    pub fn has_free_slot(&self, max_connections: u32) -> bool {
+        self.slots_in_use() < self.slots_max(max_connections)
+    }
+
+    /// Sets the part of `max_connections_total` that this peer may use; 0: the node has no such limit. Returns true if
+    /// waiting requests may find a free slot now.
+    pub fn set_places(&self, places: u32) -> bool {
+        let before = self.slots_max(u32::MAX);
+        self.picking.places.store(places, Relaxed);
+        self.slots_max(u32::MAX) > before
+    }
+
+    /// Records that idle connections were closed because the node did not respond: it may have waited for their end.
+    pub fn record_blocked_by_idle(&self) {
+        self.counts.closes_left.store(CLOSED_AFTER_BLOCK, Relaxed);
+    }
+
+    /// Returns true if a connection is to be closed instead of kept, because idle ones may have blocked the node
+    /// lately.
+    pub fn take_close(&self) -> bool {
+        self.counts.closes_left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok()
     }
 
     /// Returns the number of requests and connections in flight at the node, at all of its addresses, with those from
@@ -100,7 +138,6 @@ impl NodeActivity {
     }
 
     /// Returns the number of slots in use and of requests from other peers, by which strategies compare nodes.
-    /// Connection limits apply to each peer separately.
     pub fn load_everywhere(&self) -> u32 {
         self.slots_in_use().saturating_add(self.in_flight_elsewhere())
     }

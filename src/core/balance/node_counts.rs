@@ -1,8 +1,8 @@
 //! Totals of a node that only metrics, reports and the detection of outliers read.
 
 use std::sync::OnceLock;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::time::{Duration, Instant};
 
 /// Totals of one node since the peer started.
@@ -20,6 +20,8 @@ pub struct NodeCounts {
     pub(super) last_response: AtomicInstant,
     /// Time at which the node received the latest request to which it has responded.
     pub(super) latest_answered: AtomicInstant,
+    /// Number of further connections that are not kept, because idle ones may have blocked the node.
+    pub(super) closes_left: AtomicU32,
     /// Connections opened.
     pub connections: AtomicU64,
     /// Connections that could not be opened.
@@ -123,6 +125,7 @@ impl NodeCounts {
             bytes_received,
             last_response: _,
             latest_answered: _,
+            closes_left: _,
             errors_logged: _,
         } = self;
         [

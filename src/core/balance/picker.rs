@@ -275,9 +275,7 @@ impl<May: Fn(u64, &NodeActivity) -> bool> Pick<'_, May> {
             let in_flight = candidate.live.load_everywhere();
             let bound = CROWDED_FACTOR * mean / f64::from(candidate.load_per_request) + 1.0;
             if in_flight >= CROWDED_MIN && f64::from(in_flight) > bound {
-                if crowded.is_none()
-                    && candidate.live.slots_in_use() < candidate.max_in_flight
-                    && self.is_allowed(index)
+                if crowded.is_none() && candidate.live.has_free_slot(candidate.max_in_flight) && self.is_allowed(index)
                 {
                     crowded = Some(index);
                 }
@@ -344,7 +342,7 @@ impl<May: Fn(u64, &NodeActivity) -> bool> Pick<'_, May> {
     fn cost_if_available(&self, index: usize, cost: PickCost) -> f32 {
         let candidate = &self.stats[index];
         let in_flight = candidate.live.slots_in_use();
-        if in_flight < candidate.max_in_flight && self.is_allowed(index) {
+        if in_flight < candidate.live.slots_max(candidate.max_in_flight) && self.is_allowed(index) {
             candidate.cost(cost, in_flight)
         } else {
             f32::INFINITY
@@ -363,7 +361,8 @@ impl<May: Fn(u64, &NodeActivity) -> bool> Pick<'_, May> {
                 |index| {
                     let candidate = &self.stats[index];
                     let in_flight = candidate.live.slots_in_use();
-                    let (may, room) = (self.is_allowed(index), in_flight < candidate.max_in_flight);
+                    let (may, room) =
+                        (self.is_allowed(index), in_flight < candidate.live.slots_max(candidate.max_in_flight));
                     full |= may & !room;
                     if may & room { candidate.cost(cost, in_flight) } else { f32::INFINITY }
                 },

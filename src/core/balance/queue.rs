@@ -194,7 +194,7 @@ impl QueuePosition {
         let WaiterState::Turn(offer) = waiter.state else { return };
         // A slot may have been released after the request has tried, and nobody else may have got a turn for it.
         let may_be_free = match node {
-            Some((node, max_in_flight)) => node.slots_in_use() < max_in_flight,
+            Some((node, max_in_flight)) => node.has_free_slot(max_in_flight),
             None => waiter.releases_before_turn < unclaimed,
         };
         if may_be_free {

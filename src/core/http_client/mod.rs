@@ -4,6 +4,9 @@
 //! [`send_request`] sends one request over a connection, and [`HttpConnection`] several. There is no connection pool,
 //! and no request is repeated.
 
+mod download;
+mod url;
+
 use std::convert::Infallible;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -22,6 +25,9 @@ use tokio::time::timeout;
 use crate::model::Host;
 use crate::model::bounds::HEAD_FIELDS_MAX;
 use crate::sys::NameResolver;
+
+pub use download::download;
+pub use url::{SecretUrl, SecretUrlError};
 
 /// Value of the `User-Agent` header in requests of this program itself.
 pub const USER_AGENT: &str = concat!("evenkeel/", env!("CARGO_PKG_VERSION"));

@@ -66,6 +66,16 @@ pub const HISTORY_QUESTIONS_MAX: usize = 8;
 pub const OPERATIONS_WAITING_MAX: usize = 64;
 /// Maximum number of floating addresses of a peer.
 pub const FLOATING_ADDRESSES_MAX: usize = 32;
+/// Maximum number of `[[list]]` sections of a peer.
+pub const LISTS_MAX: usize = 16;
+/// Maximum number of addresses and ranges in a list.
+pub const LIST_ENTRIES_MAX: usize = 50_000;
+/// Maximum number of bans. Beyond that, those end early that would end first.
+pub const BANS_MAX: usize = 10_000;
+/// Maximum duration of a ban.
+pub const BAN_MAX: Duration = Duration::from_secs(30 * 86_400);
+/// Maximum number of clients in a report to the other peers, for rate limits and for connection limits.
+pub const SHARED_KEYS_MAX: usize = 32_768;
 /// Maximum number of `[[discover]]` sections of a peer.
 pub const SOURCES_MAX: usize = 16;
 /// Maximum number of instances and servers from the sources of one peer, and of its registrations for one pool.

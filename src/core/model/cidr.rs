@@ -4,10 +4,12 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+
 use crate::settings::{Text, parse_text, quote};
 
 /// A range of IP addresses: `10.0.0.0/8`, `2001:db8::/32`, or a single address.
-#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Cidr {
     network: IpAddr,
     prefix_bits: u8,
@@ -61,6 +63,17 @@ impl Cidr {
         self.network
     }
 
+    /// Returns the same range, written with its first address.
+    #[must_use]
+    pub fn normalized(self) -> Self {
+        let (first, _) = self.bounds();
+        let network = match u32::try_from(first) {
+            Ok(first) if !self.is_v6() => IpAddr::V4(first.into()),
+            _ => IpAddr::V6(first.into()),
+        };
+        Self { network, ..self }
+    }
+
     /// Returns whether this is an IPv6 range.
     pub fn is_v6(&self) -> bool {
         self.network.is_ipv6()
@@ -92,6 +105,25 @@ impl fmt::Display for Cidr {
         } else {
             write!(f, "{}/{}", self.network, self.prefix_bits)
         }
+    }
+}
+
+impl From<IpAddr> for Cidr {
+    fn from(ip: IpAddr) -> Self {
+        let network = ip.to_canonical();
+        Self { network, prefix_bits: bits_and_width(network).1 }
+    }
+}
+
+impl Serialize for Cidr {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for Cidr {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        String::deserialize(deserializer)?.parse().map_err(de::Error::custom)
     }
 }
 

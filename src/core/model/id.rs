@@ -142,6 +142,10 @@ id! {
     FolderName
 }
 id! {
+    /// The name of a list of client addresses, as given in the settings of a peer.
+    ListName
+}
+id! {
     /// The id of a node, which is one endpoint of a pool. Unique in the cluster.
     NodeId
 }

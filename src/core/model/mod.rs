@@ -73,8 +73,8 @@ pub use geography::{Continent, Country, GeoCodeError, GeoLocation};
 pub use grpc::GrpcStatus;
 pub use http_check::{BodyCheck, ExpectedField, HttpCheck, JsonField, JsonFieldError, StatusRange, UsageFields};
 pub use id::{
-    CheckName, ClusterName, CommandName, DriverName, FolderName, IdError, ListenerName, NAME_ALLOWED, NAME_CHARACTERS,
-    NodeId, PeerId, PoolName, ReceiverName, RegionName, RouteName, ServerId, TlsName, UserName,
+    CheckName, ClusterName, CommandName, DriverName, FolderName, IdError, ListName, ListenerName, NAME_ALLOWED,
+    NAME_CHARACTERS, NodeId, PeerId, PoolName, ReceiverName, RegionName, RouteName, ServerId, TlsName, UserName,
 };
 pub use instance::{Instance, ServiceRank};
 pub use intent::{PlanId, PlanIdError};
@@ -92,11 +92,11 @@ pub use proxy_protocol::{ConnectionInfo, ProxyHeader, ProxyHeaderError, ProxyVer
 pub use region::{Capacity, Region, RegionStrategy, RegionWeight, RequestRates};
 pub use replication::{PostgresRole, ReplicationState};
 pub use route::{
-    Actions, Conditions, ConnectionLimit, ExternalAuth, Fallback, FieldChanges, FieldName, FieldValue, FinalAction,
-    FixedResponse, Forward, ForwardTarget, HostPattern, Ipv6Prefix, LIMITED_STATUS_DEFAULT, LimitError, LimitKeySource,
-    Method, Mirror, NamedMatcher, PathPattern, PatternError, Percent, Rate, RateLimit, RatePeriod, Redirect,
-    RegionChoice, Rewrite, Route, Scheme, ShareBasis, StaticFiles, Template, TemplateError, TemplateSegment,
-    TemplateVariable, TextPattern, TrafficShare,
+    Actions, ClientPattern, Conditions, ConnectionLimit, ExternalAuth, Fallback, FieldChanges, FieldName, FieldValue,
+    FinalAction, FixedResponse, Forward, ForwardTarget, HostPattern, Ipv6Prefix, LIMITED_STATUS_DEFAULT, LimitError,
+    LimitKeySource, LimitPolicy, Method, Mirror, NamedMatcher, PathPattern, PatternError, Percent, Rate, RateLimit,
+    RatePeriod, Redirect, RegionChoice, Rewrite, Route, Scheme, ShareBasis, StaticFiles, Template, TemplateError,
+    TemplateSegment, TemplateVariable, TextPattern, TrafficShare,
 };
 pub use sample::NodeSample;
 pub use scaling::{LoadMetric, LoadTarget, LoadThresholds, Scaling};

@@ -132,6 +132,8 @@ const WEIGHT: Custom<Weight> = Custom {
     show: |weight| weight.0.to_string(),
 };
 
+const CONNECTIONS_DEFAULT: NonZeroU32 = NonZeroU32::new(1_024).expect("it is not 0");
+
 section! {
     /// A node: one endpoint of a pool.
     #[derive(Clone, Debug, PartialEq)]
@@ -151,9 +153,17 @@ section! {
         weight: Weight = WEIGHT.default_value(Weight::DEFAULT),
         /// Uses the node only if no other node of the pool is usable.
         backup: bool = Bool.default(false),
+        /// Maximum number of concurrent requests or connections from all peers together, which divide it by their
+        /// demand. Each peer keeps at least one place, and idle connections only while it has more places than workers.
+        max_connections_total: Option<NonZeroU32> = integer(1, 1_000_000).optional("unlimited"),
         /// Maximum number of concurrent requests or connections from each peer. More requests wait in the queue of the
         /// pool.
-        max_connections: NonZeroU32 = integer(1, 1_000_000).default(1_024),
+        max_connections: NonZeroU32 = integer(1, 1_000_000)
+            .derived_default(
+                max_connections_total.flatten().unwrap_or(CONNECTIONS_DEFAULT),
+                "`max_connections_total`, or 1024",
+            )
+            .map(move |max| max_connections_total.flatten().map_or(max, |total| max.min(total))),
         /// Port for the first health check of the pool, if each node has a different one.
         check_port: Option<NonZeroU16> = integer(1, 65_535).optional("the `port` of the check"),
         /// Labels of your choice, shown by the API.

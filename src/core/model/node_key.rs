@@ -3,16 +3,18 @@
 use std::fmt;
 use std::net::SocketAddr;
 
+use serde::{Deserialize, Serialize};
+
 use super::address::NodeAddress;
 use super::id::{NodeId, ServerId};
 
 /// A hash of a node's id and address in 48 bits. It is short enough to report thousands of nodes every second. If the
 /// settings of two peers have different addresses for the same id, the keys differ, so that observations of different
-/// instances are never mixed.
+/// addresses are never mixed.
 ///
 /// It is XXH3 (64 bits, seed 0) of the id, a zero byte and the address as text, without the upper 16 bits. Peers of all
 /// versions must agree on it. With 10,000 nodes, one of five million catalogs has two nodes with the same key.
-#[derive(Clone, Copy, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct NodeKey(u64);
 
 impl NodeKey {

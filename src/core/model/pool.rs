@@ -142,6 +142,8 @@ section! {
         /// occupy no node. Larger bodies, and those without `Content-Length` that take more than 50 ms, are forwarded
         /// as they arrive. With 0, all are.
         buffer: u64 = BYTES.default("1MB"),
+        /// Maximum number of idle HTTP/1.1 connections to a node from each worker. 0 keeps none.
+        idle_connections: Option<u32> = integer(0, 65_536).optional("`idle_connections` of `[upstream]`"),
         /// Maximum number of requests that wait while every node has `max_connections`. Further requests get 503. With
         /// 0, no request waits.
         queue: u32 = integer(0, 1_000_000).default(1_024),

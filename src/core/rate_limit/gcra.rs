@@ -6,26 +6,48 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use crate::model::RateLimit;
 
 /// Rate with a burst.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
 pub(super) struct Gcra {
     interval_ns: u64,
     /// Maximum time by which the theoretical arrival time may be ahead of now: the whole burst.
     tolerance_ns: u64,
+    /// Time that is added to all arrival times, so that a key stays in the table for longer.
+    #[serde(skip)]
+    lag_ns: u64,
 }
 
 impl Gcra {
     pub(super) fn new(limit: &RateLimit) -> Self {
         // The burst of a limit lasts at most a day.
         let interval_ns = u64::try_from(limit.rate().interval().as_nanos()).unwrap_or(u64::MAX);
-        Self { interval_ns, tolerance_ns: interval_ns.saturating_mul(limit.burst().get().into()) }
+        Self { interval_ns, tolerance_ns: interval_ns.saturating_mul(limit.burst().get().into()), lag_ns: 0 }
+    }
+
+    /// Returns the same rate for one of this number of peers. A key then stays in the table until it has been idle for
+    /// as long as it would be if it used the whole rate, spread evenly over all peers.
+    pub(super) fn at_one_of(self, peers: u32) -> Self {
+        Self { lag_ns: self.interval_ns.saturating_mul(peers.saturating_sub(1).into()), ..self }
+    }
+
+    /// Returns the time of the rate that this number of requests uses.
+    pub(super) fn cost(self, requests: u32) -> u64 {
+        self.interval_ns.saturating_mul(requests.into())
+    }
+
+    /// Counts requests of another peer, even if they exceed the limit. Returns the new theoretical arrival time.
+    pub(super) fn charge(self, arrival: u64, cost: u64, now: u64) -> u64 {
+        arrival.max(now.saturating_add(self.lag_ns)).saturating_add(cost)
     }
 
     /// Counts a request. Returns the new theoretical arrival time or, if the limit is exceeded, the time until a
     /// request is allowed.
     pub(super) fn admit(self, arrival: u64, now: u64) -> Result<u64, Duration> {
+        let now = now.saturating_add(self.lag_ns);
         let after = arrival.max(now).saturating_add(self.interval_ns);
         match (after - now).checked_sub(self.tolerance_ns) {
             None | Some(0) => Ok(after),
@@ -40,7 +62,7 @@ impl Gcra {
 
     /// Returns the number of requests that are allowed at once.
     pub(super) fn remaining(self, arrival: u64, now: u64) -> u64 {
-        self.tolerance_ns.saturating_sub(arrival.saturating_sub(now)) / self.interval_ns
+        self.tolerance_ns.saturating_sub(arrival.saturating_sub(now).saturating_sub(self.lag_ns)) / self.interval_ns
     }
 
     /// Returns the binary logarithm of the tolerance, rounded down.

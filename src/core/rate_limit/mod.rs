@@ -11,12 +11,14 @@
 //! effect of a collision.
 //!
 //! `gcra.rs` has the arithmetic of rates. `rate_table.rs` and `concurrency.rs` have the counters, and `bucket_table.rs`
-//! their memory.
+//! their memory. `shared.rs` counts over all peers.
 
 mod bucket_table;
 mod concurrency;
 mod gcra;
+mod outbox;
 mod rate_table;
+mod shared;
 
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::net::IpAddr;
@@ -29,8 +31,11 @@ use crate::model::{ConnectionLimit, FieldName, Ipv6Prefix, LimitKeySource, RateL
 use concurrency::{ConcurrencyTable, CountSlot};
 use gcra::Gcra;
 use rate_table::RateTable;
+use shared::SharedLimits;
 
 pub use concurrency::ConcurrencyLimitError;
+pub use outbox::{Offense, RateCounts, SharedKey};
+pub use shared::RecentUse;
 
 /// Counters for all limits of a peer.
 pub struct Limiter {
@@ -38,6 +43,7 @@ pub struct Limiter {
     began: Instant,
     rates: RateTable,
     in_flight: ConcurrencyTable,
+    shared: SharedLimits,
 }
 
 /// Scope of a limit. Keys in different scopes are counted separately.
@@ -103,7 +109,13 @@ pub struct RateLimitStatus {
 impl Limiter {
     /// Creates a limiter without any counters. The `secret` must not become known.
     pub fn new(secret: RandomState, began: Instant) -> Self {
-        Self { secret, began, rates: RateTable::default(), in_flight: ConcurrencyTable::default() }
+        Self {
+            secret,
+            began,
+            rates: RateTable::default(),
+            in_flight: ConcurrencyTable::default(),
+            shared: SharedLimits::default(),
+        }
     }
 
     /// Counts a request against a rate limit. If the limit is exceeded, returns the time until the next request is
@@ -115,11 +127,14 @@ impl Limiter {
         limit_key: LimitKey<'_>,
         now: Instant,
     ) -> Result<(), Duration> {
+        if limit.policy.is_shared {
+            return self.pass_shared(SharedKey::of_rate(scope, limit, limit_key), limit, now);
+        }
         let gcra = Gcra::new(limit);
         self.rates.count_request(self.rate_key(scope, limit, limit_key), gcra, self.nanos_since_start(now))
     }
 
-    /// Takes back a request that [`Self::pass`] has counted.
+    /// Takes back a request that [`Self::pass`] has counted, at this peer.
     pub fn take_back(&self, scope: CounterScope<'_>, limit: &RateLimit, limit_key: LimitKey<'_>) {
         self.rates.take_back(self.rate_key(scope, limit, limit_key), Gcra::new(limit));
     }
@@ -133,7 +148,7 @@ impl Limiter {
         now: Instant,
     ) -> RateLimitStatus {
         let (requests, wait) =
-            self.rates.status(self.rate_key(scope, limit, limit_key), Gcra::new(limit), self.nanos_since_start(now));
+            self.rates.status(self.rate_key(scope, limit, limit_key), self.gcra(limit), self.nanos_since_start(now));
         RateLimitStatus { requests, wait }
     }
 
@@ -144,12 +159,20 @@ impl Limiter {
         limit: &ConnectionLimit,
         limit_key: LimitKey<'_>,
     ) -> Result<ConcurrencyPermit, ConcurrencyLimitError> {
-        let slot = self.in_flight.enter(self.in_flight_key(scope, &limit.per, limit_key), limit.max.get())?;
+        let slot = if limit.policy.is_shared {
+            self.enter_shared(SharedKey::of_connections(scope, limit_key), limit.max.get())?
+        } else {
+            self.in_flight.enter(self.in_flight_key(scope, &limit.per, limit_key), limit.max.get())?
+        };
         Ok(ConcurrencyPermit(slot.map(|slot| (Arc::clone(self), slot))))
     }
 
     /// Returns the number of concurrent requests of a key.
     pub fn in_flight(&self, scope: CounterScope<'_>, limit: &ConnectionLimit, limit_key: LimitKey<'_>) -> u64 {
+        if limit.policy.is_shared {
+            let key = SharedKey::of_connections(scope, limit_key);
+            return u64::from(self.in_flight_here(key)) + u64::from(self.in_flight_elsewhere(key));
+        }
         self.in_flight.count(self.in_flight_key(scope, &limit.per, limit_key))
     }
 
@@ -179,6 +202,9 @@ impl Limiter {
     /// Returns the hash of a key in a rate limit. It includes the rate, so a limit with another rate begins with new
     /// counters.
     fn rate_key(&self, scope: CounterScope<'_>, limit: &RateLimit, limit_key: LimitKey<'_>) -> u64 {
+        if limit.policy.is_shared {
+            return self.secret.hash_one(SharedKey::of_rate(scope, limit, limit_key));
+        }
         self.hash_key((0u8, limit.rate().interval(), limit.burst()), scope, limit.per(), limit_key)
     }
 

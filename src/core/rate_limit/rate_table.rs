@@ -111,6 +111,23 @@ impl RateTable {
     /// Counts a request for the key with this hash. If the limit is exceeded, returns the time until the next request
     /// is allowed.
     pub(super) fn count_request(&self, hash: u64, gcra: Gcra, now: u64) -> Result<(), Duration> {
+        self.update(hash, gcra, now, |arrival| gcra.admit(arrival, now))
+    }
+
+    /// Counts requests of another peer for the key with this hash. `cost`: the time of the rate that they use.
+    pub(super) fn charge(&self, hash: u64, gcra: Gcra, cost: u64, now: u64) {
+        // The function never rejects.
+        let _ = self.update(hash, gcra, now, |arrival| Ok(gcra.charge(arrival, cost, now)));
+    }
+
+    /// Replaces the arrival time of a key by the result of `decide`, unless that is a time to wait.
+    fn update(
+        &self,
+        hash: u64,
+        gcra: Gcra,
+        now: u64,
+        decide: impl Fn(u64) -> Result<u64, Duration>,
+    ) -> Result<(), Duration> {
         let key = hash.max(1);
         loop {
             let level = self.levels.newest_level();
@@ -118,13 +135,13 @@ impl RateTable {
             let Some(time) = bucket.find(key) else {
                 let before = self.find_in_earlier_levels(level, hash, now).unwrap_or_default();
                 // A key that is over its limit was found in an earlier level, where it stays, so it needs no new slot.
-                gcra.admit(before.next(), now)?;
+                decide(before.next())?;
                 self.claim_slot(bucket, (level, key), before, now);
                 continue;
             };
             let mut word = time.load(Acquire);
             loop {
-                let decision = gcra.admit(ArrivalTime(word).next(), now);
+                let decision = decide(ArrivalTime(word).next());
                 let new = match decision {
                     Err(_) if ArrivalTime(word).was_refused() => return decision.map(|_| ()),
                     Err(_) => word | REFUSED,
@@ -182,11 +199,16 @@ impl RateTable {
     /// Returns the number of requests that the key with this hash may send at once, and the time until the next one is
     /// allowed. Counts no request.
     pub(super) fn status(&self, hash: u64, gcra: Gcra, now: u64) -> (u64, Duration) {
+        let next = self.arrival(hash, now);
+        (gcra.remaining(next, now), gcra.admit(next, now).err().unwrap_or_default())
+    }
+
+    /// Returns the theoretical arrival time of the key with this hash, which is in the past if the key is not in use.
+    pub(super) fn arrival(&self, hash: u64, now: u64) -> u64 {
         let level = self.levels.newest_level();
         let here = self.levels.existing_bucket(level, hash).and_then(|bucket| bucket.find(hash.max(1)));
         let here = here.map(|time| ArrivalTime(time.load(Acquire)));
-        let next = here.or_else(|| self.find_in_earlier_levels(level, hash, now)).unwrap_or_default().next();
-        (gcra.remaining(next, now), gcra.admit(next, now).err().unwrap_or_default())
+        here.or_else(|| self.find_in_earlier_levels(level, hash, now)).unwrap_or_default().next()
     }
 
     /// Returns the number of keys that were evicted while they were still in use.

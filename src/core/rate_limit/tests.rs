@@ -3,7 +3,7 @@ use std::num::NonZeroU32;
 use proptest::prelude::*;
 
 use super::*;
-use crate::model::LIMITED_STATUS_DEFAULT;
+use crate::model::{LIMITED_STATUS_DEFAULT, LimitPolicy};
 use crate::sys;
 
 const CLIENT: LimitKeySource = LimitKeySource::Client(Ipv6Prefix::DEFAULT);
@@ -18,7 +18,12 @@ fn rate(per: LimitKeySource, rate: &str, burst: u32) -> RateLimit {
 }
 
 fn connections(per: LimitKeySource, max: u32) -> ConnectionLimit {
-    ConnectionLimit { per, max: NonZeroU32::new(max).unwrap(), status: LIMITED_STATUS_DEFAULT }
+    ConnectionLimit {
+        per,
+        max: NonZeroU32::new(max).unwrap(),
+        status: LIMITED_STATUS_DEFAULT,
+        policy: LimitPolicy::default(),
+    }
 }
 
 fn client(address: &str) -> LimitKey<'static> {

@@ -11,12 +11,12 @@ use std::sync::Arc;
 use memchr::memmem;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::facts::{RequestFacts, RequestTarget};
+use super::facts::{RequestFacts, RequestTarget, has_client};
 use super::glob;
 use super::query::{decode_form_value, find_cookie, parameter_values};
 use crate::model::{
-    Cidr, Conditions, FieldName, HostPattern, ListenerName, Method, NamedMatcher, PathPattern, RegionName, Scheme,
-    ShareBasis, TextPattern, TimeWindow, TrafficShare,
+    ClientPattern, Conditions, FieldName, HostPattern, ListenerName, Method, NamedMatcher, PathPattern, RegionName,
+    Scheme, ShareBasis, TextPattern, TimeWindow, TrafficShare,
 };
 use crate::sys::Rng;
 
@@ -74,7 +74,7 @@ pub(super) struct ConditionChecks {
     /// Cookies and query parameters.
     names: Box<[NamedMatcher<Arc<str>>]>,
     user_agents: Box<[Arc<str>]>,
-    clients: Box<[Cidr]>,
+    clients: Box<[ClientPattern]>,
     regions: Box<[RegionName]>,
     times: Box<[TimeWindow]>,
     /// Shares, each with the seed of its route, so that different routes select different clients.
@@ -93,7 +93,7 @@ pub(super) struct ChecksBuilder {
     headers: InternedLists<NamedMatcher<FieldName>>,
     names: InternedLists<NamedMatcher<Arc<str>>>,
     user_agents: InternedLists<Arc<str>>,
-    clients: InternedLists<Cidr>,
+    clients: InternedLists<ClientPattern>,
     regions: InternedLists<RegionName>,
     times: InternedLists<TimeWindow>,
     shares: Vec<(TrafficShare, u64)>,
@@ -256,10 +256,7 @@ impl ConditionChecks {
                     facts.has_field("user-agent", &mut |value| memmem::find(value, part.as_bytes()).is_some())
                 })
             }),
-            ConditionCheck::Client(list) => {
-                let client = facts.client();
-                list_items(&self.clients, list).iter().any(|range| range.contains(client))
-            }
+            ConditionCheck::Client(list) => has_client(list_items(&self.clients, list), facts),
             ConditionCheck::Region(list) => {
                 facts.region().is_some_and(|region| list_items(&self.regions, list).contains(region))
             }

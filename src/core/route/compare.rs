@@ -10,7 +10,7 @@ use std::sync::Arc;
 use memchr::memmem;
 
 use super::glob;
-use crate::model::{Cidr, Conditions, HostPattern, NamedMatcher, PathPattern, Percent, TimeWindow};
+use crate::model::{ClientPattern, Conditions, HostPattern, NamedMatcher, PathPattern, Percent, TimeWindow};
 
 /// Runs comparisons that share one limit on the amount of work.
 pub(super) struct Comparison {
@@ -129,7 +129,10 @@ fn is_user_agent_within(narrower: &Arc<str>, wider: &Arc<str>) -> bool {
     memmem::find(narrower.as_bytes(), wider.as_bytes()).is_some()
 }
 
-fn is_range_within(narrower: &Cidr, wider: &Cidr) -> bool {
+fn is_range_within(narrower: &ClientPattern, wider: &ClientPattern) -> bool {
+    let (ClientPattern::Range(narrower), ClientPattern::Range(wider)) = (narrower, wider) else {
+        return narrower == wider;
+    };
     let ((first, last), (wider_first, wider_last)) = (narrower.bounds(), wider.bounds());
     narrower.is_v6() == wider.is_v6() && wider_first <= first && last <= wider_last
 }
@@ -145,7 +148,10 @@ fn is_time_within(narrower: &TimeWindow, wider: &TimeWindow) -> bool {
 fn are_disjoint(a: &Conditions, b: &Conditions) -> bool {
     let hosts = |a: &HostPattern, b: &HostPattern| glob::overlap(a.as_str().as_bytes(), b.as_str().as_bytes());
     let paths = |a: &PathPattern, b: &PathPattern| glob::overlap(a.as_str().as_bytes(), b.as_str().as_bytes());
-    let ranges = |a: &Cidr, b: &Cidr| is_range_within(a, b) || is_range_within(b, a);
+    let is_list = |of: &ClientPattern| matches!(of, ClientPattern::List(_));
+    let ranges = |a: &ClientPattern, b: &ClientPattern| {
+        is_list(a) || is_list(b) || is_range_within(a, b) || is_range_within(b, a)
+    };
     has_none_in_common(&a.listeners, &b.listeners, |a, b| a == b)
         || a.scheme.zip(b.scheme).is_some_and(|(a, b)| a != b)
         || has_none_in_common(&a.server_names, &b.server_names, hosts)

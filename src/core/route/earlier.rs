@@ -1,7 +1,7 @@
 //! Determines whether a route may have matched earlier connections of the same client. Each connection takes part in a
 //! share at random, shares change, time windows end, and each may have another server name.
 
-use super::facts::RequestFacts;
+use super::facts::{RequestFacts, has_client};
 use crate::model::Conditions;
 
 /// The frequency with which certain conditions match the connections of a client. The order is used to combine them.
@@ -26,7 +26,7 @@ impl MatchFrequency {
         let parts = [
             always_if(listeners.is_empty() || listeners.contains(facts.listener())),
             always_if(scheme.is_none_or(|scheme| scheme == facts.scheme())),
-            always_if(clients.is_empty() || clients.iter().any(|range| range.contains(facts.client()))),
+            always_if(clients.is_empty() || has_client(clients, facts)),
             in_region,
             if times.is_empty() && share.is_none() && server_names.is_empty() { Self::Always } else { Self::Sometimes },
             of_groups(any).unwrap_or(Self::Always),

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use jiff::Timestamp;
 
-use crate::model::{ListenerName, RegionName, Scheme};
+use crate::model::{ClientPattern, ListName, ListenerName, RegionName, Scheme};
 
 /// Properties of a request, or of a connection that is not HTTP, as routes see them.
 pub trait RequestFacts {
@@ -22,6 +22,10 @@ pub trait RequestFacts {
     }
     /// Returns the address of the client.
     fn client(&self) -> IpAddr;
+    /// Returns whether the client is in the list with this name.
+    fn is_listed(&self, _list: &ListName) -> bool {
+        false
+    }
     /// Returns the region of the client; `None` if it is unknown.
     fn region(&self) -> Option<&RegionName>;
     /// Returns the current wall-clock time.
@@ -30,6 +34,15 @@ pub trait RequestFacts {
     fn head(&self) -> Option<RequestTarget<'_>>;
     /// Returns whether a header field with this name, in lower case, has a value for which `is_it` returns true.
     fn has_field(&self, name: &str, is_it: &mut dyn FnMut(&[u8]) -> bool) -> bool;
+}
+
+/// Returns whether one of the patterns matches the client of a request.
+pub(super) fn has_client<F: RequestFacts + ?Sized>(patterns: &[ClientPattern], facts: &F) -> bool {
+    let client = facts.client();
+    patterns.iter().any(|pattern| match pattern {
+        ClientPattern::Range(range) => range.contains(client),
+        ClientPattern::List(name) => facts.is_listed(name),
+    })
 }
 
 /// The kind of listener that has a TLS connection which it has not decrypted.

@@ -24,7 +24,7 @@ mod trie;
 pub use facts::host_of;
 pub use facts::{RequestFacts, RequestTarget, Undecrypted};
 pub use glob::matches_pattern;
-pub use ranges::ClientRanges;
+pub use ranges::{ClientLists, ClientRanges};
 pub use render::render;
 pub use table::{
     LimitRejections, MatchedRoutes, RouteDecision, RouteEntry, Table, UnreachableReason, is_only_for_health_path,

@@ -1,8 +1,11 @@
-//! Maps the address of a client to its region. If several ranges contain the address, the narrowest one counts.
+//! Finds the address of a client in the ranges of regions, of a list or of bans. If several ranges contain the address,
+//! the narrowest one counts.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 
-use crate::model::Region;
+use crate::model::{Cidr, ListName, Region};
 
 /// Address ranges, split so that they do not overlap, sorted by their first address.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -25,15 +28,30 @@ type AddressRange = (u128, u128, u32);
 impl ClientRanges {
     /// Creates the ranges from the configuration of these regions.
     pub fn from_regions(regions: &[Region]) -> Self {
+        let of_regions = (0u32..).zip(regions);
+        Self::from_numbered(of_regions.flat_map(|(at, region)| region.clients.iter().map(move |range| (*range, at))))
+    }
+
+    fn from_numbered(numbered: impl Iterator<Item = (Cidr, u32)>) -> Self {
         let mut ranges: [Vec<AddressRange>; 2] = Default::default();
-        for (at, region) in (0u32..).zip(regions) {
-            for range in &region.clients {
-                let (first, last) = range.bounds();
-                ranges[usize::from(range.is_v6())].push((first, last, at));
-            }
+        for (range, number) in numbered {
+            let (first, last) = range.bounds();
+            ranges[usize::from(range.is_v6())].push((first, last, number));
         }
         let [v4, v6] = ranges.map(split_ranges);
         Self { v4, v6 }
+    }
+
+    /// Returns whether one of the ranges contains this address.
+    pub fn contains(&self, client: IpAddr) -> bool {
+        self.find_region(client).is_some()
+    }
+
+    /// Returns whether one of the ranges has an address of this one.
+    pub fn overlaps(&self, range: Cidr) -> bool {
+        let (pieces, (first, last)) = (if range.is_v6() { &self.v6 } else { &self.v4 }, range.bounds());
+        let from = pieces.partition_point(|piece| piece.from <= first).saturating_sub(1);
+        pieces[from..].iter().take_while(|piece| piece.from <= last).any(|piece| piece.region.is_some())
     }
 
     /// Returns the index of the region that contains the client's address.
@@ -45,6 +63,28 @@ impl ClientRanges {
         let next = pieces.partition_point(|piece| piece.from <= number);
         let region = next.checked_sub(1).and_then(|at| pieces[at].region)?;
         Some(region as usize)
+    }
+}
+
+impl FromIterator<Cidr> for ClientRanges {
+    fn from_iter<I: IntoIterator<Item = Cidr>>(ranges: I) -> Self {
+        Self::from_numbered(ranges.into_iter().map(|range| (range, 0)))
+    }
+}
+
+/// The banned clients, and the lists of clients that routes use.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ClientLists {
+    /// Clients whose requests and connections are all rejected.
+    pub banned: ClientRanges,
+    /// The lists by their names.
+    pub lists: BTreeMap<ListName, Arc<ClientRanges>>,
+}
+
+impl ClientLists {
+    /// Returns whether a client is in a list. One that this peer does not have is empty.
+    pub fn contains(&self, list: &ListName, client: IpAddr) -> bool {
+        self.lists.get(list).is_some_and(|list| list.contains(client))
     }
 }
 

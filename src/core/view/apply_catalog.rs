@@ -83,6 +83,8 @@ impl<'v> ViewDraft<'v> {
 /// Creates a node of the view without observations and counters, as at the start of the peer.
 pub(super) fn new_node(node: &Node, pool: &Pool, now: Instant) -> NodeView {
     let live = Arc::new(NodeActivity::default());
+    // Each peer has one place until the peers have divided the others.
+    live.set_places(node.max_connections_total.is_some().into());
     NodeView {
         node: node.clone(),
         key: NodeKey::of(&node.id, &node.address),
@@ -132,6 +134,7 @@ impl View {
             pools: Vec::new(),
             index: Arc::default(),
             routes: Arc::default(),
+            client_lists: Arc::default(),
             regions: Arc::new(Regions::new(members.own().region.clone(), &[], &[])),
             members,
             observers,

@@ -42,6 +42,9 @@ impl ViewDraft<'_> {
             self.has_moved_nodes |= has_moved;
         }
         self.next.members = changes.members.unwrap_or_else(|| Arc::clone(&self.previous.members));
+        if let Some(lists) = changes.client_lists {
+            self.next.client_lists = lists;
+        }
         self.next.dropped += changes.dropped;
         if let Some(at) = changes.own_swept {
             self.next.observers.record_sweep(OWN, at);

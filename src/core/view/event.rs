@@ -105,6 +105,8 @@ pub enum Event {
         /// Time since which the drain has been known, by the clock of this peer.
         since: Instant,
     },
+    /// Bans or lists of clients have changed.
+    ClientLists(Arc<crate::route::ClientLists>),
     /// Another peer was restarted, or has left for good. None of its earlier reports count.
     Forgotten {
         /// The peer that was restarted or has left.

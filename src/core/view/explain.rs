@@ -178,7 +178,7 @@ impl View {
         if pool.instances.behind(node).any(is_avoided) {
             add("some_addresses_avoided", own());
         }
-        if pool.instances.of(node).all(|instance| instance.live.slots_in_use() >= instance.node.max_connections.get()) {
+        if pool.instances.of(node).all(NodeView::is_full) {
             add("full", own());
         }
         against

@@ -78,6 +78,16 @@ impl NodeView {
         matches!(self.state.verdict, Verdict::Up | Verdict::Degraded) && self.is_enabled_with_address()
     }
 
+    /// Returns the number of requests and connections that this peer may have at the node now.
+    pub fn slots_max(&self) -> u32 {
+        self.live.slots_max(self.node.max_connections.get())
+    }
+
+    /// Returns whether this peer has as many requests and connections at the node as it may have.
+    pub fn is_full(&self) -> bool {
+        !self.live.has_free_slot(self.node.max_connections.get())
+    }
+
     /// Returns whether the node may be used as a last resort: it is enabled and has an address.
     pub(super) fn is_enabled_with_address(&self) -> bool {
         self.state.admin == AdminState::Enabled && !self.addresses.is_empty()

@@ -25,6 +25,7 @@ pub struct ViewChanges {
     pub(super) peers: BTreeMap<PeerId, PeerChange>,
     pub(super) own_swept: Option<Instant>,
     pub(super) members: Option<Arc<Members>>,
+    pub(super) client_lists: Option<Arc<crate::route::ClientLists>>,
     pub(super) dropped: u64,
 }
 
@@ -93,6 +94,7 @@ impl ViewChanges {
             | Event::Share { .. } => self.dropped += 1,
             Event::OwnSwept { at } => self.own_swept = self.own_swept.max(Some(at)),
             Event::Members(members) => self.members = Some(members),
+            Event::ClientLists(lists) => self.client_lists = Some(lists),
             Event::Heard { page, nodes, .. } if usize::from(page) >= HEARD_PAGES_MAX => {
                 self.dropped += nodes.len().max(1) as u64;
             }
@@ -134,6 +136,7 @@ impl ViewChanges {
             && self.peers.is_empty()
             && self.own_swept.is_none()
             && self.members.is_none()
+            && self.client_lists.is_none()
     }
 
     /// Replaces the keys of nodes by their places in the view, sorted and without duplicates. Drops unknown nodes and
@@ -174,7 +177,7 @@ impl View {
     pub fn affects_picks(&self, event: &Event) -> bool {
         let find_node = |key: &NodeKey| self.node_by_key(*key).map(|(_, node)| node);
         match event {
-            Event::Catalog(_) => true,
+            Event::Catalog(_) | Event::ClientLists(_) => true,
             Event::Observed { node, observation } => find_node(node).is_some_and(|current| {
                 let before = &current.observation;
                 observation.vote != before.vote

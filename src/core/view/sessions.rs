@@ -72,8 +72,7 @@ impl View {
         let pool = self.pool(request.pool)?.for_role(request.role);
         let index = self.find_session_node(pool, request, attempted)?;
         let node = pool.find_usable_session_node(index, request.regions, &self.regions, attempted)?;
-        let is_full = node.live.slots_in_use() >= node.node.max_connections.get();
-        (is_full && !self.may_leave_full_node(pool, node, request)).then_some(node)
+        (node.is_full() && !self.may_leave_full_node(pool, node, request)).then_some(node)
     }
 }
 

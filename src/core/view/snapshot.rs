@@ -17,7 +17,7 @@ use crate::model::{
     AdminState, Health, Members, Node, NodeHealthReport, NodeId, NodeKey, PeerId, Pool, PoolName, RegionName, Route,
     Verdict,
 };
-use crate::route::Table;
+use crate::route::{ClientLists, Table};
 
 /// Snapshot of everything that one peer may send traffic to: pools, nodes, routes, regions and cluster members.
 #[derive(Clone, Debug)]
@@ -26,6 +26,7 @@ pub struct View {
     pub(super) index: Arc<ViewIndex>,
     /// Routes, compiled for lookups.
     pub(super) routes: Arc<RouteSet>,
+    pub(super) client_lists: Arc<ClientLists>,
     pub(super) regions: Arc<Regions>,
     /// Members of the cluster that are alive, this peer included.
     pub(super) members: Arc<Members>,
@@ -201,6 +202,11 @@ impl View {
             let is_there = current.addresses.iter().any(|address| node.addresses.contains(address));
             is_there && current.state.admin != AdminState::Disabled
         })
+    }
+
+    /// Returns the banned clients, and the lists of clients that routes use.
+    pub fn client_lists(&self) -> &ClientLists {
+        &self.client_lists
     }
 
     /// Returns the time at which the view changes next without an event; `None` if only events change it.

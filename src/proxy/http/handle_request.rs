@@ -109,8 +109,11 @@ fn reject_loop(context: &ConnectionContext<'_>, exchange: &Exchange) -> ControlF
     Continue(())
 }
 
-/// Rejects a request that exceeds a limit of its routes.
+/// Rejects a request whose client is banned, or that exceeds a limit of its routes.
 fn apply_limits(context: &ConnectionContext<'_>, exchange: &mut Exchange) -> ControlFlow<Reply> {
+    if context.worker.is_banned(exchange.routed.client) {
+        return reject(context, StatusReply::BANNED);
+    }
     match rate_limit::apply_limits(&context.worker.shared.limiter, exchange) {
         Ok(()) => Continue(()),
         Err(reply) => reject(context, reply),

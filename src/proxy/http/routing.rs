@@ -14,13 +14,13 @@ use super::message::{Length, RequestHead};
 use super::origin::RequestOrigin;
 use crate::geo::GeoCell;
 use crate::listen::OpenListener;
-use crate::model::{Actions, ListenerName, RegionName, Scheme, SecurityHeaders};
+use crate::model::{Actions, ListName, ListenerName, RegionName, Scheme, SecurityHeaders};
 use crate::rate_limit::ConcurrencyPermit;
 use crate::route::{RequestFacts, RequestTarget, RouteDecision, host_of, path};
 use crate::settings::HttpSettings;
 use crate::sys::{self, Rng};
 use crate::tcp::routing::{find_address_region, find_passthrough};
-use crate::view::{Regions, View};
+use crate::view::View;
 pub(crate) use field_edits::FieldEdits;
 
 /// The result of matching a request against the routes. Without routes it is empty and costs nothing.
@@ -89,7 +89,7 @@ impl RoutingResult {
         if view.routes().is_empty() {
             return Self { client, client_scheme, ..Self::default() };
         }
-        let place = RegionSources { regions: view.regions(), settings, is_trusted: origin.trusted, geo };
+        let place = RegionSources { view, settings, is_trusted: origin.trusted, geo };
         let server_name = origin.has_server_name.then(|| host_of(&request.authority));
         let facts = HttpRequestFacts {
             place: Some(place),
@@ -150,7 +150,7 @@ impl RoutingResult {
         (settings, origin, geo): (&HttpSettings, RequestOrigin, &GeoCell),
         request: &RequestHead,
     ) -> Option<&RegionName> {
-        let place = RegionSources { regions: view.regions(), settings, is_trusted: origin.trusted, geo };
+        let place = RegionSources { view, settings, is_trusted: origin.trusted, geo };
         self.region.get_or_init(|| place.find_region(request, self.client)).as_ref()
     }
 
@@ -244,7 +244,7 @@ pub(crate) struct HttpRequestFacts<'a> {
 /// The sources that determine the region of a client.
 #[derive(Clone, Copy)]
 struct RegionSources<'a> {
-    regions: &'a Regions,
+    view: &'a View,
     settings: &'a HttpSettings,
     is_trusted: bool,
     geo: &'a GeoCell,
@@ -258,7 +258,7 @@ impl RegionSources<'_> {
             let value = request.fields.first_value(name.as_str().as_bytes())?;
             std::str::from_utf8(value).ok()?.trim().to_ascii_lowercase().parse().ok()
         };
-        let listed = find_address_region(self.regions, self.geo, client).cloned();
+        let listed = find_address_region(self.view.regions(), self.geo, client).cloned();
         listed.or_else(from_header)
     }
 }
@@ -295,10 +295,14 @@ impl RequestFacts for HttpRequestFacts<'_> {
         self.client
     }
 
+    fn is_listed(&self, list: &ListName) -> bool {
+        self.place.is_some_and(|place| place.view.client_lists().contains(list, self.client))
+    }
+
     fn region(&self) -> Option<&RegionName> {
         let place = self.place?;
         let region = self.region.get_or_init(|| place.find_region(self.request, self.client));
-        Some(region.as_ref().unwrap_or(place.regions.own()))
+        Some(region.as_ref().unwrap_or(place.view.regions().own()))
     }
 
     fn now(&self) -> Timestamp {

@@ -101,7 +101,7 @@ impl UpstreamConnection {
         if stream.input.is_empty() {
             stream.input.release_if_empty(&worker.buffers);
             let connection = NodeConnection { stream: stream.io, setup };
-            worker.keep_idle_connection(&picked.node().live, connection, now, may_receive_more);
+            worker.keep_idle_connection(picked, connection, now, may_receive_more);
         }
     }
 }

@@ -6,8 +6,8 @@ use jiff::Timestamp;
 
 use crate::geo::GeoCell;
 use crate::listen::OpenListener;
-use crate::model::{ListenerName, PoolName, RegionName, Scheme};
-use crate::route::{RequestFacts, RequestTarget, RouteDecision, Undecrypted};
+use crate::model::{ListName, ListenerName, PoolName, RegionName, Scheme};
+use crate::route::{ClientLists, RequestFacts, RequestTarget, RouteDecision, Undecrypted};
 use crate::settings::Protocol;
 use crate::sys::{self, Rng};
 use crate::upstream_target::RouteAction;
@@ -16,6 +16,7 @@ use crate::view::{Regions, View};
 /// The properties of a connection that routes match.
 struct ConnectionFacts<'a> {
     listener: &'a OpenListener,
+    lists: &'a ClientLists,
     client: IpAddr,
     server_name: Option<&'a [u8]>,
     is_decrypted: bool,
@@ -36,7 +37,17 @@ pub(crate) fn match_routes(
     }
     let region = client_region(view, geo, client).unwrap_or_else(|| view.regions().own().clone());
     view.routes()
-        .find(&ConnectionFacts { listener, client, server_name, is_decrypted, region: Some(region) }, rng)
+        .find(
+            &ConnectionFacts {
+                listener,
+                lists: view.client_lists(),
+                client,
+                server_name,
+                is_decrypted,
+                region: Some(region),
+            },
+            rng,
+        )
         .decision()
 }
 
@@ -67,6 +78,7 @@ pub(super) fn find_possible_pools(
     let mut pools = Vec::new();
     for entry in view.routes().find_possible_final_routes(&ConnectionFacts {
         listener,
+        lists: view.client_lists(),
         client,
         server_name: None,
         is_decrypted: true,
@@ -119,6 +131,10 @@ impl RequestFacts for ConnectionFacts<'_> {
 
     fn client(&self) -> IpAddr {
         self.client
+    }
+
+    fn is_listed(&self, list: &ListName) -> bool {
+        self.lists.contains(list, self.client)
     }
 
     fn region(&self) -> Option<&RegionName> {

@@ -46,6 +46,10 @@ pub(super) async fn route_and_connect(
 ) -> Result<ConnectedNode, ExchangeEnd> {
     let (ip, server_name) = (info.client.ip(), info.server_name.as_deref().map(str::as_bytes));
     let is_decrypted = matches!(client.io, Stream::Tls(_));
+    if worker.is_banned(ip) {
+        increment(&listener.counts.connections_refused);
+        return Err(ExchangeEnd::Refused);
+    }
     let mut counted = None;
     loop {
         let (of, geo) = ((ip, server_name), &worker.shared.geo);

@@ -37,6 +37,8 @@ pub struct WorkerContext {
     pub traces: Option<Arc<Tracer>>,
     /// Receives evidence against nodes, which are then checked immediately.
     pub suspects: mpsc::Sender<TrafficFailure>,
+    /// Notified when a worker finds that a node responds to no request.
+    pub silences: watch::Sender<()>,
     /// The phase of the peer: starting, serving, or a step of its shutdown.
     pub phase: watch::Receiver<TrafficPhase>,
     /// The floating addresses that another peer has just taken; `None`: this peer has no floating addresses.

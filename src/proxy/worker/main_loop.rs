@@ -123,11 +123,13 @@ async fn close_unusable_connections(worker: Rc<Worker>) {
     let mut catalogs = worker.shared.view.catalogs();
     let mut roles = worker.shared.view.roles();
     let mut relays = worker.shared.view.relay_check_requests();
+    let mut silences = worker.shared.silences.subscribe();
     let mut drains = DrainDeadlines::default();
     loop {
         let now = sys::now();
         let view = worker.shared.view.load();
-        worker.idle.borrow_mut().close_unusable(now, &worker.shared.settings.idle, &view);
+        let idle_max = |pool: &_, node: &_| worker.idle_connections_max(pool, node);
+        worker.idle.borrow_mut().close_unusable(now, &worker.shared.settings.idle, &view, idle_max);
         drains.update(&view);
         worker.set_expired_drains(drains.expired_nodes(now));
         let endings = view.pools().flat_map(|pool| pool.connection_closures());
@@ -143,6 +145,7 @@ async fn close_unusable_connections(worker: Rc<Worker>) {
             // The worker holds the cell, so the sender exists.
             Ok(()) = catalogs.changed() => {}
             Ok(()) = roles.changed() => {}
+            Ok(()) = silences.changed() => worker.idle.borrow_mut().close_to_silent_nodes(),
             Ok(()) = relays.changed() => {
                 worker.may_give_up.set(*relays.borrow_and_update() > 0);
                 if worker.may_give_up.get() {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::destination::{FinalAction, Forward, ForwardTarget};
 use super::field_changes::FieldChanges;
-use super::limit::{ConnectionLimit, RateLimit};
+use super::limit::{ConnectionLimit, LimitPolicy, RateLimit};
 use super::subrequest::{ExternalAuth, Mirror};
 use crate::model::http_check::parse_target;
 use crate::model::{NodeId, PoolName, SecurityHeaders};
@@ -104,6 +104,12 @@ impl Actions {
         let check = self.check.as_ref().map(|check| &check.pool);
         let mirror = self.mirror.as_ref().map(|mirror| &mirror.pool);
         pool.into_iter().chain(fallback).chain(check).chain(mirror)
+    }
+
+    /// Returns the policies of the rate limit and the connection limit.
+    pub fn limit_policies(&self) -> impl Iterator<Item = LimitPolicy> {
+        let of_rate = self.rate_limit.as_ref().map(|limit| limit.policy);
+        of_rate.into_iter().chain(self.connection_limit.as_ref().map(|limit| limit.policy))
     }
 
     /// Returns true if the action forwards TLS connections without decrypting them.

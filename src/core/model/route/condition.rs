@@ -1,11 +1,13 @@
 //! Conditions of routes.
 
+use std::fmt;
+use std::str::FromStr;
 use std::sync::Arc;
 
 use super::regex::{REGEX_HINT, looks_like_regex};
 use crate::model::bounds::{CONDITIONS_DEPTH_MAX, ROUTE_VALUES_MAX, TEXT_PATTERN_BYTES_MAX};
 use crate::model::{
-    Cidr, FieldName, HostPattern, ListenerName, Method, PathPattern, RegionName, TextPattern, TimeWindow,
+    Cidr, FieldName, HostPattern, ListName, ListenerName, Method, PathPattern, RegionName, TextPattern, TimeWindow,
 };
 use crate::settings::{
     Bool, Choice, Decimal, Field, OneOrMore, SectionReader, SettingType, Text, ValueError, check_length, one_or_more,
@@ -33,6 +35,7 @@ const PATH: Text<PathPattern> = Text::new(
     },
     quote,
 );
+const CLIENT: Text<ClientPattern> = Text::parsed("IP addresses, ranges or lists: \"10.0.0.0/8\", \"@banned\"");
 const METHOD: Text<Method> = Text::parsed("methods in upper case, \"GET\"");
 const SCHEME: Choice<Scheme> = Choice::new(&[("http", Scheme::Http), ("https", Scheme::Https)]);
 const TEXT: Text<TextPattern> = Text::parsed("strings; * matches any characters: \"gold\", \"v2*\"");
@@ -85,8 +88,9 @@ section! {
             one_or_more(ROUTE_VALUES_MAX, |s| NamedMatcher::read(s, PLAIN_NAME)).named("query"),
         /// Text that `User-Agent` contains.
         user_agents: Vec<Arc<str>> = any_of(USER_AGENT).named("user_agent"),
-        /// Address of the client. Behind `trusted_proxies`, it is the address that the proxy reports.
-        clients: Vec<Cidr> = any_of(Cidr::SETTING).named("client"),
+        /// Address of the client, or `"@name"` for those in a `[[list]]`. Behind `trusted_proxies`, it is the address
+        /// that the proxy reports.
+        clients: Vec<ClientPattern> = any_of(CLIENT).named("client"),
         /// Region of the client.
         regions: Vec<RegionName> = any_of(RegionName::SETTING).named("region"),
         /// Time of the request.
@@ -133,10 +137,48 @@ impl Conditions {
         !self.server_names.is_empty() || self.any.iter().chain(&self.not).any(Self::needs_server_name)
     }
 
+    /// Returns the names of the lists of clients in the conditions.
+    pub fn lists(&self) -> Vec<&ListName> {
+        let own = self.clients.iter().filter_map(|client| match client {
+            ClientPattern::List(name) => Some(name),
+            ClientPattern::Range(_) => None,
+        });
+        own.chain(self.any.iter().chain(&self.not).flat_map(Self::lists)).collect()
+    }
+
     /// Returns whether chance decides, so that the same client may match now and not a moment later.
     pub fn is_random(&self) -> bool {
         self.share.is_some_and(|share| share.of == ShareBasis::Requests)
             || self.any.iter().chain(&self.not).any(Self::is_random)
+    }
+}
+
+/// The clients that a condition matches.
+#[derive(Clone, Debug, Eq, Hash, PartialEq)]
+pub enum ClientPattern {
+    /// The clients in a range of addresses.
+    Range(Cidr),
+    /// The clients in a list, which changes without the catalog.
+    List(ListName),
+}
+
+impl FromStr for ClientPattern {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text.strip_prefix('@') {
+            Some(name) => name.parse().map(Self::List).map_err(|error| error.to_string()),
+            None => text.parse().map(Self::Range).map_err(|error| error.to_string()),
+        }
+    }
+}
+
+impl fmt::Display for ClientPattern {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Range(range) => range.fmt(f),
+            Self::List(name) => write!(f, "@{name}"),
+        }
     }
 }
 

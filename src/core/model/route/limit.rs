@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use crate::model::FieldName;
 use crate::model::bounds::{BURST_REFILL_MAX, CONNECTION_LIMIT_MAX, RATE_MAX};
-use crate::settings::{SectionReader, SettingType, Text, ValueError, inline, integer, parse_text, quote, section};
+use crate::settings::{
+    Choice, SectionReader, SettingType, Text, ValueError, duration, inline, integer, parse_text, quote, section,
+};
 
 /// The part of a request by which a rate limit or connection limit counts. Each value of this part, such as each client
 /// address, has a limit of its own.
@@ -170,6 +172,8 @@ section! {
         /// Status of responses to requests over the limit. They also have `Retry-After`. Connections that are not HTTP
         /// are reset.
         status: u16 = integer(400, 599).default_value(LIMITED_STATUS_DEFAULT),
+        /// The peers that count together, and the ban of clients.
+        policy: LimitPolicy = inline(|s| LimitPolicy::read(s, per.as_ref())),
     }
     check: Self::check
 }
@@ -180,6 +184,11 @@ impl RateLimit {
             let hint = format!("write at most {} at {}", self.rate.burst_max(), self.rate);
             s.error("burst", LimitError::Refill.to_string(), &hint);
         }
+        let least = self.rate.burst().get() / 2;
+        if self.policy.is_shared && self.burst.get() < least {
+            let why = "peers learn of each other's requests in batches, which would exceed this burst";
+            s.error("burst", why, &format!("write at least {least}, the requests of half a second"));
+        }
     }
 
     /// Creates a rate limit. `burst`: number of requests that may arrive at once after a pause; with 1, there are no
@@ -188,7 +197,7 @@ impl RateLimit {
         if burst.get() > rate.burst_max() {
             return Err(LimitError::Refill);
         }
-        Ok(Self { per, rate, burst, status })
+        Ok(Self { per, rate, burst, status, policy: LimitPolicy::default() })
     }
 
     /// Returns the part of a request by which the rate limit counts.
@@ -223,6 +232,25 @@ section! {
         /// Status of responses to requests over the limit. They also have `Retry-After`. Connections that are not HTTP
         /// are reset.
         status: u16 = integer(400, 599).default_value(LIMITED_STATUS_DEFAULT),
+        /// The peers that count together, and the ban of clients.
+        policy: LimitPolicy = inline(|s| LimitPolicy::read(s, per.as_ref())),
+    }
+}
+
+const COUNT: Choice<bool> = Choice::new(&[("peer", false), ("cluster", true)]);
+
+section! {
+    /// The keys that both kinds of limits have for a cluster.
+    #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+    pub struct LimitPolicy(per: Option<&LimitKeySource>) {
+        /// `peer`: each peer counts only its own requests. `cluster`: the limit applies to all peers together, which
+        /// tell each other their counts five times a second. See docs/manual/limits.md.
+        is_shared: bool = COUNT.default("peer").named("count"),
+        /// Bans a client that exceeds the limit for this time: all peers reject all its requests and connections.
+        /// Peers, nodes, loopback addresses and `trusted_proxies` are never banned.
+        ban: Option<Duration> = duration("1s", "30d")
+            .optional("none")
+            .only_with("per = \"client_ip\"", per.map(|per| matches!(per, LimitKeySource::Client(_)))),
     }
 }
 

@@ -12,11 +12,12 @@ mod subrequest;
 mod template;
 
 pub use action::{Actions, Rewrite};
-pub use condition::{Conditions, NamedMatcher, Percent, Scheme, ShareBasis, TrafficShare};
+pub use condition::{ClientPattern, Conditions, NamedMatcher, Percent, Scheme, ShareBasis, TrafficShare};
 pub use destination::{Fallback, FinalAction, Forward, ForwardTarget, RegionChoice};
 pub use field_changes::{FieldChanges, FieldValue};
 pub use limit::{
-    ConnectionLimit, Ipv6Prefix, LIMITED_STATUS_DEFAULT, LimitError, LimitKeySource, Rate, RateLimit, RatePeriod,
+    ConnectionLimit, Ipv6Prefix, LIMITED_STATUS_DEFAULT, LimitError, LimitKeySource, LimitPolicy, Rate, RateLimit,
+    RatePeriod,
 };
 pub use local_response::{FixedResponse, Redirect, StaticFiles};
 pub use pattern::{FieldName, HostPattern, Method, PathPattern, PatternError, TextPattern};

@@ -1,0 +1,109 @@
+//! The bans of clients: their list, and the requests that add and remove one.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::body::Bytes;
+use axum::extract::State;
+use axum::http::{StatusCode, Uri};
+use axum::response::Response;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::error::ApiError;
+use super::failover::{check_reason, parse_duration};
+use super::list::{PageRequest, QueryParams};
+use super::timestamp::rfc3339_from_ms;
+use super::write::{WriteHeaders, parse_body};
+use crate::limits::{Ban, BanError};
+use crate::model::Cidr;
+use crate::model::bounds::BAN_MAX;
+use crate::peer::Handles;
+
+const DURATION_DEFAULT: Duration = Duration::from_secs(3_600);
+
+/// A client whose requests and connections all peers reject.
+#[derive(JsonSchema, Serialize)]
+#[schemars(rename = "Ban")]
+pub(super) struct BanResponse {
+    /// An address, or a range of addresses.
+    client: String,
+    since: String,
+    until: String,
+    /// The route whose limit the client has exceeded, or who has added the ban and why.
+    reason: String,
+}
+
+impl From<Ban> for BanResponse {
+    fn from(Ban { client, since_ms, until_ms, reason, .. }: Ban) -> Self {
+        Self { client: client.to_string(), since: rfc3339_from_ms(since_ms), until: rfc3339_from_ms(until_ms), reason }
+    }
+}
+
+/// A new ban.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct BanRequest {
+    /// An address, or a range such as 203.0.113.0/24.
+    client: String,
+    /// From 1s to 30d. Default: 1h.
+    #[serde(default)]
+    duration: Option<String>,
+    #[serde(default)]
+    reason: Option<String>,
+}
+
+/// `GET /api/v1/bans`: lists the bans.
+pub(super) async fn list(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
+    let page = PageRequest::from_params(&QueryParams::from_uri(&uri, &PageRequest::PARAMS)?)?;
+    let mut bans: Vec<BanResponse> = handles.agreed.limits.bans().into_iter().map(BanResponse::from).collect();
+    bans.sort_unstable_by(|a, b| a.client.cmp(&b.client));
+    Ok(page.paginate(bans, |ban| &ban.client, |ban| serde_json::json!(ban), &handles))
+}
+
+/// `POST /api/v1/bans`: bans a client at all peers.
+pub(super) async fn add(
+    State(handles): State<Handles>,
+    uri: Uri,
+    headers: WriteHeaders,
+    body: Bytes,
+) -> Result<Json<BanResponse>, ApiError> {
+    QueryParams::from_uri(&uri, &[])?;
+    let by = headers.reject_conditions_and_key()?.into_unconditional_author()?;
+    let BanRequest { client, duration, reason } = parse_body(&body)?;
+    let client: Cidr =
+        client.parse().map_err(|why| ApiError::bad_body(format!("Invalid value for \"client\": {why}")))?;
+    let duration = parse_duration(duration, Duration::from_secs(1)..=BAN_MAX)?.unwrap_or(DURATION_DEFAULT);
+    let reason = format!("added by {}: {}", by.as_str(), check_reason("reason", reason)?);
+    let ban = handles.agreed.limits.ban(client, duration, reason.trim_end_matches(": ").to_owned());
+    let ban = ban.map_err(|error| to_api_error(&format!("Cannot ban {client}"), error))?;
+    tracing::info!(by = by.as_str(), %client, seconds = duration.as_secs(), "Banned a client");
+    Ok(Json(ban.into()))
+}
+
+/// `DELETE /api/v1/bans?client=`: ends a ban at all peers.
+pub(super) async fn remove(
+    State(handles): State<Handles>,
+    uri: Uri,
+    headers: WriteHeaders,
+) -> Result<Json<BanResponse>, ApiError> {
+    let client = QueryParams::from_uri(&uri, &["client"])?.get("client").and_then(|text| text.parse::<Cidr>().ok());
+    let invalid = || ApiError::bad_query("The client is missing or invalid", "Example: ?client=203.0.113.7");
+    let (client, by) = (client.ok_or_else(invalid)?, headers.reject_conditions_and_key()?.into_unconditional_author()?);
+    let ban = handles.agreed.limits.remove_ban(client);
+    let ban = ban.map_err(|error| to_api_error(&format!("Cannot remove the ban of {client}"), error))?;
+    tracing::info!(by = by.as_str(), %client, "Removed the ban of a client");
+    Ok(Json(ban.into()))
+}
+
+fn to_api_error(action: &str, error: BanError) -> ApiError {
+    let (status, code, hint) = match error {
+        BanError::Protected => {
+            (StatusCode::CONFLICT, "address_protected", "Ban a narrower range, or use a route with then.refuse.")
+        }
+        BanError::NotBanned | BanError::Within(_) => {
+            (StatusCode::NOT_FOUND, "not_banned", "`evenkeel bans` or GET /api/v1/bans lists the bans.")
+        }
+    };
+    ApiError::rejected(status, code, format!("{action}: {error}"), hint)
+}

@@ -1,0 +1,88 @@
+//! `evenkeel bans`: lists, adds and removes bans of clients.
+
+use clap::{Args, Subcommand};
+use hyper::Method;
+use serde_json::{Value, json};
+
+use super::client::{RequestContent, api_error, block_on, get_all_pages, percent_encode, send};
+use super::format::{as_rows, format_value};
+use super::options::RequestArgs;
+use super::outcome::{CliError, print_result};
+use super::table::{Column, format_list};
+use super::write::user_header;
+use crate::model::Cidr;
+
+const BANS: &str = "/api/v1/bans";
+
+#[derive(Clone, Debug, Args)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    after_help = "All peers reject the new requests and connections of a banned client. Limits can add bans too."
+)]
+pub(super) struct BansArgs {
+    #[command(flatten)]
+    request: RequestArgs,
+    #[command(subcommand)]
+    command: Option<BansCommand>,
+}
+
+#[derive(Clone, Debug, Subcommand)]
+enum BansCommand {
+    /// Ban a client at all peers
+    Add {
+        #[command(flatten)]
+        ban: BanArgs,
+        /// Duration of the ban, from 1s to 30d; default: 1h
+        #[arg(long = "for", value_name = "DURATION")]
+        duration: Option<String>,
+        /// Reason, which the list of bans shows
+        #[arg(long, value_name = "TEXT")]
+        reason: Option<String>,
+    },
+    /// End a ban at all peers
+    Remove(BanArgs),
+}
+
+#[derive(Clone, Debug, Args)]
+struct BanArgs {
+    /// An address, or a range such as 203.0.113.0/24
+    #[arg(value_name = "CLIENT")]
+    client: Cidr,
+    #[command(flatten)]
+    request: RequestArgs,
+}
+
+const COLUMNS: [Column<Value>; 4] = [
+    ("CLIENT", |ban| format_value(&ban["client"])),
+    ("SINCE", |ban| format_value(&ban["since"])),
+    ("UNTIL", |ban| format_value(&ban["until"])),
+    ("REASON", |ban| format_value(&ban["reason"])),
+];
+
+/// Runs `evenkeel bans` and its subcommands.
+pub(super) fn bans(args: &BansArgs, color: bool) -> Result<(), CliError> {
+    match &args.command {
+        None => {
+            let list = block_on(get_all_pages(&args.request.api, BANS, ""))?;
+            let text = || format_list(&COLUMNS, as_rows(&list["items"]), "No client is banned", color);
+            print_result(&args.request, &list, text)
+        }
+        Some(BansCommand::Add { ban: BanArgs { client, request }, duration, reason }) => {
+            let body = json!({ "client": client, "duration": duration, "reason": reason });
+            let ban = change(request, Method::POST, BANS, RequestContent::from_json(&body))?;
+            let [client, until] = ["client", "until"].map(|field| format_value(&ban[field]));
+            print_result(request, &ban, || format!("{client} is banned until {until}\n"))
+        }
+        Some(BansCommand::Remove(BanArgs { client, request })) => {
+            let path = format!("{BANS}?client={}", percent_encode(&client.to_string()));
+            let ban = change(request, Method::DELETE, &path, RequestContent::default())?;
+            print_result(request, &ban, || format!("{client} is no longer banned\n"))
+        }
+    }
+}
+
+fn change(request: &RequestArgs, method: Method, path: &str, mut content: RequestContent) -> Result<Value, CliError> {
+    content.fields.extend(user_header());
+    let response = block_on(send(&request.api, method, path, &content))?;
+    if response.status.is_success() { Ok(response.body) } else { Err(api_error(&response.body)) }
+}

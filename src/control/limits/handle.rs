@@ -1,0 +1,171 @@
+//! The access of the API, of the sources of lists and of other peers to the shared limits.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::hash::RandomState;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::{mpsc, watch};
+
+use super::client_table::{Ban, ClientTable, ClientUpdate};
+use super::ledger::{UseLedger, UseReport};
+use crate::context::PeerContext;
+use crate::link::PeerCall;
+use crate::model::bounds::QUERY_LIST_BYTES_MAX;
+use crate::model::{Cidr, ListName, PeerId};
+use crate::problems::Problem;
+use crate::rate_limit::Limiter;
+use crate::route::ClientRanges;
+use crate::saved::SavedFile;
+use crate::sys;
+use crate::wire::{Query, read_record, write_record};
+
+/// The file with the bans and lists.
+pub const CLIENTS: SavedFile = SavedFile {
+    name: "clients.json",
+    bytes_max: 96 * 1024 * 1024,
+    pause: Duration::from_secs(2),
+    if_lost: "After a start, this peer has no bans and lists until it gets them from another peer or their sources.",
+};
+
+/// A message of another peer, in bincode.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub enum LimitsRequest {
+    /// Reports the use of shared limits.
+    Use(UseReport),
+    /// Delivers bans or a list.
+    Clients(ClientUpdate),
+}
+
+impl PeerCall for LimitsRequest {
+    type Response = ();
+
+    fn query(&self) -> serde_json::Result<Query> {
+        write_record::<QUERY_LIST_BYTES_MAX>(self).map(Query::Limits).map_err(serde::ser::Error::custom)
+    }
+}
+
+/// A function that returns the trusted proxies and the own addresses of a peer.
+pub type ProtectedRanges = Arc<dyn Fn() -> Vec<Cidr> + Send + Sync>;
+
+/// The reason why a ban is not added or removed.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+pub enum BanError {
+    /// The range has an address that is never banned.
+    #[error("it includes a peer, a node, a loopback address or a trusted proxy")]
+    Protected,
+    /// No ban has exactly this range.
+    #[error("there is no such ban")]
+    NotBanned,
+    /// The addresses are a part of this banned range.
+    #[error("it is a part of the ban of {0}")]
+    Within(Cidr),
+}
+
+/// The shared limits, bans and lists of a peer. All clones share them.
+#[derive(Clone)]
+pub struct LimitsHandle {
+    /// The counters of all limits of the peer.
+    pub limiter: Arc<Limiter>,
+    pub(super) context: PeerContext,
+    pub(super) protected: ProtectedRanges,
+    pub(super) saved: watch::Sender<Arc<Vec<ClientUpdate>>>,
+    pub(super) ledger: Arc<Mutex<UseLedger>>,
+    pub(super) table: Arc<Mutex<ClientTable>>,
+    /// The lists that this peer cannot read.
+    pub(super) failures: Arc<Mutex<BTreeMap<ListName, Problem>>>,
+    wake: mpsc::Sender<()>,
+}
+
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl LimitsHandle {
+    pub(super) fn with_wake(context: &PeerContext, protected: ProtectedRanges, wake: mpsc::Sender<()>) -> Self {
+        Self {
+            limiter: Arc::new(Limiter::new(RandomState::new(), sys::now())),
+            context: context.clone(),
+            protected,
+            saved: watch::Sender::default(),
+            ledger: Arc::default(),
+            table: Arc::default(),
+            failures: Arc::default(),
+            wake,
+        }
+    }
+
+    /// Handles the encoded message of a peer; `None`: it cannot be read.
+    pub fn handle_request(&self, from: PeerId, request: &[u8]) -> Option<()> {
+        match read_record::<LimitsRequest, QUERY_LIST_BYTES_MAX>(request).ok()? {
+            LimitsRequest::Use(report) => lock(&self.ledger).receive(&self.limiter, from, report, sys::now()),
+            LimitsRequest::Clients(update) => self.add(update, false),
+        }
+        Some(())
+    }
+
+    /// Returns the current bans.
+    pub fn bans(&self) -> Vec<Ban> {
+        lock(&self.table).bans().cloned().collect()
+    }
+
+    /// Bans a client at all peers. This replaces an earlier ban of the same range.
+    pub fn ban(&self, client: Cidr, duration: Duration, reason: String) -> Result<Ban, BanError> {
+        if self.protected_ranges().overlaps(client) {
+            return Err(BanError::Protected);
+        }
+        let ban = new_ban(client.normalized(), duration, reason);
+        self.add(ClientUpdate::Bans(vec![ban.clone()]), true);
+        Ok(ban)
+    }
+
+    /// Ends the ban of a client at all peers, and returns it.
+    pub fn remove_ban(&self, client: Cidr) -> Result<Ban, BanError> {
+        let table = lock(&self.table);
+        let wider = || table.bans().find(|ban| ban.client.contains(client.address()));
+        let error = || wider().map_or(BanError::NotBanned, |ban| BanError::Within(ban.client));
+        let ban = table.ban(client.normalized()).cloned().ok_or_else(error)?;
+        drop(table);
+        let removal = Ban { since_ms: sys::wall_now_ms(), is_removed: true, ..ban.clone() };
+        self.add(ClientUpdate::Bans(vec![removal]), true);
+        Ok(ban)
+    }
+
+    /// Describes the lists that this peer cannot read.
+    pub fn problems(&self) -> Vec<Problem> {
+        lock(&self.failures).values().cloned().collect()
+    }
+
+    pub(super) fn add(&self, update: ClientUpdate, is_own: bool) {
+        lock(&self.table).add(update, is_own);
+        // If the queue is full, the part wakes anyway.
+        let _ = self.wake.try_send(());
+    }
+
+    /// Returns the addresses that are never banned.
+    pub(super) fn protected_ranges(&self) -> ClientRanges {
+        let (view, state) = (self.context.view.load(), self.context.state.load());
+        let nodes = view.pools().flat_map(|pool| pool.instances.iter()).flat_map(|node| &node.addresses);
+        let peers =
+            state.peers.iter().flat_map(|peer| peer.public_addresses.iter().copied().chain([peer.address.ip()]));
+        let addresses = nodes.map(SocketAddr::ip).chain(peers).chain([Ipv6Addr::LOCALHOST.into()]);
+        let loopback = Cidr::new(IpAddr::from([127, 0, 0, 0]), 8);
+        addresses.map(Cidr::from).chain(loopback).chain((self.protected)()).collect()
+    }
+}
+
+/// Returns a ban that begins now.
+pub(super) fn new_ban(client: Cidr, duration: Duration, reason: String) -> Ban {
+    let since_ms = sys::wall_now_ms();
+    let until_ms = since_ms.saturating_add(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX));
+    Ban { since_ms, is_removed: false, until_ms, client, reason }
+}
+
+impl fmt::Debug for LimitsHandle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LimitsHandle").finish_non_exhaustive()
+    }
+}

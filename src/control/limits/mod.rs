@@ -1,0 +1,22 @@
+//! Limits of all peers together, bans, and lists of clients. No request waits for any of this.
+//!
+//! ```text
+//! workers --outbox--> part --five reports a second--> other peers --> their counters, their places of nodes
+//!                      |
+//! API, lists --> table of clients --changes--> other peers
+//!                      '--> view
+//! ```
+//!
+//! `ledger.rs` decides what a report says and does, and `places.rs` divides the places of a node. `client_table.rs` has
+//! the bans and lists, and `list_source.rs` reads a list.
+
+mod client_table;
+mod handle;
+mod ledger;
+mod list_source;
+mod part;
+mod places;
+
+pub use client_table::{Ban, ClientUpdate};
+pub use handle::{BanError, CLIENTS, LimitsHandle, LimitsRequest, ProtectedRanges};
+pub use list_source::ListSource;

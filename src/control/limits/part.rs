@@ -1,0 +1,243 @@
+//! The part that reports the use of shared limits, bans offenders, and distributes bans and lists.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::client_table::ClientUpdate;
+use super::handle::{CLIENTS, LimitsHandle, LimitsRequest, ProtectedRanges, lock, new_ban};
+use super::ledger::REPORT_INTERVAL;
+use super::list_source::ListSource;
+use crate::context::{PeerContext, living_peers};
+use crate::model::{Actions, Catalog, PeerId};
+use crate::part::{Inbox, Part, Step, follow};
+use crate::rate_limit::Offense;
+use crate::supervise::ChildSpec;
+use crate::sys::{self, DataFolder};
+use crate::tls::NodeTlsCell;
+use crate::view;
+
+/// Time after which a report is of no use any more.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+const UPDATE_TIMEOUT: Duration = Duration::from_secs(10);
+/// First pause after a peer has not taken an update. It doubles, because the peer may have an earlier release.
+const RETRY_PAUSE_MIN: Duration = Duration::from_millis(500);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// Interval at which bans are compared with the addresses that are never banned, because these change too.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(2);
+
+impl LimitsHandle {
+    /// Gives the saved bans and lists to the view, and returns the handle with its children.
+    pub fn new(
+        context: &PeerContext,
+        protected: ProtectedRanges,
+        (lists, tls): (&[ListSource], &NodeTlsCell),
+        (folder, saved): (&DataFolder, Vec<ClientUpdate>),
+    ) -> (Self, Vec<ChildSpec>) {
+        let inbox = Inbox::default();
+        let handle = Self::with_wake(context, protected, inbox.add_queue(1, |()| Event::Changed));
+        saved.into_iter().for_each(|update| lock(&handle.table).add(update, false));
+        // This is the first event of the view, so it applies before the peer accepts traffic.
+        handle.publish(false);
+        let mut children = vec![
+            CLIENTS.child("clients-file", folder, handle.saved.subscribe()),
+            ChildSpec::part::<LimitsPart>(context, handle.clone(), inbox),
+        ];
+        children.extend(lists.iter().map(|list| {
+            let setup = (list.clone(), handle.clone(), tls.clone());
+            ChildSpec::task(&format!("list-{}", list.name), setup, |(list, handle, tls)| list.run(handle, tls))
+        }));
+        (handle, children)
+    }
+
+    /// Ends bans, and gives the table to the view and to its file if it has changed or `is_review` is true. Returns
+    /// true if there is more to do later.
+    fn publish(&self, is_review: bool) -> bool {
+        let mut table = lock(&self.table);
+        let has_bans = table.expire(sys::wall_now_ms());
+        if table.has_changed {
+            self.saved.send_replace(Arc::new(table.updates_after(None)));
+        }
+        if table.has_changed || (has_bans && is_review) {
+            let lists = table.to_lists(&self.protected_ranges());
+            let is_known = !table.has_changed && *self.context.view.load().client_lists() == lists;
+            table.has_changed =
+                !is_known && self.context.view_events.try_send(view::Event::ClientLists(Arc::new(lists))).is_err();
+        }
+        has_bans || table.has_changed
+    }
+
+    fn ban_offenders(&self, mut offenses: Vec<Offense>) {
+        let table = lock(&self.table);
+        offenses.retain(|offense| table.ban(offense.client).is_none());
+        drop(table);
+        if offenses.is_empty() {
+            return;
+        }
+        let protected = self.protected_ranges();
+        offenses.retain(|offense| !protected.overlaps(offense.client));
+        if let Some(Offense { client, ban, route }) = offenses.first() {
+            let (others, seconds) = (offenses.len() - 1, ban.as_secs());
+            tracing::info!(%client, %route, seconds, others, "Banned a client that has exceeded a limit");
+            let ban = |of: Offense| new_ban(of.client, of.ban, format!("exceeded a limit of route {}", of.route));
+            self.add(ClientUpdate::Bans(offenses.into_iter().map(ban).collect()), true);
+        }
+    }
+}
+
+enum Event {
+    /// The table of clients may have changed.
+    Changed,
+    /// The updates up to this change were sent to a peer; `None`: they have not arrived.
+    Sent(PeerId, Option<u64>),
+}
+
+struct LimitsPart {
+    handle: LimitsHandle,
+    catalog: Arc<Catalog>,
+    needs: CatalogNeeds,
+    ticks_at: Instant,
+    reviews_at: Instant,
+    /// True while the table has bans that will end.
+    has_bans: bool,
+    /// The updates that each living peer has got.
+    sent: BTreeMap<PeerId, SentUpdates>,
+}
+
+/// The work that the limits of a catalog need.
+#[derive(Clone, Copy, Default)]
+struct CatalogNeeds {
+    counts: bool,
+    places: bool,
+    bans: bool,
+}
+
+impl CatalogNeeds {
+    fn of(catalog: &Catalog) -> Self {
+        let policies = || {
+            let actions = catalog.routes().iter().filter(|route| route.enabled).map(|route| &route.then);
+            actions.flat_map(Actions::limit_policies)
+        };
+        let mut nodes = catalog.pools().iter().flat_map(|pool| &pool.nodes);
+        Self {
+            counts: policies().any(|policy| policy.is_shared),
+            places: nodes.any(|node| node.max_connections_total.is_some()),
+            bans: policies().any(|policy| policy.ban.is_some()),
+        }
+    }
+}
+
+struct SentUpdates {
+    incarnation: u64,
+    /// The last change that has arrived; `None`: the peer has not got the whole table yet.
+    change: Option<u64>,
+    /// The earliest time for the next updates; `None` while some are on their way.
+    sends_at: Option<Instant>,
+    /// The pause before that time.
+    pause: Duration,
+}
+
+impl Part for LimitsPart {
+    const NAME: &'static str = "limits";
+    type Setup = LimitsHandle;
+    type Event = Event;
+
+    async fn start(context: PeerContext, handle: LimitsHandle) -> Result<Self, String> {
+        let (catalog, now) = (Arc::clone(&context.state.load().applied.catalog), sys::now());
+        let needs = CatalogNeeds::of(&catalog);
+        Ok(Self { handle, catalog, needs, ticks_at: now, reviews_at: now, has_bans: true, sent: BTreeMap::new() })
+    }
+
+    fn on_wake(&mut self, step: &mut Step<Event>) {
+        self.handle.limiter.set_peers(step.state.members.iter().count());
+        if follow(&mut self.catalog, &step.state.applied.catalog) {
+            let before = std::mem::replace(&mut self.needs, CatalogNeeds::of(&self.catalog));
+            if before.places && !self.needs.places {
+                for pool in self.handle.context.view.load().pools() {
+                    pool.instances.iter().for_each(|node| _ = node.live.set_places(0));
+                    pool.live.wake_all();
+                }
+            }
+        }
+    }
+
+    fn on_event(&mut self, event: Event, step: &mut Step<Event>) {
+        if let Event::Sent(peer, change) = event
+            && let Some(sent) = self.sent.get_mut(&peer).filter(|sent| sent.sends_at.is_none())
+        {
+            sent.change = change.or(sent.change);
+            let longer = (sent.pause * 2).clamp(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
+            sent.pause = if change.is_some() { Duration::ZERO } else { longer };
+            sent.sends_at = Some(step.now + sent.pause);
+        }
+    }
+
+    fn advance(&mut self, step: &mut Step<Event>) -> Option<Instant> {
+        let is_tick = self.ticks_at <= step.now;
+        if is_tick {
+            self.ticks_at = step.now + REPORT_INTERVAL;
+            self.report(step);
+        }
+        if is_tick || lock(&self.handle.table).has_changed {
+            let is_review = self.reviews_at <= step.now;
+            if is_review {
+                self.reviews_at = step.now + REVIEW_INTERVAL;
+            }
+            self.has_bans = self.handle.publish(is_review);
+        }
+        let is_sending = self.send_updates(step);
+        let CatalogNeeds { counts, places, bans } = self.needs;
+        (counts || places || bans || self.has_bans || is_sending).then_some(self.ticks_at)
+    }
+}
+
+impl LimitsPart {
+    /// Takes what the workers have counted, and tells the other peers.
+    fn report(&self, step: &mut Step<Event>) {
+        let LimitsHandle { limiter, context, .. } = &self.handle;
+        let mut recent = limiter.take_recent_use();
+        if !lock(&self.handle.ledger).may_count_too_much(step.now) {
+            self.handle.ban_offenders(std::mem::take(&mut recent.offenses));
+        }
+        if !(self.needs.counts || self.needs.places) {
+            return;
+        }
+        let mut ledger = lock(&self.handle.ledger);
+        if self.needs.places {
+            ledger.divide_places(&context.own.id, &context.view.load());
+        }
+        let report = LimitsRequest::Use(ledger.report(limiter, recent, step.now));
+        let calls = context.call_each(&report, living_peers(&step.state.peers), REPORT_TIMEOUT);
+        step.perform(async { drop(calls.join_all().await) });
+    }
+
+    /// Sends the changes of this peer to the others, and the whole table to a peer that has just started or returned.
+    /// Returns true if a peer still lacks some.
+    fn send_updates(&mut self, step: &mut Step<Event>) -> bool {
+        let (state, table, now) = (Arc::clone(&step.state), lock(&self.handle.table), step.now);
+        let living = || state.peers.iter().filter(|row| living_peers(std::slice::from_ref(row)).next().is_some());
+        self.sent.retain(|peer, sent| {
+            sent.sends_at.is_none() || living().any(|row| row.id == *peer && row.incarnation == sent.incarnation)
+        });
+        for row in living() {
+            let new =
+                SentUpdates { incarnation: row.incarnation, change: None, sends_at: Some(now), pause: Duration::ZERO };
+            let (sent, change) = (self.sent.entry(row.id.clone()).or_insert(new), table.own_changes);
+            if sent.change == Some(change) || sent.sends_at.is_none_or(|at| now < at) {
+                continue;
+            }
+            sent.sends_at = None;
+            let (updates, context, peer) =
+                (table.updates_after(sent.change), self.handle.context.clone(), row.id.clone());
+            step.spawn(async move {
+                for update in updates {
+                    if context.call(&peer, LimitsRequest::Clients(update), UPDATE_TIMEOUT).await.is_none() {
+                        return Event::Sent(peer, None);
+                    }
+                }
+                Event::Sent(peer, Some(change))
+            });
+        }
+        self.sent.values().any(|sent| sent.change != Some(table.own_changes))
+    }
+}
