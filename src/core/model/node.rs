@@ -157,12 +157,9 @@ section! {
         /// demand. Each peer keeps at least one place, and idle connections only while it has more places than workers.
         max_connections_total: Option<NonZeroU32> = integer(1, 1_000_000).optional("unlimited"),
         /// Maximum number of concurrent requests or connections from each peer. More requests wait in the queue of the
-        /// pool.
+        /// pool. With `max_connections_total`, the default is that value.
         max_connections: NonZeroU32 = integer(1, 1_000_000)
-            .derived_default(
-                max_connections_total.flatten().unwrap_or(CONNECTIONS_DEFAULT),
-                "`max_connections_total`, or 1024",
-            )
+            .derived_default(max_connections_total.flatten().unwrap_or(CONNECTIONS_DEFAULT), "1024")
             .map(move |max| max_connections_total.flatten().map_or(max, |total| max.min(total))),
         /// Port for the first health check of the pool, if each node has a different one.
         check_port: Option<NonZeroU16> = integer(1, 65_535).optional("the `port` of the check"),
