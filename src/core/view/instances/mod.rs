@@ -1,4 +1,4 @@
-//! What gets traffic. A node is what a user writes; an instance is one machine that gets its requests.
+//! The instances of a pool. A user writes a node; an instance is one machine that gets its requests.
 //!
 //! Most nodes are their own only instance. A node whose host name leads to several machines has one for each address of
 //! one family, or for each SRV record ([`Event::Instances`](super::Event::Instances)), and operators see it as their
