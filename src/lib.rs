@@ -92,9 +92,10 @@ use evenkeel_cluster::{
     catalog, context, drains, election, gossip, link, part, readiness, secrets, state, supervise, view_part, wire,
 };
 use evenkeel_control::{
-    addresses, alert, certificates, containers, discovery, dns, failover, health, history, limits, problems, speed_test,
+    addresses, alert, certificates, containers, discovery, dns, failover, health, history, limits, problems,
+    speed_test, users,
 };
-use evenkeel_core::{balance, geo, http_client, keys, rate_limit, report, route, settings, telemetry, tls};
+use evenkeel_core::{balance, geo, http_client, keys, login, rate_limit, report, route, settings, telemetry, tls};
 use evenkeel_driver as driver;
 use evenkeel_proxy as proxy;
 

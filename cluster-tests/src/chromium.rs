@@ -77,6 +77,8 @@ impl Chromium {
             .args(["--headless=new", "--remote-debugging-pipe", "--no-sandbox", "--disable-gpu", "--no-first-run"])
             .args(["--disable-dev-shm-usage", "--disable-background-networking", "--disable-component-update"])
             .args(["--disable-sync", "--hide-scrollbars", "--force-color-profile=srgb", "--lang=en-US"])
+            // Tests make their own certificates.
+            .arg("--ignore-certificate-errors")
             .arg("--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost")
             .arg(format!("--user-data-dir={}", profile.path().display()))
             .arg("about:blank")

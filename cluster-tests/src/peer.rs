@@ -1,5 +1,6 @@
 //! Runs `evenkeel` as users do: with a settings file, and with the addresses that it prints.
 
+use std::io::{Seek, Write};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
@@ -194,10 +195,25 @@ impl Peer {
     }
 }
 
+impl Peer {
+    /// Runs `evenkeel users` at this peer, with `input` as its standard input.
+    pub fn users(&self, arguments: &[&str], input: &str) -> CommandOutput {
+        let mut stdin = tempfile::tempfile().expect("can create a temporary file");
+        stdin.write_all(input.as_bytes()).and_then(|()| stdin.rewind()).expect("can write to a temporary file");
+        let mut command = Command::new(binary::evenkeel());
+        run_to_end(
+            command.arg("users").args(arguments).args(["--api", &self.api().to_string()]).env_clear().stdin(stdin),
+        )
+    }
+}
+
 /// Runs `evenkeel` with these arguments and waits until it exits.
 pub fn evenkeel(arguments: &[&str], variables: &[(&str, &str)]) -> CommandOutput {
     let mut command = Command::new(binary::evenkeel());
-    command.args(arguments).env_clear().envs(variables.iter().copied());
+    run_to_end(command.args(arguments).env_clear().envs(variables.iter().copied()))
+}
+
+fn run_to_end(command: &mut Command) -> CommandOutput {
     let output = command.output().expect("evenkeel runs");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     CommandOutput { status: output.status, out: text(&output.stdout), err: text(&output.stderr) }

@@ -177,6 +177,9 @@ pub(super) struct ExplainResponse<'a> {
 struct MatchedRouteResponse<'a> {
     name: &'a str,
     priority: u16,
+    /// True if the user has to log in first. No login was checked.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    login: bool,
     /// The pool and path that must authorize the request first. No request was sent there.
     #[serde(skip_serializing_if = "Option::is_none")]
     check: Option<Value>,
@@ -218,6 +221,7 @@ impl<'a> ExplainResponse<'a> {
         let route = |route: &'a crate::model::Route| MatchedRouteResponse {
             name: route.name.as_str(),
             priority: route.priority,
+            login: route.then.login.is_some(),
             check: route.then.check.as_ref().map(|check| json!({ "pool": check.pool, "path": check.path })),
             mirror: route.then.mirror.as_ref().map(|mirror| &mirror.pool),
         };

@@ -28,7 +28,7 @@ pub(crate) fn describe_explanation(explanation: &Value) -> Vec<String> {
     });
     lines.extend(as_rows(&explanation["limits"]).iter().map(describe_limit));
     if !is_rejected_by_limit(explanation) {
-        lines.extend(routes.iter().flat_map(describe_other_pools));
+        lines.extend(routes.iter().flat_map(describe_skipped_steps));
         lines.extend(describe_retry(&explanation["end"]));
         let version = explanation["proxy_protocol"].as_str();
         lines.extend(version.map(|version| format!("The node gets a PROXY header ({version}) that names the client")));
@@ -42,8 +42,8 @@ pub(crate) fn is_rejected_by_limit(explanation: &Value) -> bool {
     as_rows(&explanation["limits"]).iter().any(|limit| !limit["refuses"].is_null())
 }
 
-/// Describes other pools that get a request because of this route: for authorization, or a copy.
-fn describe_other_pools(route: &Value) -> Vec<String> {
+/// Describes the steps of a route that `explain` skips: a login, an authorization, or a copy.
+fn describe_skipped_steps(route: &Value) -> Vec<String> {
     let name = format_value(&route["name"]);
     let check = &route["check"];
     let authorized = check.is_object().then(|| {
@@ -53,7 +53,8 @@ fn describe_other_pools(route: &Value) -> Vec<String> {
     let mirrored = route["mirror"]
         .as_str()
         .map(|pool| format!("Route {name} mirrors requests to pool {pool} (`explain` does not)"));
-    authorized.into_iter().chain(mirrored).collect()
+    let login = (route["login"] == true).then(|| format!("Route {name} requires a login first (`explain` does not)"));
+    login.into_iter().chain(authorized).chain(mirrored).collect()
 }
 
 /// Describes a limit that applies to a request, and how much of it the client has left.

@@ -67,6 +67,7 @@ mod speed_tests;
 mod state;
 mod streaming;
 mod timestamp;
+mod users;
 mod verdict_counts;
 mod visible_catalog;
 mod write;

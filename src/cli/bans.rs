@@ -4,12 +4,12 @@ use clap::{Args, Subcommand};
 use hyper::Method;
 use serde_json::{Value, json};
 
-use super::client::{RequestContent, api_error, block_on, get_all_pages, percent_encode, send};
+use super::client::{RequestContent, block_on, get_all_pages, percent_encode};
 use super::format::{as_rows, format_value};
 use super::options::RequestArgs;
 use super::outcome::{CliError, print_result};
 use super::table::{Column, format_list};
-use super::write::user_header;
+use super::write::send_change;
 use crate::model::Cidr;
 
 const BANS: &str = "/api/v1/bans";
@@ -69,20 +69,14 @@ pub(super) fn bans(args: &BansArgs, color: bool) -> Result<(), CliError> {
         }
         Some(BansCommand::Add { ban: BanArgs { client, request }, duration, reason }) => {
             let body = json!({ "client": client, "duration": duration, "reason": reason });
-            let ban = change(request, Method::POST, BANS, RequestContent::from_json(&body))?;
+            let ban = send_change(request, Method::POST, BANS, RequestContent::from_json(&body))?;
             let [client, until] = ["client", "until"].map(|field| format_value(&ban[field]));
             print_result(request, &ban, || format!("{client} is banned until {until}\n"))
         }
         Some(BansCommand::Remove(BanArgs { client, request })) => {
             let path = format!("{BANS}?client={}", percent_encode(&client.to_string()));
-            let ban = change(request, Method::DELETE, &path, RequestContent::default())?;
+            let ban = send_change(request, Method::DELETE, &path, RequestContent::default())?;
             print_result(request, &ban, || format!("{client} is no longer banned\n"))
         }
     }
-}
-
-fn change(request: &RequestArgs, method: Method, path: &str, mut content: RequestContent) -> Result<Value, CliError> {
-    content.fields.extend(user_header());
-    let response = block_on(send(&request.api, method, path, &content))?;
-    if response.status.is_success() { Ok(response.body) } else { Err(api_error(&response.body)) }
 }

@@ -60,6 +60,7 @@ mod terminal;
 mod token;
 #[cfg(feature = "top")]
 mod top;
+mod users;
 mod write;
 
 use std::ffi::OsString;

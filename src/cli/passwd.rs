@@ -9,7 +9,6 @@ use super::api_user::{parse_user_name, user_section};
 use super::outcome::CliError;
 use super::terminal;
 use crate::api::access::{PasswordHash, UserRole};
-use crate::model::UserName;
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
@@ -30,14 +29,19 @@ const PASSWORD_CHARS_MIN: usize = 8;
 /// Runs `evenkeel passwd`.
 pub(super) fn passwd(args: &PasswdArgs) -> Result<(), CliError> {
     let name = parse_user_name(&args.name)?;
-    let password = read_password(&name)?;
+    let hash = hash_new_password(name.as_str())?;
+    let section = user_section(&name, args.role);
+    Ok(writeln!(io::stdout().lock(), "{section}password_hash = \"{hash}\"")?)
+}
+
+/// Reads a new password for a user, and returns its hash.
+pub(super) fn hash_new_password(name: &str) -> Result<PasswordHash, CliError> {
+    let password = read_password(name)?;
     if password.chars().count() < PASSWORD_CHARS_MIN {
         let message = format!("The password is too short: it needs at least {PASSWORD_CHARS_MIN} characters");
         return Err(CliError::new(message, "For example, use four random words."));
     }
-    let hash = PasswordHash::of(&password).map_err(|error| CliError::new(error, "No user was created."))?;
-    let section = user_section(&name, args.role);
-    Ok(writeln!(io::stdout().lock(), "{section}password_hash = \"{hash}\"")?)
+    PasswordHash::of(&password).map_err(|error| CliError::new(error, "Nothing was changed."))
 }
 
 /// Returns the password in a line: without the end of the line, and without the byte order mark that editors on Windows
@@ -46,7 +50,7 @@ fn password_in_line(line: &str) -> &str {
     line.trim_start_matches('\u{feff}').trim_end_matches(['\n', '\r'])
 }
 
-fn read_password(name: &UserName) -> Result<Zeroizing<String>, CliError> {
+fn read_password(name: &str) -> Result<Zeroizing<String>, CliError> {
     if !io::stdin().is_terminal() {
         let mut line = Zeroizing::new(String::new());
         let read = io::stdin().lock().read_line(&mut line);
@@ -68,7 +72,7 @@ fn read_password(name: &UserName) -> Result<Zeroizing<String>, CliError> {
     };
     let password = ask(&format!("New password for {name}: "))?;
     if *ask("Repeat the password: ")? != *password {
-        return Err(CliError::new("The passwords do not match", "No user was created. Try again."));
+        return Err(CliError::new("The passwords do not match", "Nothing was changed. Try again."));
     }
     Ok(password)
 }

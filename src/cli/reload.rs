@@ -119,6 +119,7 @@ impl SettingsReloader {
             self.apply_geoip(new_settings, running),
             self.apply_drivers(new_settings, running),
             self.apply_receivers(new_settings, running),
+            self.apply_providers(new_settings, running),
             self.apply_api(new_settings, running),
             self.apply_speed_test(new_settings, running),
             self.apply_dns(new_settings, running),
@@ -206,6 +207,17 @@ impl SettingsReloader {
         running.peer().set_receivers(new_settings.peer.receivers.clone());
         self.settings.peer.receivers.clone_from(&new_settings.peer.receivers);
         tracing::info!("Settings reloaded: webhooks and commands updated");
+        true
+    }
+
+    /// Applies the OpenID providers and the issuers of tokens. Returns true if they have changed.
+    fn apply_providers(&mut self, new_settings: &Settings, running: &RunningPeer) -> bool {
+        if self.settings.peer.providers == new_settings.peer.providers {
+            return false;
+        }
+        running.peer().handles().agreed.users.logins.set_providers(&new_settings.peer.providers);
+        self.settings.peer.providers.clone_from(&new_settings.peer.providers);
+        tracing::info!("Settings reloaded: providers for logins updated");
         true
     }
 
@@ -431,6 +443,7 @@ fn sections_needing_restart(current: &Settings, new_settings: &Settings) -> Vec<
         addresses,
         sources,
         lists,
+        providers: _,
         cluster,
     } = peer;
     let proxy::Settings { workers, listeners: _, announce, drain, idle, connections_max, traces } = proxy;

@@ -1,11 +1,12 @@
-//! Changes through the API, each of which takes effect only once.
+//! Changes through the API. Each write to the catalog takes effect only once.
 
 use hyper::Method;
 use serde_json::Value;
 
-use super::client::{ApiResponse, RequestContent, api_error, faults_text, try_send};
+use super::client::{ApiResponse, RequestContent, api_error, block_on, faults_text, send, try_send};
 use super::connection::ApiConnection;
 use super::format::{as_rows, format_value};
+use super::options::RequestArgs;
 use super::outcome::CliError;
 use crate::config;
 use crate::election::IdempotencyId;
@@ -89,6 +90,18 @@ pub(super) fn describe_revision(written: &Value) -> String {
 pub(super) fn with_warnings(written: &Value, line: &str) -> String {
     let warnings = as_rows(&written["warnings"]).iter().map(|warning| format!("warning: {}\n", format_value(warning)));
     format!("{line}\n{}", warnings.collect::<String>())
+}
+
+/// Sends a change that is no write to the catalog, and returns the response.
+pub(super) fn send_change(
+    request: &RequestArgs,
+    method: Method,
+    path: &str,
+    mut content: RequestContent,
+) -> Result<Value, CliError> {
+    content.fields.extend(user_header());
+    let response = block_on(send(&request.api, method, path, &content))?;
+    if response.status.is_success() { Ok(response.body) } else { Err(api_error(&response.body)) }
 }
 
 #[cfg(test)]

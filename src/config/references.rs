@@ -7,7 +7,7 @@ use crate::peer::Settings;
 use crate::settings::DocumentReader;
 
 /// The sections that have an effect only if the catalog uses them, each with the warning if it does not.
-const USED_BY_CATALOG: [(&str, &str); 5] = [
+const USED_BY_CATALOG: [(&str, &str); 6] = [
     ("webhook", "no alert is sent to it; add its name to `notify` in [alerts]"),
     (
         "command",
@@ -16,6 +16,7 @@ const USED_BY_CATALOG: [(&str, &str); 5] = [
     ),
     ("driver", "no pool uses it; write its name in failover.driver or scaling.driver of a [[pool]]"),
     ("tls", "no pool uses it; write its name in `tls` of a [[pool]]"),
+    ("oidc", "nobody logs in there; write its name in then.login.oidc of a [[route]]"),
     ("files", "its files are not served; write its name in then.files.folder of a [[route]]"),
 ];
 
@@ -33,7 +34,9 @@ pub(super) fn report_broken_references(
         let consequence = match (reference.targets[0], reference.section.as_str()) {
             // A peer without pools of its own serves those of the cluster, or those that somebody applies.
             ("pool", "listener" | "dns.name") if (has_cluster || !follows_file) && !has_pools => continue,
-            ("tls" | "command" | "driver" | "webhook" | "files", _) if kind == FileKind::Catalog => continue,
+            ("tls" | "command" | "driver" | "webhook" | "files" | "oidc" | "jwt", _) if kind == FileKind::Catalog => {
+                continue;
+            }
             ("tls", "pool") if has_cluster => "this peer does not use the nodes of the pool",
             ("tls" | "command", "pool.health") => "this peer cannot check the nodes",
             ("tls" | "command", "acme") => "this peer cannot order certificates",
@@ -45,6 +48,7 @@ pub(super) fn report_broken_references(
             ("driver" | "webhook", _) if has_cluster => "another peer must have it",
             ("webhook", _) => "no alerts are sent to it",
             ("files", _) => "this peer responds with 404",
+            ("oidc" | "jwt", _) => "this peer responds with 503",
             ("listener", _) if has_listeners => "no request on this peer matches it",
             ("listener", _) => continue,
             _ => {

@@ -17,6 +17,7 @@ use crate::alert::Receivers;
 use crate::discovery::SourceSettings;
 use crate::driver::DriverSettings;
 use crate::limits::ListSource;
+use crate::login::ProviderSettings;
 use crate::model::bounds::{DRIVERS_MAX, FLOATING_ADDRESSES_MAX, SOURCES_MAX};
 use crate::model::{DriverName, PoolName};
 use crate::peer::ClusterSettings;
@@ -55,6 +56,7 @@ section! {
         /// A list of client addresses for routes. The leader reads it and sends it to all peers, so give every elector
         /// the same section. See docs/manual/limits.md.
         lists: Vec<ListSource> = list(ListSource::read).at_most(ListSource::COUNT_MAX).named("list"),
+        providers: ProviderSettings = inline(ProviderSettings::read),
         traffic: TrafficSections = inline(|s| {
             let with_source = pools_with_source(api.as_ref(), discover.as_deref().unwrap_or_default());
             TrafficSections::read_and_check(s, parts, api.as_ref(), &with_source)

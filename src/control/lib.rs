@@ -7,7 +7,7 @@ use evenkeel_cluster::{
     catalog, context, election, gossip, link, part, readiness, rebalance, saved, secrets, state, supervise, wire,
 };
 use evenkeel_core::{
-    balance, geo, http_client, model, probe, rate_limit, report, route, settings, sys, telemetry, tls, view,
+    balance, geo, http_client, login, model, probe, rate_limit, report, route, settings, sys, telemetry, tls, view,
 };
 use evenkeel_driver as driver;
 
@@ -24,3 +24,4 @@ pub mod limits;
 pub mod problems;
 mod schema;
 pub mod speed_test;
+pub mod users;

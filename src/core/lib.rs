@@ -5,6 +5,7 @@ pub mod balance;
 pub mod geo;
 pub mod http_client;
 pub mod keys;
+pub mod login;
 pub mod model;
 pub mod probe;
 pub mod rate_limit;

@@ -13,6 +13,7 @@ use crate::failover::FailoverHandle;
 use crate::limits::LimitsHandle;
 use crate::speed_test::SpeedHandle;
 use crate::sys::DataFolder;
+use crate::users::UsersHandle;
 
 /// Handles to the catalog and the services that depend on it, such as failover and alerts.
 #[derive(Clone, Debug)]
@@ -30,6 +31,7 @@ pub struct ConsensusHandles {
     pub(crate) addresses: AddressHandle,
     pub(crate) discovery: DiscoveryHandle,
     pub(crate) limits: LimitsHandle,
+    pub(crate) users: UsersHandle,
     pub(crate) data_folder: DataFolder,
 }
 

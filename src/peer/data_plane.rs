@@ -103,6 +103,7 @@ impl DataPlane {
             tls: tls.clone(),
             shared_tls: context.tls.clone(),
             cookie_keys: plane.cookie_keys.clone(),
+            logins: Arc::clone(&agreed.users.logins),
             geo: plane.geo.clone(),
             traces: plane.traces.clone(),
             suspects: suspects.clone(),

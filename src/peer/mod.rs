@@ -40,6 +40,7 @@ mod start;
 mod start_error;
 #[cfg(test)]
 pub(crate) mod testing;
+mod users;
 
 pub use crate::readiness::{NotReadyError, Readiness};
 pub use bound_listeners::{BoundListener, BoundListeners};

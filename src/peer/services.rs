@@ -12,6 +12,7 @@ use super::drivers::create_drivers;
 use super::limits::build_limits;
 use super::resources::PeerResources;
 use super::settings::Settings;
+use super::users::build_users;
 use crate::addresses::AddressHandle;
 use crate::alert::{AlertHandle, Notifier, alert_children};
 use crate::catalog::{CatalogFile, CatalogHandle};
@@ -28,8 +29,8 @@ use crate::tls::CertificateList;
 /// Name of the folder, inside the peer's data folder, in which the executor records the latest plan for each node.
 const DRIVER_FOLDER: &str = "driver";
 
-/// Creates speed tests, failover, certificates, discovery, limits and alerts, and adds their children. `api` is the
-/// address of this peer's API, `advertised` its address in the cluster, and `messages` are those of other peers for
+/// Creates speed tests, failover, certificates, discovery, limits, users and alerts, and adds their children. `api` is
+/// the address of this peer's API, `advertised` its address in the cluster, and `messages` are those of other peers for
 /// speed tests.
 pub(super) fn build_services(
     settings: &Settings,
@@ -63,6 +64,7 @@ pub(super) fn build_services(
     let addresses = AddressHandle::new(settings.id.clone(), &settings.addresses, notifier.commands.clone());
     let discovery = build_discovery(settings, resources, advertised, &notifier.commands, children);
     let limits = build_limits(settings, resources, advertised, children);
+    let users = build_users(settings, &certificates.secrets, (&limits.limiter, tls), children);
     let (ordered, sources) = (certificates.clone(), discovery.clone());
     let alerts = AlertHandle {
         failover: failover.clone(),
@@ -91,6 +93,7 @@ pub(super) fn build_services(
         addresses,
         discovery,
         limits,
+        users,
         data_folder: saved.folder.clone(),
     }
 }

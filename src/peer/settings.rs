@@ -66,6 +66,8 @@ pub struct Settings {
     pub sources: Vec<SourceSettings>,
     /// Sources of lists of clients.
     pub lists: Vec<crate::limits::ListSource>,
+    /// OpenID providers and issuers of tokens.
+    pub providers: crate::login::ProviderSettings,
     /// Settings of the cluster; `None`: a cluster of one.
     pub cluster: Option<ClusterSettings>,
 }

@@ -61,6 +61,8 @@ pub(crate) fn consensus_handles(context: &PeerContext, folder: &Path) -> (Consen
     );
     let (limits, _) =
         crate::limits::LimitsHandle::new(context, Arc::new(Vec::new), (&[], &tls), (&data_folder, Vec::new()));
+    let logins = Arc::new(crate::login::Logins::new(&limits.limiter, tls));
+    let (users, _) = crate::users::UsersHandle::new(certificates.secrets.clone(), logins);
     let handles = ConsensusHandles {
         catalog,
         file,
@@ -72,6 +74,7 @@ pub(crate) fn consensus_handles(context: &PeerContext, folder: &Path) -> (Consen
         addresses,
         discovery,
         limits,
+        users,
         data_folder,
     };
     (handles, catalog_child)

@@ -26,7 +26,7 @@ const LAYERS: &[(u8, &[&str])] = &[
     (7, &["drains", "history", "problems", "rebalance", "saved", "secrets", "view_part"]),
     (CLUSTER, &["catalog", "context", "election", "gossip", "part", "state", "supervise"]),
     (5, &["driver", "link"]),
-    (4, &["probe", "readiness", "view"]),
+    (4, &["login", "probe", "readiness", "view"]),
     (3, &["balance", "http_client", "rate_limit", "report", "route"]),
     (2, &["geo", "keys", "sys", "telemetry", "tls", "wire"]),
     (1, &["model"]),

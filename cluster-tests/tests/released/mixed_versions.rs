@@ -31,6 +31,7 @@ fn a_released_peer_works_with_peers_of_the_current_source() {
             cluster.expect_drains();
             cluster.expect_failover();
         }
+        cluster.expect_no_login_until_the_release_is_gone();
     }
 }
 
@@ -150,6 +151,17 @@ impl Cluster {
                 regions["items"].as_array().is_some_and(|all| all.iter().any(|region| region["name"] == name.as_str()))
             });
         }
+    }
+
+    fn expect_no_login_until_the_release_is_gone(&mut self) {
+        let route = json!({ "name": "wiki", "then": { "login": { "users": ["ada"] } } });
+        let add = |cluster: &Self| cluster.request(1, &Request::write("POST", "/api/v1/routes", route.clone()));
+        let refused = add(self);
+        assert!(refused.status == 409 && refused.json.to_string().contains("pass: p1;"), "{}", refused.json);
+        self.peers[OLD].process().terminate();
+        wait_until("the route", || add(self).status == 201);
+        self.peers[OLD] = Peer::await_ready_of(self.loopback.spawn(OLD, &self.programs[OLD], &self.sections));
+        wait_until("the problem", || self.peers[1].get("/api/v1/problems").text().contains("logins_ignored"));
     }
 
     fn expect_drains(&self) {

@@ -76,6 +76,7 @@ impl Peer {
                 addresses: Vec::new(),
                 sources: Vec::new(),
                 lists: Vec::new(),
+                providers: Default::default(),
                 history: None,
                 speed: evenkeel_control::speed_test::Settings::default(),
                 catalog: Catalog::default(),

@@ -37,6 +37,7 @@ mod kill_loop;
 mod leader_death;
 mod leaving;
 mod living_catalog;
+mod logins;
 mod many_nodes;
 mod missing_parts;
 mod node_death;

@@ -46,6 +46,7 @@ impl LaterVersion {
                 addresses: Vec::new(),
                 sources: Vec::new(),
                 lists: Vec::new(),
+                providers: Default::default(),
                 history: None,
                 speed: evenkeel_control::speed_test::Settings::default(),
                 proxy: proxy::Settings {

@@ -1,47 +1,26 @@
-//! Authenticates and authorizes API requests. A verified password is remembered for five minutes, only two passwords
-//! are verified at a time, and failed logins are limited: one verification takes as much CPU time as a thousand
-//! responses.
+//! Authenticates and authorizes API requests.
 
-use std::collections::HashMap;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
-use std::num::NonZeroU32;
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
-use std::time::{Duration, Instant, SystemTime};
+use std::sync::{Arc, Mutex};
+use std::time::SystemTime;
 
 use arc_swap::ArcSwap;
-use aws_lc_rs::digest::{Context, SHA256};
 use axum::extract::{Request, State};
 use axum::http::{Extensions, HeaderMap, Method, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
-use tokio::time::timeout;
 use zeroize::Zeroizing;
 
 use super::session::SessionList;
-use super::{Credential, PasswordHash, RegisterScope, TokenHash, User, UserList, UserRole};
+use super::{Credential, RegisterScope, TokenHash, User, UserList, UserRole};
 use crate::api::error::ApiError;
 use crate::api::server_error_code::ServerErrorCode;
 use crate::api::settings::Settings;
-use crate::model::bounds::API_PASSWORDS_KNOWN_MAX;
-use crate::model::{Ipv6Prefix, LimitKeySource, Rate, RateLimit, RatePeriod, UserName};
-use crate::rate_limit::{CounterScope, LimitKey, Limiter};
+use crate::login::{LoginAttempt, PasswordChecker, PasswordError, parse_basic};
+use crate::model::{Ipv6Prefix, UserName};
+use crate::rate_limit::{LimitKey, Limiter};
 use crate::sys;
-
-/// Time for which a verified password is accepted without another check.
-const VERIFIED_PASSWORD_LIFETIME: Duration = Duration::from_secs(300);
-/// Number of passwords that are verified at the same time.
-const CHECKS_MAX: usize = 2;
-/// Longest time that a request waits for its password to be verified.
-const CHECK_WAITS_MAX: Duration = Duration::from_secs(3);
-/// Maximum number of failed logins per minute from one client address as one user.
-const WRONG_A_USER: u32 = 5;
-/// Maximum number of failed logins per minute from one client address, as any user.
-const WRONG_AN_ADDRESS: u32 = 20;
 
 /// The client that sent a request. The accept loop adds it to the request's extensions.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -125,13 +104,9 @@ pub(in crate::api) struct Authenticator(pub(super) Arc<AuthenticatorInner>);
 pub(in crate::api) struct AuthenticatorInner {
     /// The current settings of the API.
     pub(super) settings: Arc<ArcSwap<Settings>>,
-    limiter: Arc<Limiter>,
-    /// Digests of verified passwords with their hashes, and the time until which each is accepted without another
-    /// check.
-    verified_passwords: Mutex<HashMap<[u8; 32], Instant>>,
-    /// Random key of the digests, so that a copy of the process memory does not reveal passwords.
+    passwords: PasswordChecker,
+    /// Random key of CSRF tokens.
     pub(super) secret: [u8; 32],
-    checks: Arc<Semaphore>,
     /// The sessions of users who logged in with the form of the dashboard.
     pub(super) sessions: Mutex<SessionList>,
 }
@@ -157,28 +132,17 @@ impl RequestCredentials {
         if scheme.eq_ignore_ascii_case("bearer") {
             return Some(Self::Token(TokenHash::of(rest.trim())));
         }
-        if !scheme.eq_ignore_ascii_case("basic") {
-            return None;
-        }
-        let decoded = Zeroizing::new(STANDARD.decode(rest.trim()).ok()?);
-        let (user, password) = std::str::from_utf8(&decoded).ok()?.split_once(':')?;
-        Some(Self::Password { user: user.to_owned(), password: Zeroizing::new(password.to_owned()) })
+        parse_basic(field.as_bytes()).map(|(user, password)| Self::Password { user, password })
     }
 }
 
 impl Authenticator {
     pub(in crate::api) fn new(settings: Arc<ArcSwap<Settings>>, limiter: Arc<Limiter>) -> Self {
         let mut secret = [0; 32];
-        // Without random numbers the digests are still kept in memory only.
+        // This fails only on a system without random numbers, where no session can begin either.
         let _ = aws_lc_rs::rand::fill(&mut secret);
-        Self(Arc::new(AuthenticatorInner {
-            settings,
-            limiter,
-            verified_passwords: Mutex::default(),
-            secret,
-            checks: Arc::new(Semaphore::new(CHECKS_MAX)),
-            sessions: Mutex::default(),
-        }))
+        let passwords = PasswordChecker::for_api(limiter);
+        Self(Arc::new(AuthenticatorInner { settings, passwords, secret, sessions: Mutex::default() }))
     }
 
     /// Returns true if the settings define no users, so that every client has full access.
@@ -236,8 +200,10 @@ impl Authenticator {
             return Ok(user);
         }
         // Random tokens of 256 bits cannot be guessed, so this limit does not apply to valid tokens or to passwords.
-        self.check_attempt_limits(client, LoginAttempt::Token)?;
-        self.record_failed_login(client, LoginAttempt::Token);
+        let passwords = &self.0.passwords;
+        passwords.check_limits(client.limit_key(), LoginAttempt::Token).map_err(|error| to_api_error(error.into()))?;
+        passwords.record_failure(client.limit_key(), LoginAttempt::Token);
+        log_failed_login(client, None);
         Err(ApiError::unauthenticated("Invalid token", true))
     }
 
@@ -248,104 +214,31 @@ impl Authenticator {
         password: Zeroizing<String>,
         client: ApiClient,
     ) -> Result<&'a User, ApiError> {
-        // A hash that matches no password: an unknown user takes as long as a known one.
-        static NOBODY: LazyLock<Option<PasswordHash>> = LazyLock::new(|| PasswordHash::of("").ok());
-        let found = access.users().iter().find_map(|user| match &user.credential {
-            Credential::Password(hash) if user.name.as_str() == name => Some((user, hash.clone())),
-            _ => None,
+        let user = access.users().iter().find(|user| user.name.as_str() == name);
+        let hash = user.and_then(|user| match &user.credential {
+            Credential::Password(hash) => Some(hash.clone()),
+            Credential::Token(_) => None,
         });
-        let digest = found.as_ref().map(|(_, hash)| self.digest(hash, &password));
-        let remembered_user = || {
-            found
-                .as_ref()
-                .filter(|_| digest.is_some_and(|digest| self.is_verified_password(&digest)))
-                .map(|(user, _)| *user)
-        };
-        // This comes first: otherwise a blocked client could find out by guessing that a password is right.
-        self.check_attempt_limits(client, LoginAttempt::Password(name))?;
-        if let Some(user) = remembered_user() {
-            return Ok(user);
-        }
-        let Ok(Ok(turn)) = timeout(CHECK_WAITS_MAX, Arc::clone(&self.0.checks).acquire_owned()).await else {
-            return Err(ApiError::unavailable(
-                ServerErrorCode::Busy,
-                "Too many logins at the same time",
-                "Try again in a second.",
-            ));
-        };
-        // Meanwhile the limit may have been reached, or another request may have verified the same password.
-        self.check_attempt_limits(client, LoginAttempt::Password(name))?;
-        if let Some(user) = remembered_user() {
-            return Ok(user);
-        }
-        let hash = found.as_ref().map(|(_, hash)| hash.clone()).or_else(|| NOBODY.clone());
-        let (gate, tried) = (self.clone(), name.to_owned());
-        // The task continues if the client disconnects, so it holds the permit and counts the failure itself.
-        let checked = spawn_blocking(move || {
-            let _turn = turn;
-            let is_right = hash.is_some_and(|hash| hash.is_of(&password));
-            match digest.filter(|_| is_right) {
-                Some(digest) => gate.remember_verified_password(digest),
-                None => gate.record_failed_login(client, LoginAttempt::Password(&tried)),
-            }
-            is_right
-        });
-        let is_right = checked.await.unwrap_or(false);
-        let user = found.filter(|_| is_right).map(|(user, _)| user);
-        user.ok_or_else(|| ApiError::unauthenticated("Wrong user name or password", true))
-    }
-
-    /// Rejects a client that has reached a limit of failed logins.
-    fn check_attempt_limits(&self, client: ApiClient, tried: LoginAttempt<'_>) -> Result<(), ApiError> {
-        let now = sys::now();
-        let reached = tried.limits().filter_map(|(scope, limit)| {
-            let left = self.0.limiter.left(scope, limit, client.limit_key(), now);
-            (left.requests == 0).then_some((left.wait, scope, limit.burst()))
-        });
-        let Some((wait, scope, a_minute)) = reached.max_by_key(|(wait, ..)| *wait) else { return Ok(()) };
-        let counted = match scope {
-            CounterScope::Tokens => "requests with an invalid token from this client",
-            CounterScope::Attempts("") => "failed logins from this client",
-            _ => "failed logins as this user from this client",
-        };
-        Err(ApiError::too_many_failed_logins(counted, a_minute.get(), wait))
-    }
-
-    /// Counts and logs a failed login.
-    fn record_failed_login(&self, client: ApiClient, tried: LoginAttempt<'_>) {
-        let now = sys::now();
-        for (scope, limit) in tried.limits() {
-            // The result does not matter here: `check_attempt_limits` rejects the next attempt.
-            let _ = self.0.limiter.pass(scope, limit, client.limit_key(), now);
-        }
-        let settings = self.0.settings.load();
         // An unknown user name is not logged, because it may be a token or a password in the wrong field.
-        let is_tried = |user: &&User| matches!(tried, LoginAttempt::Password(name) if user.name.as_str() == name);
-        let user = settings.access().users().iter().find(is_tried).map(|user| user.name.as_str());
-        tracing::warn!(from = %client, user, "API login failed: wrong password or token");
+        let known = user.map(|user| user.name.clone());
+        let log = move || log_failed_login(client, known.as_ref());
+        let checked = self.0.passwords.check(client.limit_key(), (name, hash), password, log).await;
+        checked.and(user.ok_or(PasswordError::Wrong)).map_err(to_api_error)
     }
+}
 
-    fn digest(&self, hash: &PasswordHash, password: &str) -> [u8; 32] {
-        let mut context = Context::new(&SHA256);
-        for part in [self.0.secret.as_slice(), hash.to_string().as_bytes(), &[0], password.as_bytes()] {
-            context.update(part);
+fn log_failed_login(client: ApiClient, user: Option<&UserName>) {
+    tracing::warn!(from = %client, user = user.map(UserName::as_str), "API login failed: wrong password or token");
+}
+
+fn to_api_error(error: PasswordError) -> ApiError {
+    match error {
+        PasswordError::Wrong => ApiError::unauthenticated("Wrong user name or password", true),
+        PasswordError::Blocked(limit) => {
+            ApiError::too_many_failed_logins(limit.counted, limit.max_per_minute, limit.wait)
         }
-        let mut digest = [0; 32];
-        digest.copy_from_slice(context.finish().as_ref());
-        digest
-    }
-
-    fn is_verified_password(&self, digest: &[u8; 32]) -> bool {
-        let verified = self.0.verified_passwords.lock().unwrap_or_else(PoisonError::into_inner);
-        verified.get(digest).is_some_and(|until| sys::now() < *until)
-    }
-
-    fn remember_verified_password(&self, digest: [u8; 32]) {
-        let now = sys::now();
-        let mut verified = self.0.verified_passwords.lock().unwrap_or_else(PoisonError::into_inner);
-        verified.retain(|_, until| now < *until);
-        if verified.len() < API_PASSWORDS_KNOWN_MAX {
-            verified.insert(digest, now + VERIFIED_PASSWORD_LIFETIME);
+        PasswordError::Busy => {
+            ApiError::unavailable(ServerErrorCode::Busy, "Too many logins at the same time", "Try again in a second.")
         }
     }
 }
@@ -357,34 +250,6 @@ pub(super) fn check_expiry(user: &User) -> Result<(), ApiError> {
             Err(ApiError::unauthenticated(format!("The credentials of user \"{}\" have expired", user.name), true))
         }
         _ => Ok(()),
-    }
-}
-
-/// Kind of a login attempt, which decides the limits of failed logins that apply.
-#[derive(Clone, Copy)]
-enum LoginAttempt<'a> {
-    /// A password for the user with this name.
-    Password(&'a str),
-    Token,
-}
-
-impl<'a> LoginAttempt<'a> {
-    /// Returns the limits of failed logins that apply: one for the client's address, and for a password also one for
-    /// the user.
-    fn limits(self) -> impl Iterator<Item = (CounterScope<'a>, &'static RateLimit)> {
-        static LIMITS: LazyLock<[RateLimit; 2]> = LazyLock::new(|| {
-            [WRONG_AN_ADDRESS, WRONG_A_USER].map(|a_minute| {
-                let rate = Rate::new(a_minute, RatePeriod::Minute).expect("a legal rate");
-                let burst = NonZeroU32::new(a_minute).expect("more than none");
-                RateLimit::new(LimitKeySource::Client(Ipv6Prefix::DEFAULT), rate, burst, 429).expect("a legal limit")
-            })
-        });
-        let [of_address, of_user] = &*LIMITS;
-        let (all, for_user) = match self {
-            Self::Token => (CounterScope::Tokens, None),
-            Self::Password(name) => (CounterScope::Attempts(""), Some((CounterScope::Attempts(name), of_user))),
-        };
-        std::iter::once((all, of_address)).chain(for_user)
     }
 }
 

@@ -3,11 +3,10 @@
 //! Without users, every client that reaches the API has full access. Therefore the API is then reachable only from its
 //! own machine, which [`Settings`](super::Settings) ensures.
 //!
-//! `credential.rs` has the hashes of passwords and tokens. `gate.rs` authenticates each request, limits failed logins,
+//! `core/login/` checks passwords and tokens, and limits failed logins. `gate.rs` authenticates each request,
 //! and logs requests that change something. `origin.rs` rejects requests of other sites' pages. `login.rs` lets users
 //! log in to the dashboard, and `session.rs` decides how long their sessions last.
 
-mod credential;
 mod gate;
 mod login;
 mod origin;
@@ -20,12 +19,12 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-pub use credential::{Credential, CredentialError, PasswordHash, TokenHash, new_token};
 pub(super) use gate::{ApiClient, Authenticator, Caller, RequiredAccess, authorize};
 pub(super) use login::session_id;
 pub(super) use origin::reject_cross_site_requests;
 pub(super) use session::SessionUse;
 
+pub use crate::login::{Credential, CredentialError, PasswordHash, TokenHash, new_token};
 use crate::model::{Cidr, PoolName, UserName};
 
 /// Role of an API user. From `Viewer` on, each role includes the permissions of the one before it.
@@ -38,7 +37,8 @@ pub enum UserRole {
     /// Also drain, check and move nodes, scale pools, shift traffic away from regions, run failover drills, blacklist
     /// servers, close plans, rebalance connections, run speed tests, silence alerts and test their receivers
     Operator,
-    /// Also change the catalog, read the passwords in it, change the electors, and restart peers
+    /// Also change the catalog, read the passwords in it, change the users of sites and proxies, change the electors,
+    /// and restart peers
     Admin,
 }
 

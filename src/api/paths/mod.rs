@@ -18,6 +18,7 @@ mod peer;
 mod resources;
 mod routing;
 mod speed_tests;
+mod users;
 
 use super::operation::ApiOperation;
 
@@ -33,6 +34,7 @@ pub(super) fn operations() -> Vec<ApiOperation> {
         routing::operations,
         addresses::operations,
         bans::operations,
+        users::operations,
         certificates::operations,
         alerts::operations,
         speed_tests::operations,

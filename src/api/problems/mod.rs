@@ -97,6 +97,7 @@ fn find_problems(handles: &Handles, now: Now) -> Vec<Problem> {
         found.extend(problems::pool_full(pool));
     }
     found.extend(own::listener_problems(handles, &view, now));
+    found.extend(own::missing_providers(handles, &view));
     found.extend(problems::peer_problems(&state, now));
     if handles.cluster.is_some() && state.leader().is_none() {
         found.push(problems::no_leader(&state, now));

@@ -11,6 +11,7 @@ use crate::cli::electors::{self, ElectorsArgs};
 use crate::cli::explain::{self, ExplainArgs};
 use crate::cli::options::{PoolArgs, RequestArgs};
 use crate::cli::outcome::CliError;
+use crate::cli::users::{self, UsersArgs};
 use crate::cli::{leader, nodes, peers, pools, status};
 
 #[derive(Clone, Debug, Subcommand)]
@@ -39,6 +40,8 @@ pub(in crate::cli) enum ClusterCommand {
     Addresses(AddressesArgs),
     /// List banned clients, or add or remove a ban
     Bans(BansArgs),
+    /// List the users of sites or proxies, or set, import or remove them
+    Users(UsersArgs),
 }
 
 impl ClusterCommand {
@@ -57,6 +60,7 @@ impl ClusterCommand {
             Self::Certificates(args) => certificates::certificates(args, color),
             Self::Addresses(args) => addresses::addresses(args, color),
             Self::Bans(args) => bans::bans(args, color),
+            Self::Users(args) => users::users(args, color),
         }
     }
 }

@@ -142,6 +142,7 @@ fn settings(number: u16, nodes: &[SampleNode], folder: &Path) -> Result<config::
             addresses: Vec::new(),
             sources: Vec::new(),
             lists: Vec::new(),
+            providers: Default::default(),
             history: Some(history::Settings { interval: Duration::from_secs(5), ..history::Settings::default() }),
             speed: speed_test::Settings::default(),
             id,

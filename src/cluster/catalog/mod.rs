@@ -39,6 +39,7 @@ mod file;
 mod handle;
 mod json;
 mod managed;
+mod outdated_peers;
 mod part;
 mod read;
 #[cfg(test)]

@@ -22,6 +22,7 @@ use crate::context::PeerContext;
 use crate::election::{
     ClusterValue, CommittedValue, ElectionRequest, ElectionStatus, ElectionStore, EnqueueResult, Leadership, WriteQueue,
 };
+use crate::gossip::peers_that_ignore_logins;
 use crate::model::{EntryHeader, Term};
 use crate::part::{Part, Step};
 
@@ -262,7 +263,8 @@ impl CatalogPart {
         }
         let Some(write) = self.writes.undecided().cloned() else { return };
         self.progress = WriteProgress::Making;
-        let proposing = propose_write(newest, write, Arc::clone(&step.state.discovered), elector);
+        let others = (Arc::clone(&step.state.discovered), peers_that_ignore_logins(&step.state.peers));
+        let proposing = propose_write(newest, write, others, elector);
         step.spawn(async move { CatalogEvent::Made { term, made: proposing.await } });
     }
 

@@ -9,6 +9,8 @@ pub(super) const REGION: &str = "region";
 pub(super) const API: &str = "api";
 /// Name and version of its software, for display.
 pub(super) const SOFTWARE: &str = "software";
+/// Present if the peer knows routes with a login.
+pub(super) const LOGINS: &str = "logins";
 /// Id of the cluster to which the peer belongs. It is missing until the peer knows it.
 pub(super) const CLUSTER: &str = "cluster";
 /// Present while the peer shuts down.
@@ -47,7 +49,7 @@ pub(super) const FIGURE_PAGES: u8 = 36;
 const CONNECTIONS: &str = "connections.";
 /// Number of pages of exact connection counts.
 pub(super) const CONNECTION_PAGES: u8 = 12;
-/// Number of keys without pages, with some room for more.
+/// Number of keys without pages.
 const SINGLE_KEYS: usize = 16;
 
 const _: () = assert!(

@@ -39,7 +39,9 @@ mod value_pages;
 
 pub use metrics::{GossipCounters, GossipCounts};
 pub use part::{GossipSetup, gossip_child};
-pub use peer_info::{ABSENCE_MAX, ElectionReport, PeerRow, leader_known_elsewhere, lost_peers};
+pub use peer_info::{
+    ABSENCE_MAX, ElectionReport, PeerRow, leader_known_elsewhere, lost_peers, peers_that_ignore_logins,
+};
 pub use reported_containers::{ContainerReport, ReportedContainers};
 pub use settings::{GossipTiming, Seed, Settings};
 pub use speed_test_pages::PeerSpeeds;

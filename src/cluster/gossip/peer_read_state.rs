@@ -33,6 +33,7 @@ pub(super) struct PeerReadState {
     figures: ReceivedPages<Figures>,
     api: Option<String>,
     software: Option<String>,
+    knows_logins: bool,
     public_addresses: Vec<IpAddr>,
     catalog: Option<Revision>,
 }
@@ -42,6 +43,7 @@ pub(super) struct PeerReadState {
 pub(super) struct PeerFacts<'r> {
     pub(super) api: Option<&'r str>,
     pub(super) software: Option<&'r str>,
+    pub(super) ignores_logins: bool,
     pub(super) public_addresses: &'r [IpAddr],
     pub(super) catalog: Option<Revision>,
 }
@@ -60,6 +62,7 @@ impl PeerReadState {
             figures: ReceivedPages::default(),
             api: None,
             software: None,
+            knows_logins: false,
             public_addresses: Vec::new(),
             catalog: None,
         }
@@ -70,6 +73,7 @@ impl PeerReadState {
         PeerFacts {
             api: self.api.as_deref(),
             software: self.software.as_deref(),
+            ignores_logins: self.software.is_some() && !self.knows_logins,
             public_addresses: &self.public_addresses,
             catalog: self.catalog,
         }
@@ -171,6 +175,10 @@ impl PeerReadState {
             }
             keys::SOFTWARE => {
                 self.software = displayable_text(text);
+                true
+            }
+            keys::LOGINS => {
+                self.knows_logins = true;
                 true
             }
             keys::PUBLIC => self.read_public_addresses(text),

@@ -8,6 +8,8 @@ pub(super) fn static_values(settings: &Settings) -> Vec<(String, String)> {
     let texts = [
         (keys::REGION, settings.region.as_str()),
         (keys::API, settings.api.as_str()),
+        // Keys arrive in this order, so a peer that knows the next one can tell whether this one is missing.
+        (keys::LOGINS, "1"),
         (keys::SOFTWARE, concat!("evenkeel ", env!("CARGO_PKG_VERSION"))),
     ];
     let texts = texts.into_iter().map(|(key, value)| (key, value.to_owned()));

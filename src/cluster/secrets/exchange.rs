@@ -57,8 +57,12 @@ impl PeerCall for SecretsRequest {
 impl Secrets {
     /// Writes an entry, and sends it to the living peers. Returns those that did not respond.
     pub async fn share(&self, name: &str, secret: Secret) -> Vec<PeerId> {
-        let is_public = secret.scope == SecretScope::Public;
-        let entries = vec![(name.to_owned(), secret)];
+        self.share_all(vec![(name.to_owned(), secret)]).await
+    }
+
+    /// Writes entries with the same scope, like [`Self::share`].
+    pub async fn share_all(&self, entries: Vec<(String, Secret)>) -> Vec<PeerId> {
+        let is_public = entries.iter().all(|(_, secret)| secret.scope == SecretScope::Public);
         self.merge(entries.clone());
         let mut calls = JoinSet::new();
         for peer in self.other_peers() {
@@ -69,10 +73,9 @@ impl Secrets {
                     Some(true) => Some(true),
                     Some(false) | None => secrets.exchange_with(&peer).await,
                 };
-                let request = SecretsRequest { entries, ..SecretsRequest::default() };
                 let is_done = match keeps_secrets {
                     Some(false) if !is_public => true,
-                    Some(_) => secrets.call(&peer, request).await.is_some(),
+                    Some(_) => secrets.send(&peer, &entries).await.is_some(),
                     None => false,
                 };
                 (!is_done).then_some(peer)
@@ -155,6 +158,13 @@ impl Secrets {
             self.call(peer, SecretsRequest { entries, ..SecretsRequest::default() }).await?;
         }
         Some(keeps_secrets)
+    }
+
+    async fn send(&self, peer: &PeerId, entries: &[(String, Secret)]) -> Option<()> {
+        for entries in entries.chunks(ENTRIES_PER_MESSAGE) {
+            self.call(peer, SecretsRequest { entries: entries.to_vec(), ..SecretsRequest::default() }).await?;
+        }
+        Some(())
     }
 
     async fn call(&self, peer: &PeerId, request: SecretsRequest) -> Option<SecretsResponse> {

@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use crate::model::ValueHash;
-use crate::model::bounds::ORDERED_CERTIFICATES_MAX;
+use crate::model::bounds::{ORDERED_CERTIFICATES_MAX, USERS_MAX};
 
-/// Maximum number of entries: two for each certificate, as many for replaced ones, and some for each peer.
-const ENTRIES_MAX: usize = 4 * ORDERED_CERTIFICATES_MAX + 1_024;
+/// Maximum number of entries: two for each certificate, as many for replaced ones, the users, and some for each peer.
+const ENTRIES_MAX: usize = 4 * ORDERED_CERTIFICATES_MAX + USERS_MAX + 1_024;
 /// Maximum size of a value, in bytes.
 pub(super) const VALUE_BYTES_MAX: usize = 64 * 1024;
 /// Maximum length of a name, which is also the name of a file.

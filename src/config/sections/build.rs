@@ -47,6 +47,7 @@ impl FileSections {
             addresses: self.address,
             sources: self.discover,
             lists: self.lists,
+            providers: self.providers,
             cluster,
         };
         Some(Settings { peer, api, log })

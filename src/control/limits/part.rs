@@ -187,7 +187,8 @@ impl Part for LimitsPart {
         }
         let is_sending = self.send_updates(step);
         let CatalogNeeds { counts, places, bans } = self.needs;
-        (counts || places || bans || self.has_bans || is_sending).then_some(self.ticks_at)
+        (counts || self.handle.limiter.has_users() || places || bans || self.has_bans || is_sending)
+            .then_some(self.ticks_at)
     }
 }
 
@@ -199,7 +200,7 @@ impl LimitsPart {
         if !lock(&self.handle.ledger).may_count_too_much(step.now) {
             self.handle.ban_offenders(std::mem::take(&mut recent.offenses));
         }
-        if !(self.needs.counts || self.needs.places) {
+        if !(self.needs.counts || self.needs.places || limiter.has_users()) {
             return;
         }
         let mut ledger = lock(&self.handle.ledger);

@@ -7,13 +7,25 @@ use super::names::join_names;
 use super::now::Now;
 use super::problem::{Problem, ProblemCode};
 use crate::catalog::{AppliedCatalog, describe_few_electors, electors_without_votes};
-use crate::model::{PeerId, PeerState};
+use crate::gossip::peers_that_ignore_logins;
+use crate::model::{PeerId, PeerState, Route};
 use crate::state::State;
 
 /// Finds the problems of the other peers, of the electors, and of the catalog of this peer.
 pub fn peer_problems(state: &State, now: Now) -> Vec<Problem> {
     let problems = [missing_peers(state, now), lost_votes(state), few_electors(state), catalog_behind(&state.applied)];
-    problems.into_iter().flatten().collect()
+    problems.into_iter().flatten().chain(ignored_logins(state)).collect()
+}
+
+/// Finds peers of an earlier release that have joined a cluster with logins.
+fn ignored_logins(state: &State) -> Option<Problem> {
+    let peers = peers_that_ignore_logins(&state.peers);
+    (!peers.is_empty() && state.applied.catalog.routes().iter().any(Route::needs_identity)).then(|| {
+        let names = join_names(&peers, peers.len());
+        let message =
+            format!("Peers of an earlier release ignore the routes with a login, and let everybody pass: {names}.");
+        Problem { of: peers, ..Problem::new(ProblemCode::LoginsIgnored, message, "Upgrade or stop them.") }
+    })
 }
 
 /// Finds the peers that should be running and are not: unreachable peers, and also electors that shut down cleanly,

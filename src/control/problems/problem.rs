@@ -68,6 +68,8 @@ pub enum ProblemCode {
     ListenerWithoutAddress,
     DiscoveryFailing,
     ListFailing,
+    LoginsIgnored,
+    LoginWithoutProvider,
     Alert,
 }
 
@@ -79,6 +81,7 @@ impl ProblemCode {
             | Self::ListenerWithoutPool
             | Self::WriterWithoutPrimary
             | Self::AddressNotHeld
+            | Self::LoginsIgnored
             | Self::ChildGivenUp => (Severity::Critical, Some(HealthStatus::Degraded)),
             Self::Starting | Self::Draining => (Severity::Notice, Some(HealthStatus::Degraded)),
             // Nothing has failed yet.

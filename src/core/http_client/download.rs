@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use http_body_util::Full;
-use hyper::Request;
 use hyper::header::{HOST, USER_AGENT};
+use hyper::http::request::Builder;
+use hyper::{Request, StatusCode};
 use tokio_rustls::TlsConnector;
 
 use super::url::SecretUrl;
@@ -14,14 +15,29 @@ use crate::tls::{InnerProtocol, NodeTls};
 
 /// Returns the body of a response with status 200. Has no time limit of its own. The error does not contain the path.
 pub async fn download(url: &SecretUrl, tls: &NodeTls, bytes_max: usize) -> Result<Bytes, String> {
-    try_download(url, tls, bytes_max).await.map_err(|error| sanitize_line(&error.to_string()))
+    match request_url(url, tls, (Request::builder(), Bytes::new()), bytes_max).await? {
+        (StatusCode::OK, body) => Ok(body),
+        (status, _) => Err(format!("the server responded with {status}")),
+    }
 }
 
-async fn try_download(
+/// Sends a request with this head and body to a URL, and returns the status and the body of the response. Has no time
+/// limit of its own. The error does not contain the path.
+pub async fn request_url(
+    url: &SecretUrl,
+    tls: &NodeTls,
+    request: (Builder, Bytes),
+    bytes_max: usize,
+) -> Result<(StatusCode, Bytes), String> {
+    try_request_url(url, tls, request, bytes_max).await.map_err(|error| sanitize_line(&error.to_string()))
+}
+
+async fn try_request_url(
     SecretUrl { address, path }: &SecretUrl,
     tls: &NodeTls,
+    (head, body): (Builder, Bytes),
     bytes_max: usize,
-) -> Result<Bytes, BoxError> {
+) -> Result<(StatusCode, Bytes), BoxError> {
     let transport = if address.tls { Transport::Tls } else { Transport::Plain };
     let tls = tls.of(&transport, InnerProtocol::Http, &address.host)?;
     let stream = connect(&address.host, address.port, &NameResolver::from_system_files()).await?;
@@ -29,10 +45,7 @@ async fn try_download(
         None => Box::new(stream),
         Some((config, name)) => Box::new(TlsConnector::from(config).connect(name, stream).await?),
     };
-    let request = Request::get(&**path).header(HOST, address.authority()).header(USER_AGENT, super::USER_AGENT);
-    let response = send_request(stream, request.body(Full::default())?).await?;
-    if response.status() != 200 {
-        return Err(format!("the server responded with {}", response.status()).into());
-    }
-    response.into_body().read_to_end(bytes_max).await
+    let head = head.uri(&**path).header(HOST, address.authority()).header(USER_AGENT, super::USER_AGENT);
+    let response = send_request(stream, head.body(Full::new(body))?).await?;
+    Ok((response.status(), response.into_body().read_to_end(bytes_max).await?))
 }

@@ -26,7 +26,7 @@ use crate::model::Host;
 use crate::model::bounds::HEAD_FIELDS_MAX;
 use crate::sys::NameResolver;
 
-pub use download::download;
+pub use download::{download, request_url};
 pub use url::{SecretUrl, SecretUrlError};
 
 /// Value of the `User-Agent` header in requests of this program itself.

@@ -237,8 +237,12 @@ pub const CHECK_ANSWER_BYTES_MAX: usize = 64 * 1024;
 pub const API_STREAMS_MAX: usize = 64;
 /// Maximum number of users and tokens of a peer's API.
 pub const API_USERS_MAX: usize = 256;
-/// Maximum number of verified passwords that are cached, so that they need no new hash for a while.
-pub const API_PASSWORDS_KNOWN_MAX: usize = 1_024;
+/// Maximum number of users of sites and proxies together, including those that were removed within a year.
+pub const USERS_MAX: usize = 2_000;
+/// Maximum number of users, and of groups, that one login names.
+pub const LOGIN_NAMES_MAX: usize = 256;
+/// Maximum number of OpenID providers of a peer, and of its issuers of tokens.
+pub const PROVIDERS_MAX: usize = 16;
 /// Maximum number of connections to the API.
 pub const API_CONNECTIONS_MAX: usize = 256;
 /// Maximum number of connections to the API from one client address.

@@ -146,6 +146,10 @@ id! {
     ListName
 }
 id! {
+    /// The name of an OpenID provider or of an issuer of tokens, as given in the settings of a peer.
+    ProviderName
+}
+id! {
     /// The id of a node, which is one endpoint of a pool. Unique in the cluster.
     NodeId
 }

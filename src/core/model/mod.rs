@@ -74,7 +74,8 @@ pub use grpc::GrpcStatus;
 pub use http_check::{BodyCheck, ExpectedField, HttpCheck, JsonField, JsonFieldError, StatusRange, UsageFields};
 pub use id::{
     CheckName, ClusterName, CommandName, DriverName, FolderName, IdError, ListName, ListenerName, NAME_ALLOWED,
-    NAME_CHARACTERS, NodeId, PeerId, PoolName, ReceiverName, RegionName, RouteName, ServerId, TlsName, UserName,
+    NAME_CHARACTERS, NodeId, PeerId, PoolName, ProviderName, ReceiverName, RegionName, RouteName, ServerId, TlsName,
+    UserName,
 };
 pub use instance::{Instance, ServiceRank};
 pub use intent::{PlanId, PlanIdError};
@@ -93,10 +94,10 @@ pub use region::{Capacity, Region, RegionStrategy, RegionWeight, RequestRates};
 pub use replication::{PostgresRole, ReplicationState};
 pub use route::{
     Actions, ClientPattern, Conditions, ConnectionLimit, ExternalAuth, Fallback, FieldChanges, FieldName, FieldValue,
-    FinalAction, FixedResponse, Forward, ForwardTarget, HostPattern, Ipv6Prefix, LIMITED_STATUS_DEFAULT, LimitError,
-    LimitKeySource, LimitPolicy, Method, Mirror, NamedMatcher, PathPattern, PatternError, Percent, Rate, RateLimit,
-    RatePeriod, Redirect, RegionChoice, Rewrite, Route, Scheme, ShareBasis, StaticFiles, Template, TemplateError,
-    TemplateSegment, TemplateVariable, TextPattern, TrafficShare,
+    FinalAction, FixedResponse, Forward, ForwardTarget, HostPattern, IdentityFields, Ipv6Prefix,
+    LIMITED_STATUS_DEFAULT, LimitError, LimitKeySource, LimitPolicy, Login, Method, Mirror, NamedMatcher, PathPattern,
+    PatternError, Percent, Rate, RateLimit, RatePeriod, Redirect, RegionChoice, Rewrite, Route, Scheme, ShareBasis,
+    StaticFiles, Template, TemplateError, TemplateSegment, TemplateVariable, TextPattern, TrafficShare,
 };
 pub use sample::NodeSample;
 pub use scaling::{LoadMetric, LoadTarget, LoadThresholds, Scaling};

@@ -53,9 +53,9 @@ pub enum CounterScope<'a> {
     Route(u64),
     /// Limit of a listener.
     Listener(&'a str),
-    /// Limit on wrong passwords for this user of the API; an empty name stands for all users together.
+    /// Limit on wrong passwords for this user; an empty name stands for all users together.
     Attempts(&'a str),
-    /// Limit on wrong tokens for the API.
+    /// Limit on wrong tokens.
     Tokens,
     /// Limit on connections to the API.
     Api,

@@ -35,8 +35,11 @@ impl SharedKey {
     }
 
     fn new(scope: CounterScope<'_>, limit: u64, key: LimitKey<'_>) -> Self {
-        // Only routes have shared limits.
-        let seed = limit ^ if let CounterScope::Route(route) = scope { route } else { 0 };
+        let seed = match scope {
+            CounterScope::Route(route) => limit ^ route,
+            CounterScope::Attempts(user) => xxh3_64_with_seed(user.as_bytes(), limit),
+            CounterScope::Listener(_) | CounterScope::Tokens | CounterScope::Api => limit,
+        };
         // The lowest bit keeps a header value, which a client can choose, from taking the place of an address.
         Self(match key {
             LimitKey::Client(IpAddr::V4(ip)) => xxh3_64_with_seed(&ip.octets(), seed) & !1,

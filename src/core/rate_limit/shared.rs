@@ -7,7 +7,7 @@
 use std::collections::{HashMap, HashSet};
 use std::hash::BuildHasher;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
@@ -23,6 +23,8 @@ use crate::model::RateLimit;
 pub(super) struct SharedLimits {
     /// The greatest number of peers so far. It never falls, because arrival times depend on it.
     peers: AtomicU32,
+    /// True if there are users, so that failed logins are reported even if no route has a shared limit.
+    has_users: AtomicBool,
     outbox: Outbox,
     /// Concurrent requests at the other peers.
     elsewhere: ArcSwap<HashMap<SharedKey, u32>>,
@@ -43,6 +45,16 @@ impl Limiter {
     /// Sets the number of peers that share limits.
     pub fn set_peers(&self, peers: usize) {
         self.shared.peers.fetch_max(u32::try_from(peers).unwrap_or(u32::MAX), Relaxed);
+    }
+
+    /// Sets whether there are users, whose failed logins count at all peers.
+    pub fn set_has_users(&self, has_users: bool) {
+        self.shared.has_users.store(has_users, Relaxed);
+    }
+
+    /// Returns true if there are users, whose failed logins count at all peers.
+    pub fn has_users(&self) -> bool {
+        self.shared.has_users.load(Relaxed)
     }
 
     /// Asks for the ban of a client.

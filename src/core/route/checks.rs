@@ -47,6 +47,7 @@ enum ConditionCheck {
     Header(ListRange),
     Cookie(ListRange),
     Query(ListRange),
+    Claim(ListRange),
     UserAgent(ListRange),
     Client(ListRange),
     Region(ListRange),
@@ -71,7 +72,7 @@ pub(super) struct ConditionChecks {
     paths: Box<[PathPattern]>,
     methods: Box<[Method]>,
     headers: Box<[NamedMatcher<FieldName>]>,
-    /// Cookies and query parameters.
+    /// Cookies, query parameters and claims.
     names: Box<[NamedMatcher<Arc<str>>]>,
     user_agents: Box<[Arc<str>]>,
     clients: Box<[ClientPattern]>,
@@ -147,6 +148,7 @@ impl ChecksBuilder {
             headers,
             cookies,
             queries,
+            claims,
             user_agents,
             clients,
             regions,
@@ -173,6 +175,8 @@ impl ChecksBuilder {
             self.clients.intern_unless_indexed(clients, false).map(ConditionCheck::Client),
             self.regions.intern_unless_indexed(regions, false).map(ConditionCheck::Region),
             self.times.intern_unless_indexed(times, false).map(ConditionCheck::Time),
+            // Claims come late, because a signature has to be verified for them.
+            self.names.intern_unless_indexed(claims, false).map(ConditionCheck::Claim),
             self.add_groups(any, seed).map(ConditionCheck::Any),
             self.add_groups(not, seed).map(ConditionCheck::Not),
             // The share comes last, so that it is drawn only for requests that match otherwise.
@@ -251,6 +255,9 @@ impl ConditionChecks {
                         .any(|value| matches_value(named, &decode_form_value(value)))
                 })
             }),
+            ConditionCheck::Claim(list) => list_items(&self.names, list)
+                .iter()
+                .any(|named| facts.has_claim(&named.name, &mut |value| matches_value(named, value))),
             ConditionCheck::UserAgent(list) => of_fields(&|| {
                 list_items(&self.user_agents, list).iter().any(|part| {
                     facts.has_field("user-agent", &mut |value| memmem::find(value, part.as_bytes()).is_some())

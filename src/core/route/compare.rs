@@ -46,6 +46,7 @@ impl Comparison {
             headers,
             cookies,
             queries,
+            claims,
             user_agents,
             clients,
             regions,
@@ -68,6 +69,7 @@ impl Comparison {
             && always_holds(&|of| are_within(&of.headers, headers, is_value_within))
             && always_holds(&|of| are_within(&of.cookies, cookies, is_value_within))
             && always_holds(&|of| are_within(&of.queries, queries, is_value_within))
+            && always_holds(&|of| are_within(&of.claims, claims, is_value_within))
             && always_holds(&|of| are_within(&of.user_agents, user_agents, is_user_agent_within))
             && always_holds(&|of| are_within(&of.clients, clients, is_range_within))
             && always_holds(&|of| are_within(&of.regions, regions, |a, b| a == b))

@@ -26,6 +26,10 @@ pub trait RequestFacts {
     fn is_listed(&self, _list: &ListName) -> bool {
         false
     }
+    /// Returns whether the claim with this name in a verified token has a value for which `is_it` returns true.
+    fn has_claim(&self, _name: &str, _is_it: &mut dyn FnMut(&[u8]) -> bool) -> bool {
+        false
+    }
     /// Returns the region of the client; `None` if it is unknown.
     fn region(&self) -> Option<&RegionName>;
     /// Returns the current wall-clock time.

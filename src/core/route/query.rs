@@ -14,7 +14,7 @@ pub fn parameter_values<'a>(query: &'a [u8], name: &[u8]) -> impl Iterator<Item 
 }
 
 /// Decodes a value of a query as form data, in which `+` is a space (WHATWG URL section 5.1).
-pub(super) fn decode_form_value(value: &[u8]) -> Cow<'_, [u8]> {
+pub fn decode_form_value(value: &[u8]) -> Cow<'_, [u8]> {
     if memchr::memchr(b'+', value).is_none() {
         return decode(value);
     }

@@ -16,7 +16,7 @@ use super::earlier::MatchFrequency;
 use super::facts::{RequestFacts, Undecrypted};
 use super::trie::{ForestBuilder, NodeValues, RadixForest, TreeId, TrieTexts};
 use crate::model::bounds::HOST_BYTES_MAX;
-use crate::model::{HostPattern, ListenerName, PathPattern, Route};
+use crate::model::{FieldName, HostPattern, ListenerName, PathPattern, Route};
 use crate::sys::Rng;
 
 /// Maximum number of index entries for one route. If its listeners, hosts and paths have more combinations, the index
@@ -43,6 +43,8 @@ pub struct Table {
     /// Listeners with one of `tcp_routes` that compares the server name.
     with_server_names: HashSet<ListenerName>,
     has_passthrough: bool,
+    /// The headers in which logins name the user; empty if no route has a login.
+    identity_fields: Vec<FieldName>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -223,6 +225,8 @@ impl Table {
         let mut tcp_routes: HashMap<ListenerName, Vec<u32>> = HashMap::new();
         let (mut shared_routes, mut with_server_names) = (Vec::new(), HashSet::new());
         let has_passthrough = enabled.iter().any(|route| route.then.is_passthrough());
+        let logins = enabled.iter().filter_map(|route| route.then.login.as_ref());
+        let identity_fields: HashSet<&FieldName> = logins.flat_map(|login| login.fields.names()).collect();
         let mut entries = Vec::with_capacity(enabled.len());
         let mut headers = Vec::with_capacity(enabled.len());
         let mut checks = ChecksBuilder::default();
@@ -265,6 +269,7 @@ impl Table {
             shared_routes,
             with_server_names,
             has_passthrough,
+            identity_fields: identity_fields.into_iter().cloned().collect(),
         }
     }
 
@@ -276,6 +281,11 @@ impl Table {
     /// Returns whether a route passes TLS connections through.
     pub fn has_passthrough(&self) -> bool {
         self.has_passthrough
+    }
+
+    /// Returns the headers in which logins name the user; empty if no route has a login.
+    pub fn identity_fields(&self) -> &[FieldName] {
+        &self.identity_fields
     }
 
     /// Returns whether the routes of a `tcp` listener need the server names of its connections.

@@ -35,7 +35,7 @@ pub(super) fn explain_request(
     let proxies = &listener.settings().trusted_proxies;
     let origin = RequestOrigin::new(SocketAddr::new(sender, 0), listener.settings().tls.is_some(), proxies);
     let refused = head::parse_request(head, listener.settings().tls.is_some(), &mut request).err();
-    let routed = RoutingResult::match_routes(&view, listener, (settings, origin, geo), &request, rng);
+    let routed = RoutingResult::match_routes(&view, listener, (settings, origin, geo), (&request, None), rng);
     let client = routed.client;
     let client_region = routed.region(&view, (settings, origin, geo), &request).cloned();
     let (end, routes, limits) = match refused {

@@ -12,7 +12,7 @@ use std::time::Instant;
 
 use super::client_connection::{ClientConnection, ConnectionContext};
 use super::exchange::Exchange;
-use super::fields::Fields;
+use super::fields::{Fields, KnownField};
 use super::local_reply::{AuthorizationResponse, LocalReply};
 use super::pick_inputs::PickInputs;
 use super::reply::Reply;
@@ -29,17 +29,9 @@ use crate::sys;
 use crate::upstream_target::UpstreamTarget;
 use request_head::build_request_head;
 
-/// Response fields that the client gets if the authorization server rejects its request.
-const FOR_THE_CLIENT: [&[u8]; 8] = [
-    b"cache-control",
-    b"content-encoding",
-    b"content-type",
-    b"location",
-    b"retry-after",
-    b"set-cookie",
-    b"vary",
-    b"www-authenticate",
-];
+/// Response fields that the client does not get if the authorization server rejects its request, apart from those of
+/// the connection: the peer writes them itself.
+const WRITTEN_BY_PEER: [KnownField; 2] = [KnownField::ContentLength, KnownField::Date];
 
 /// Sends an authorization request for every matching route that requires one. If all are accepted, the request has the
 /// response fields that these routes copy.
@@ -67,11 +59,13 @@ pub(super) async fn authorize(connection: &mut ClientConnection<'_>) -> ControlF
         increment(&connection.context.listener.counts.requests_refused);
         let mut fields = Fields::default();
         for field in head.fields.iter() {
-            if FOR_THE_CLIENT.iter().any(|name| field.name.eq_ignore_ascii_case(name)) {
+            let is_for_client = field.known == KnownField::ProxyAuthenticate || !field.known.is_hop_by_hop();
+            if is_for_client && !field.dropped && !WRITTEN_BY_PEER.contains(&field.known) {
                 fields.push(field.name, field.value);
             }
         }
-        return Break(Reply::Local(LocalReply::Checked(AuthorizationResponse { status: head.status, fields, body })));
+        let (status, reason) = (head.status, "rejected by the authorization server");
+        return Break(Reply::Local(LocalReply::Checked(AuthorizationResponse { status, fields, body, reason })));
     }
     Continue(())
 }
@@ -105,7 +99,7 @@ async fn send_with_retries(
     let inputs = PickInputs::from_request(&connection.context, &connection.exchange, &target);
     let pick_request = inputs.pick_request(&target);
     let Exchange { request, routed, .. } = &connection.exchange;
-    let request = build_request_head(request, &check.path, routed.scheme(connection.context.listener));
+    let request = build_request_head(request, &check.path, (routed.client, routed.scheme(connection.context.listener)));
     let client_ip = routed.client;
     let ClientConnection { context, client, timer, .. } = connection;
     let ConnectionContext { worker, listener, .. } = &*context;

@@ -12,6 +12,7 @@ use super::forward;
 use super::grpc;
 use super::health_endpoint;
 use super::local_reply::LocalReply;
+use super::login;
 use super::mirror;
 use super::rate_limit;
 use super::reply::{Reply, send_reply};
@@ -58,21 +59,30 @@ async fn run_steps(connection: &mut ClientConnection<'_>, is_new: bool) -> Contr
     let ClientConnection { context, exchange, .. } = &mut *connection;
     answer_request_for_peer(context, exchange)?;
     reject_loop(context, exchange)?;
-    route_request(context, exchange);
+    route_request(context, exchange, None);
+    // Futures of rare steps are on the heap, so that other requests do not need their memory.
+    if exchange.routed.lacks_claims {
+        Box::pin(login::route_with_claims(context, exchange)).await;
+    }
     if is_new {
         apply_limits(context, exchange)?;
+    }
+    if exchange.routed.has_logins && login::is_own_path(&exchange.request) {
+        return Break(Box::pin(login::answer_own_path(connection)).await);
     }
     let (worker, listener) = (context.worker, context.listener);
     let entry = exchange.routed.decision.end.clone();
     let end = entry.as_ref().and_then(|entry| entry.route.then.end.as_ref());
     let action = worker.with_view(|view| RouteAction::from_route_end(end, listener.current_pool_name(view), view));
     reject_before_authorization(context, exchange, action.as_ref())?;
-    // Futures of rare steps are on the heap, so that other requests do not need their memory.
     let mut client_fields = None;
     if exchange.routed.requires_authorization {
-        // External authorization may change fields, but routes are always matched against the fields of the client.
+        // These steps change fields, but routes are always matched against the fields of the client.
         client_fields = Some(Box::new(exchange.request.fields.clone()));
+        Box::pin(login::authenticate(context, exchange)).await?;
         Box::pin(external_auth::authorize(connection)).await?;
+    } else if exchange.routed.has_logins {
+        login::remove_login_fields(worker, &mut exchange.request.fields);
     }
     let target = answer_without_node(&connection.context, &connection.exchange, action).await?;
     read_body_ahead(connection, &target).await?;

@@ -25,9 +25,9 @@ pub(crate) enum LocalReply {
     Redirect(u16, Vec<u8>),
     /// The fixed response of a route.
     Fixed(FixedResponse),
-    /// The response of an authorization server that rejected the request.
+    /// A page or redirect of a login, or the response of an authorization server that rejected the request.
     Checked(AuthorizationResponse),
-    /// An error page that replaces the response of a node, with the fields to keep from that response.
+    /// An error page with further fields, such as those to keep from the response of a node that it replaces.
     Instead(StatusReply, Fields),
     /// The end of a gRPC call with this status and message.
     Grpc(GrpcStatus, &'static str),
@@ -50,7 +50,7 @@ impl LocalReply {
             Self::Status(reply) | Self::Instead(reply, _) => reply.reason,
             Self::Redirect(..) => "redirected by a routing rule",
             Self::Fixed(_) => "fixed response of a routing rule",
-            Self::Checked(_) => "rejected by the authorization server",
+            Self::Checked(response) => response.reason,
             Self::Grpc(_, reason) => reason,
         }
     }
@@ -151,11 +151,13 @@ impl LocalReply {
     }
 }
 
-/// The response for a client whose request the authorization server rejected.
+/// The response for a client that may not pass yet.
 pub(crate) struct AuthorizationResponse {
     pub(crate) status: u16,
     pub(crate) fields: Fields,
     pub(crate) body: Vec<u8>,
+    /// The reason for the response, for the access log.
+    pub(crate) reason: &'static str,
 }
 
 #[cfg(test)]

@@ -45,6 +45,7 @@ pub(crate) mod health_endpoint;
 mod hedging;
 mod invalid_responses;
 pub(crate) mod local_reply;
+mod login;
 pub(crate) mod message;
 pub(crate) mod mirror;
 pub(crate) mod origin;

@@ -5,12 +5,13 @@ use super::exchange::Exchange;
 use super::message::RequestHead;
 use super::routing::RoutingResult;
 use crate::listen::OpenListener;
+use crate::login::Claims;
 use crate::model::Redirect;
 use crate::route::render;
 
 impl RoutingResult {
     /// Matches a request against the current routes.
-    fn from_request(context: &ConnectionContext<'_>, request: &RequestHead) -> Self {
+    fn from_request(context: &ConnectionContext<'_>, request: (&RequestHead, Option<&Claims>)) -> Self {
         let ConnectionContext { worker, listener, settings, origin, .. } = *context;
         worker.with_view(|view| {
             let of = (settings, origin, &worker.shared.geo);
@@ -19,11 +20,11 @@ impl RoutingResult {
     }
 }
 
-/// Matches the request of `exchange` against the current routes. If it was routed before, it keeps its concurrency
-/// permits.
-pub(super) fn route_request(context: &ConnectionContext<'_>, exchange: &mut Exchange) {
+/// Matches the request of `exchange` against the current routes, with the claims of its token if they are known. If it
+/// was routed before, it keeps its concurrency permits.
+pub(super) fn route_request(context: &ConnectionContext<'_>, exchange: &mut Exchange, claims: Option<&Claims>) {
     let permits = std::mem::take(&mut exchange.routed.permits);
-    exchange.routed = RoutingResult::from_request(context, &exchange.request);
+    exchange.routed = RoutingResult::from_request(context, (&exchange.request, claims));
     exchange.routed.permits = permits;
 }
 

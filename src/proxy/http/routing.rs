@@ -4,7 +4,7 @@
 mod field_edits;
 
 use std::borrow::Cow;
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::net::{IpAddr, Ipv4Addr};
 
 use jiff::Timestamp;
@@ -14,6 +14,7 @@ use super::message::{Length, RequestHead};
 use super::origin::RequestOrigin;
 use crate::geo::GeoCell;
 use crate::listen::OpenListener;
+use crate::login::Claims;
 use crate::model::{Actions, ListName, ListenerName, RegionName, Scheme, SecurityHeaders};
 use crate::rate_limit::ConcurrencyPermit;
 use crate::route::{RequestFacts, RequestTarget, RouteDecision, host_of, path};
@@ -36,7 +37,11 @@ pub(crate) struct RoutingResult {
     target: Option<Vec<u8>>,
     edits_request: bool,
     edits_response: bool,
-    /// True if a route requires external authorization.
+    /// True if a route compares a claim, and the token of the request has not been verified yet.
+    pub(crate) lacks_claims: bool,
+    /// True if any route of the catalog has a login.
+    pub(crate) has_logins: bool,
+    /// True if a route requires a login or external authorization.
     pub(crate) requires_authorization: bool,
     /// True if a route sends copies of the request to another pool.
     pub(crate) is_mirrored: bool,
@@ -63,6 +68,8 @@ impl Default for RoutingResult {
             target: None,
             edits_request: false,
             edits_response: false,
+            lacks_claims: false,
+            has_logins: false,
             requires_authorization: false,
             is_mirrored: false,
             is_forwarded: false,
@@ -76,12 +83,12 @@ impl Default for RoutingResult {
 }
 
 impl RoutingResult {
-    /// Matches a request against the routes of a view.
+    /// Matches a request, with the claims of its token if they are known, against the routes of a view.
     pub(crate) fn match_routes(
         view: &View,
         listener: &OpenListener,
         (settings, origin, geo): (&HttpSettings, RequestOrigin, &GeoCell),
-        request: &RequestHead,
+        (request, claims): (&RequestHead, Option<&Claims>),
         rng: &mut Rng,
     ) -> Self {
         let (client, scheme) = origin.find_client(&request.fields, &listener.settings().trusted_proxies);
@@ -94,6 +101,7 @@ impl RoutingResult {
         let facts = HttpRequestFacts {
             place: Some(place),
             server_name,
+            claims,
             ..HttpRequestFacts::new(listener, request, (client, scheme))
         };
         // No route for requests may take one whose host a connection of its own would not reach.
@@ -103,7 +111,7 @@ impl RoutingResult {
         let (edits_request, edits_response) =
             (any(|then| !then.request_fields.is_empty()), any(|then| !then.answer_fields.is_empty()));
         let (requires_authorization, is_mirrored) =
-            (any(|then| then.check.is_some()), any(|then| then.mirror.is_some()));
+            (any(|then| then.check.is_some() || then.login.is_some()), any(|then| then.mirror.is_some()));
         let max_body = decision.routes().filter_map(|route| route.then.max_body).last();
         let judged = resolve_dot_segments(&request.target);
         let rewritten = match any(|then| then.rewrite.is_some()) {
@@ -121,6 +129,8 @@ impl RoutingResult {
             target,
             edits_request,
             edits_response,
+            lacks_claims: facts.lacks_claims.get(),
+            has_logins: !view.routes().identity_fields().is_empty(),
             requires_authorization,
             is_mirrored,
             is_forwarded: false,
@@ -236,6 +246,9 @@ pub(crate) struct HttpRequestFacts<'a> {
     scheme: Scheme,
     server_name: Option<&'a [u8]>,
     path: Cow<'a, [u8]>,
+    claims: Option<&'a Claims>,
+    /// Set when a route asks for a claim while `claims` is `None`.
+    lacks_claims: Cell<bool>,
     /// Sources for the region of the client. Only set while routes are matched.
     place: Option<RegionSources<'a>>,
     region: OnceCell<Option<RegionName>>,
@@ -272,6 +285,8 @@ impl<'a> HttpRequestFacts<'a> {
             scheme,
             server_name: None,
             path: path::normalize(path::without_query(&request.target)),
+            claims: None,
+            lacks_claims: Cell::new(false),
             place: None,
             region: OnceCell::new(),
         }
@@ -297,6 +312,11 @@ impl RequestFacts for HttpRequestFacts<'_> {
 
     fn is_listed(&self, list: &ListName) -> bool {
         self.place.is_some_and(|place| place.view.client_lists().contains(list, self.client))
+    }
+
+    fn has_claim(&self, name: &str, is_it: &mut dyn FnMut(&[u8]) -> bool) -> bool {
+        self.lacks_claims.set(self.claims.is_none());
+        self.claims.is_some_and(|claims| claims.values(name).iter().any(|value| is_it(value.as_bytes())))
     }
 
     fn region(&self) -> Option<&RegionName> {

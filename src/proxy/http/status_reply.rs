@@ -1,6 +1,7 @@
 //! The statuses with which this peer itself responds, and their texts.
 
 use super::message::RequestError;
+use crate::login::PasswordError;
 
 /// A local reply with a text of this program.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -63,6 +64,18 @@ impl StatusReply {
     pub(crate) const FILE_BROKEN: Self = Self { status: 500, reason: "the file cannot be read", retry_after_s: None };
     pub(crate) const NOT_OF_FILES: Self =
         Self { status: 405, reason: "files support GET and HEAD", retry_after_s: None };
+
+    /// Returns the reply for a password that is not accepted.
+    pub(crate) fn for_password(error: PasswordError) -> Self {
+        let (status, reason, retry_after_s) = match error {
+            PasswordError::Wrong => (401, "wrong user name or password", None),
+            PasswordError::Blocked(limit) => {
+                (429, "too many failed logins", u32::try_from(limit.wait.as_secs() + 1).ok())
+            }
+            PasswordError::Busy => (503, "too many logins at the same time", Some(1)),
+        };
+        Self { status, reason, retry_after_s }
+    }
 
     /// Returns the reply for a route that rejects requests with this status.
     pub(crate) const fn for_blocked_request(status: u16) -> Self {

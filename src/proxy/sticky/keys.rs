@@ -26,13 +26,13 @@ impl CookieKeys {
         }
     }
 
-    pub(super) fn sign(&self, message: &[u8]) -> hmac::Tag {
+    pub(crate) fn sign(&self, message: &[u8]) -> hmac::Tag {
         // A key ring has at least one key.
         hmac::sign(&self.keys[0], message)
     }
 
     /// Returns true if one of the keys has made this signature. Takes constant time for each key.
-    pub(super) fn verify(&self, message: &[u8], tag: &[u8]) -> bool {
+    pub(crate) fn verify(&self, message: &[u8], tag: &[u8]) -> bool {
         self.keys.iter().any(|key| hmac::verify(key, message, tag).is_ok())
     }
 }

@@ -7,6 +7,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::geo::GeoCell;
 use crate::listen::Listeners;
+use crate::login::Logins;
 use crate::model::TrafficFailure;
 use crate::rate_limit::Limiter;
 use crate::request_limits::ProcessConnectionLimit;
@@ -31,6 +32,8 @@ pub struct WorkerContext {
     pub shared_tls: SharedTls,
     /// The keys that sign session cookies.
     pub cookie_keys: CookieKeysCell,
+    /// The users of sites and proxies, and the providers for logins.
+    pub logins: Arc<Logins>,
     /// The locations of IP addresses.
     pub geo: GeoCell,
     /// The trace exporter; `None`: requests are not traced.

@@ -7,6 +7,7 @@ use tokio::task::spawn_blocking;
 
 use super::super::discovered::Discovered;
 use super::super::json::{Etag, JsonObject};
+use super::super::outdated_peers::reject_new_logins;
 use super::super::read::{CatalogContent, CommittedCatalog};
 use super::super::replicated_value::{CatalogBody, WriteEffect};
 use super::super::write::{CatalogWriteError, KeyedWrite, WriteReceipt};
@@ -55,11 +56,12 @@ pub(in crate::catalog) enum ProposalOutcome {
     NotLeading,
 }
 
-/// Creates the next version of the catalog from a write, and proposes it to the elector.
+/// Creates the next version of the catalog from a write, and proposes it to the elector. `outdated`: the peers that
+/// ignore routes with a login.
 pub(super) async fn propose_write(
     newest: CommittedCatalog,
     write: Arc<KeyedWrite>,
-    discovered: Arc<Discovered>,
+    (discovered, outdated): (Arc<Discovered>, Vec<String>),
     elector: mpsc::Sender<ElectionRequest>,
 ) -> ProposalOutcome {
     let CatalogContent { body, etag } = match newest.content() {
@@ -81,7 +83,14 @@ pub(super) async fn propose_write(
     };
     let making = {
         let (body, write) = (Arc::clone(&body), Arc::clone(&write));
-        spawn_blocking(move || body.apply_write_with(write.write(), revision.get(), &discovered)).await
+        spawn_blocking(move || {
+            let effect = body.apply_write_with(write.write(), revision.get(), &discovered)?;
+            if let WriteEffect::Changed { body: next, .. } = &effect {
+                reject_new_logins(&body, next, &outdated)?;
+            }
+            Ok(effect)
+        })
+        .await
     };
     let made = match making {
         Ok(Ok(WriteEffect::Changed { bytes, created, resource: resource_etag, warnings, .. })) => {

@@ -85,6 +85,7 @@ impl Gossip {
                     address: peer.sighting.address,
                     api: facts.api.map(str::to_owned),
                     software: facts.software.map(str::to_owned),
+                    ignores_logins: facts.ignores_logins,
                     public_addresses: facts.public_addresses.to_vec(),
                     catalog: facts.catalog,
                     incarnation: peer.sighting.incarnation,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::destination::{FinalAction, Forward, ForwardTarget};
 use super::field_changes::FieldChanges;
 use super::limit::{ConnectionLimit, LimitPolicy, RateLimit};
+use super::login::Login;
 use super::subrequest::{ExternalAuth, Mirror};
 use crate::model::http_check::parse_target;
 use crate::model::{NodeId, PoolName, SecurityHeaders};
@@ -54,6 +55,9 @@ section! {
         connection_limit: Option<ConnectionLimit> = optional_table(ConnectionLimit::read),
         /// Maximum size of a request body, see `max_body` of a pool.
         max_body: Option<u64> = BYTES.optional("as in the routes before, or of the pool"),
+        /// Lets only users pass who have logged in: with a password, at an OpenID provider, or with a JSON Web Token.
+        /// If several matching routes have a login, each applies. See docs/manual/login.md.
+        login: Option<Login> = optional_table(Login::read),
         /// External authorization, like `auth_request` of nginx: asks a pool before the request goes on. With a 2xx
         /// response, the request goes on. 3xx and 4xx responses are sent to the client. Any other status, or a timeout,
         /// leads to 503. The pool gets a GET request with the headers of the original request and without its body.
@@ -124,6 +128,7 @@ impl Actions {
             ("then.answer_headers", !self.answer_fields.is_empty()),
             ("then.rewrite", self.rewrite.is_some()),
             ("then.max_body", self.max_body.is_some()),
+            ("then.login", self.login.is_some()),
             ("then.check", self.check.is_some()),
             ("then.mirror", self.mirror.is_some()),
             ("then.compression", self.compression.is_some()),

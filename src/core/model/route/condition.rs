@@ -38,7 +38,7 @@ const PATH: Text<PathPattern> = Text::new(
 const CLIENT: Text<ClientPattern> = Text::parsed("IP addresses, ranges or lists: \"10.0.0.0/8\", \"@banned\"");
 const METHOD: Text<Method> = Text::parsed("methods in upper case, \"GET\"");
 const SCHEME: Choice<Scheme> = Choice::new(&[("http", Scheme::Http), ("https", Scheme::Https)]);
-const TEXT: Text<TextPattern> = Text::parsed("strings; * matches any characters: \"gold\", \"v2*\"");
+pub(super) const TEXT: Text<TextPattern> = Text::parsed("strings; * matches any characters: \"gold\", \"v2*\"");
 const USER_AGENT: Text<Arc<str>> = Text::new(
     "strings, case-sensitive: \"iPhone\"",
     |text| Ok(check_length(text, 1, TEXT_PATTERN_BYTES_MAX)?.into()),
@@ -86,6 +86,10 @@ section! {
         /// Query parameter of the request, decoded.
         queries: Vec<NamedMatcher<Arc<str>>> =
             one_or_more(ROUTE_VALUES_MAX, |s| NamedMatcher::read(s, PLAIN_NAME)).named("query"),
+        /// Claim of the bearer token, if a `[[jwt]]` of the peer accepts that. A dot selects a nested claim. Of a list,
+        /// and of the words in `scope`, one must match.
+        claims: Vec<NamedMatcher<Arc<str>>> =
+            one_or_more(ROUTE_VALUES_MAX, |s| NamedMatcher::read(s, PLAIN_NAME)).named("claim"),
         /// Text that `User-Agent` contains.
         user_agents: Vec<Arc<str>> = any_of(USER_AGENT).named("user_agent"),
         /// Address of the client, or `"@name"` for those in a `[[list]]`. Behind `trusted_proxies`, it is the address
@@ -128,6 +132,7 @@ impl Conditions {
             && self.headers.is_empty()
             && self.cookies.is_empty()
             && self.queries.is_empty()
+            && self.claims.is_empty()
             && self.user_agents.is_empty())
             || self.any.iter().chain(&self.not).any(Self::needs_http)
     }
@@ -135,6 +140,11 @@ impl Conditions {
     /// Returns whether the server name is compared, so that the first bytes of a connection have to be read.
     pub fn needs_server_name(&self) -> bool {
         !self.server_names.is_empty() || self.any.iter().chain(&self.not).any(Self::needs_server_name)
+    }
+
+    /// Returns whether a claim of a token is compared.
+    pub fn needs_claims(&self) -> bool {
+        !self.claims.is_empty() || self.any.iter().chain(&self.not).any(Self::needs_claims)
     }
 
     /// Returns the names of the lists of clients in the conditions.
@@ -207,10 +217,10 @@ impl Scheme {
 }
 
 section! {
-    /// A header, cookie or query parameter that a request must have, optionally with certain values.
+    /// A header, cookie, query parameter or claim that a request must have, optionally with certain values.
     #[derive(Clone, Debug, Eq, Hash, PartialEq)]
     pub struct NamedMatcher<N>(name_type: Text<N>) {
-        /// Name of the header, cookie or parameter.
+        /// Name of the header, cookie, parameter or claim.
         name: N = name_type.required("beta"),
         /// Its value.
         values: Vec<TextPattern> =

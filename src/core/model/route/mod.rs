@@ -6,6 +6,7 @@ mod destination;
 mod field_changes;
 mod limit;
 mod local_response;
+mod login;
 mod pattern;
 mod regex;
 mod subrequest;
@@ -20,6 +21,7 @@ pub use limit::{
     RatePeriod,
 };
 pub use local_response::{FixedResponse, Redirect, StaticFiles};
+pub use login::{IdentityFields, Login};
 pub use pattern::{FieldName, HostPattern, Method, PathPattern, PatternError, TextPattern};
 pub use subrequest::{ExternalAuth, Mirror};
 pub use template::{Template, TemplateError, TemplateSegment, TemplateVariable};
@@ -77,4 +79,9 @@ impl Route {
 impl Route {
     /// Default priority of a route.
     pub const PRIORITY_DEFAULT: u16 = 100;
+
+    /// Returns true if the route is enabled, and depends on who the user is.
+    pub fn needs_identity(&self) -> bool {
+        self.enabled && (self.then.login.is_some() || self.when.needs_claims())
+    }
 }

@@ -9,7 +9,7 @@ use crate::model::bounds::EXTERNAL_CHECK_FIELDS_MAX;
 use crate::model::{FieldName, PoolName};
 use crate::settings::{ListOf, SettingType, Text, ValueError, duration, quote, section};
 
-const COPIED: Text<FieldName> = Text::new(FieldName::SETTING.allowed, parse_copied_header, quote);
+pub(super) const COPIED: Text<FieldName> = Text::new(FieldName::SETTING.allowed, parse_copied_header, quote);
 
 /// Parses the name of a header that may be copied from the response of an external authorization to the request.
 /// Headers that only the proxy writes are rejected, because they would be dropped again.

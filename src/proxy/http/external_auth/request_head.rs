@@ -1,14 +1,16 @@
 //! Builds the head of an authorization request. Its fields describe the request of the client as nginx and Traefik do,
 //! so that the usual authorization servers understand them.
 
+use std::net::IpAddr;
+
 use crate::http::fields::{Fields, KnownField, eq_ignore_case_and_separator};
 use crate::http::message::{Length, Method, RequestHead};
 use crate::http::routing::resolve_dot_segments;
 use crate::model::Scheme;
 
 /// Request fields that are not copied to the authorization request. They apply to the requested resource, to the
-/// request body or to the encoding of the response.
-const OF_THE_RESOURCE: [&[u8]; 9] = [
+/// request body, to the encoding of the response or to the handshake of a WebSocket.
+const OF_THE_RESOURCE: [&[u8]; 12] = [
     b"accept-encoding",
     b"if-match",
     b"if-modified-since",
@@ -18,6 +20,9 @@ const OF_THE_RESOURCE: [&[u8]; 9] = [
     b"range",
     b"trailer",
     b"content-encoding",
+    b"sec-websocket-extensions",
+    b"sec-websocket-key",
+    b"sec-websocket-version",
 ];
 
 const ORIGINAL_METHOD: &[u8] = b"X-Original-Method";
@@ -29,15 +34,21 @@ const FORWARDED_URI: &[u8] = b"X-Forwarded-Uri";
 /// what the client sent in them.
 const SET_HERE: [&[u8]; 5] = [ORIGINAL_METHOD, ORIGINAL_URI, ORIGINAL_URL, FORWARDED_METHOD, FORWARDED_URI];
 
-/// Builds the head of the authorization request for a request of a client that uses this scheme.
-pub(super) fn build_request_head(request: &RequestHead, path: &str, scheme: Scheme) -> RequestHead {
+/// Builds the head of the authorization request for a request of the client with this address and scheme.
+pub(super) fn build_request_head(request: &RequestHead, path: &str, (client, scheme): (IpAddr, Scheme)) -> RequestHead {
     let mut fields = Fields::default();
     for field in request.fields.iter() {
         let is = |name: &[u8]| eq_ignore_case_and_separator(field.name, name);
         let stays = match field.known {
             KnownField::ContentLength | KnownField::Expect | KnownField::Te | KnownField::Upgrade => false,
-            // The host that the routes have matched is sent instead, for the same reason as for `SET_HERE`.
-            KnownField::XForwardedHost => false,
+            // The host and the client that the routes have matched are sent instead, for the same reason as for
+            // `SET_HERE`.
+            KnownField::XForwardedHost | KnownField::XRealIp => false,
+            // Authelia takes a password in this field, so that `Authorization` stays free for the application.
+            KnownField::ProxyAuthorization => {
+                fields.push_own(field.name, field.value);
+                false
+            }
             KnownField::Other | KnownField::XForwarded => !OF_THE_RESOURCE.into_iter().chain(SET_HERE).any(is),
             _ => true,
         };
@@ -50,6 +61,7 @@ pub(super) fn build_request_head(request: &RequestHead, path: &str, scheme: Sche
     fields.push_own(ORIGINAL_URI, &target);
     fields.push_own(FORWARDED_METHOD, method);
     fields.push_own(FORWARDED_URI, &target);
+    fields.push_own(b"X-Real-IP", client.to_canonical().to_string().as_bytes());
     if !request.authority.is_empty() {
         // The target `*` stands for the whole server, whose URL has no path.
         let path_and_query: &[u8] = if target.starts_with(b"/") { &target } else { &[] };
@@ -92,8 +104,8 @@ mod tests {
             request.fields.push(name, b"/forged");
         }
         request.fields.push(b"X-Forwarded-Proto", b"https");
-        let (_, scheme) = origin.find_client(&request.fields, &proxies);
-        let head = build_request_head(&request, "/verify", scheme);
+        request.fields.push(b"X-Real-IP", b"forged");
+        let head = build_request_head(&request, "/verify", origin.find_client(&request.fields, &proxies));
         let mut out = Vec::new();
         let mut writer = HeadWriter::new(false, &mut out);
         write_client_fields(&head, origin, None, &mut writer);
@@ -121,6 +133,7 @@ mod tests {
                 "X-Original-Method: POST".to_owned(),
                 "X-Original-URI: /b?c=d".to_owned(),
                 format!("X-Original-URL: {scheme}://shop.example/b?c=d"),
+                format!("X-Real-IP: {sender}"),
             ];
             assert_eq!(describe_request(sender, "/a/../b?c=d"), expected);
         }
@@ -129,6 +142,6 @@ mod tests {
     #[test]
     fn the_url_of_a_request_for_the_whole_server_has_no_path() {
         let fields = describe_request("203.0.113.1", "*");
-        assert_eq!(fields.last().map(String::as_str), Some("X-Original-URL: http://shop.example"));
+        assert!(fields.contains(&"X-Original-URL: http://shop.example".to_owned()), "{fields:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! Credentials of API users, as a peer stores them: hashes, never the password or the token itself.
+//! Credentials of users, as a peer stores them: hashes, never the password or the token itself.
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,8 +13,12 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use zeroize::Zeroizing;
 
+use super::htpasswd;
+
 /// Prefix of every token, so that tools which scan public places for leaked secrets recognize it.
 const TOKEN_PREFIX: &str = "evk_";
+/// Beginning of all hashes under argon2.
+pub(super) const ARGON2_PREFIX: &str = "$argon2";
 /// Length of the salt in a password hash, in bytes (RFC 9106 section 3.1).
 const SALT_BYTES: usize = 16;
 /// Upper limit for the memory of one password check. Higher parameters are a mistake in the settings, and every wrong
@@ -53,9 +57,10 @@ pub enum CredentialError {
     Machine,
 }
 
-/// A password under argon2id (RFC 9106), in the PHC string format.
+/// A password under argon2id (RFC 9106), in the PHC string format. Users of sites and proxies may also have a hash from
+/// an htpasswd file.
 #[derive(Clone, Eq, PartialEq)]
-pub struct PasswordHash(Arc<phc::PasswordHash>);
+pub struct PasswordHash(pub(super) Arc<str>);
 
 impl PasswordHash {
     /// Hashes a new password with a random salt, in 19 MiB and two passes.
@@ -63,13 +68,17 @@ impl PasswordHash {
         let mut salt = [0; SALT_BYTES];
         rand::fill(&mut salt).map_err(|_| CredentialError::Machine)?;
         let hash = Argon2::default().hash_password_with_salt(password.as_bytes(), &salt);
-        hash.map(|hash| Self(Arc::new(hash))).map_err(|_| CredentialError::Machine)
+        hash.map(|hash| Self(hash.to_string().into())).map_err(|_| CredentialError::Machine)
     }
 
     /// Returns true if this is the hash of `password`. This takes about 20 ms of CPU time, so do not call it on a
     /// thread that serves other tasks.
     pub fn is_of(&self, password: &str) -> bool {
-        Argon2::default().verify_password(password.as_bytes(), &*self.0).is_ok()
+        if !self.0.starts_with(ARGON2_PREFIX) {
+            return htpasswd::verify(&self.0, password);
+        }
+        let verify = |hash: phc::PasswordHash| Argon2::default().verify_password(password.as_bytes(), &hash).is_ok();
+        phc::PasswordHash::new(&self.0).is_ok_and(verify)
     }
 }
 
@@ -88,7 +97,7 @@ impl FromStr for PasswordHash {
         if params.m_cost() > MEMORY_KIB_MAX || params.t_cost() > PASSES_MAX || params.p_cost() > LANES_MAX {
             return Err(CredentialError::TooCostly);
         }
-        Ok(Self(Arc::new(hash)))
+        Ok(Self(text.into()))
     }
 }
 

@@ -1,0 +1,104 @@
+//! The users of sites and proxies: their lists, and the requests that set and remove them. No response has a hash.
+
+use axum::Json;
+use axum::body::Bytes;
+use axum::extract::{Path, State};
+use axum::http::{StatusCode, Uri};
+use axum::response::Response;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::error::ApiError;
+use super::list::{PageRequest, QueryParams};
+use super::timestamp::rfc3339_from_ms;
+use super::write::{WriteHeaders, parse_body};
+use crate::login::{UserKind, UserLine};
+use crate::model::PeerId;
+use crate::peer::Handles;
+use crate::users::UsersError;
+
+/// A user who logs in with a password.
+#[derive(JsonSchema, Serialize)]
+pub(super) struct UserResponse {
+    name: String,
+    /// Time at which the password was set.
+    changed: String,
+}
+
+/// The users to add or to change. Other users stay.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct UsersRequest {
+    /// Lines of an htpasswd file, `NAME:HASH`, with bcrypt, apr1, SHA-256, SHA-512 or argon2id.
+    users: Vec<String>,
+}
+
+/// The result of a change of users.
+#[derive(JsonSchema, Serialize)]
+pub(super) struct UsersChangeResponse {
+    /// The names of the users in the request.
+    users: Vec<String>,
+    /// The peers that do not have the change yet. They get it when they are back.
+    unreached: Vec<PeerId>,
+}
+
+/// `GET /api/v1/site-users` and `GET /api/v1/proxy-users`: list the users.
+pub(super) async fn list(kind: UserKind, State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
+    let page = PageRequest::from_params(&QueryParams::from_uri(&uri, &PageRequest::PARAMS)?)?;
+    let mut users = handles.agreed.users.list(kind).map_err(to_api_error)?;
+    users.sort_unstable();
+    let users = users.into_iter().map(|(name, set_ms)| UserResponse { name, changed: rfc3339_from_ms(set_ms) });
+    Ok(page.paginate(users.collect(), |user: &UserResponse| &user.name, |user| serde_json::json!(user), &handles))
+}
+
+/// `POST /api/v1/site-users` and `POST /api/v1/proxy-users`: add users at all peers, or replace their passwords.
+pub(super) async fn set(
+    kind: UserKind,
+    State(handles): State<Handles>,
+    uri: Uri,
+    headers: WriteHeaders,
+    body: Bytes,
+) -> Result<Json<UsersChangeResponse>, ApiError> {
+    QueryParams::from_uri(&uri, &[])?;
+    let by = headers.reject_conditions_and_key()?.into_unconditional_author()?;
+    let UsersRequest { users: lines } = parse_body(&body)?;
+    let invalid = |at: usize, error| ApiError::bad_body(format!("Invalid value for \"users[{at}]\": {error}"));
+    let users = lines.iter().enumerate().map(|(at, line)| line.parse().map_err(|error| invalid(at, error)));
+    let users: Vec<UserLine> = users.collect::<Result<_, _>>()?;
+    let silent = handles.agreed.users.set(kind, &users).await.map_err(to_api_error)?;
+    tracing::info!(by = by.as_str(), kind = kind.as_str(), users = users.len(), "Set the passwords of users");
+    Ok(describe_change(users.into_iter().map(|user| user.name).collect(), silent, &handles))
+}
+
+/// `DELETE /api/v1/site-users/{user}` and `DELETE /api/v1/proxy-users/{user}`: remove a user at all peers.
+pub(super) async fn remove(
+    kind: UserKind,
+    State(handles): State<Handles>,
+    Path(name): Path<String>,
+    uri: Uri,
+    headers: WriteHeaders,
+) -> Result<Json<UsersChangeResponse>, ApiError> {
+    QueryParams::from_uri(&uri, &[])?;
+    let by = headers.reject_conditions_and_key()?.into_unconditional_author()?;
+    let users = handles.agreed.users.list(kind).map_err(to_api_error)?;
+    if users.iter().all(|(known, _)| *known != name) {
+        return Err(ApiError::unknown("user", &name, users.iter().map(|(known, _)| known.as_str())));
+    }
+    let silent = handles.agreed.users.remove(kind, &name).await;
+    tracing::info!(by = by.as_str(), kind = kind.as_str(), user = name, "Removed a user");
+    Ok(describe_change(vec![name], silent, &handles))
+}
+
+fn describe_change(users: Vec<String>, silent: Vec<PeerId>, handles: &Handles) -> Json<UsersChangeResponse> {
+    let mut unreached = handles.state().lost_peers(crate::sys::now());
+    unreached.extend(silent);
+    Json(UsersChangeResponse { users, unreached: unreached.into_iter().collect() })
+}
+
+fn to_api_error(error: UsersError) -> ApiError {
+    let (code, hint) = match error {
+        UsersError::NotKeptHere => ("no_listeners", "Ask a peer that has listeners."),
+        UsersError::TooMany => ("too_many_users", "Use an OpenID provider for so many."),
+    };
+    ApiError::rejected(StatusCode::CONFLICT, code, error.to_string(), hint)
+}

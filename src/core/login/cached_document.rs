@@ -1,0 +1,72 @@
+//! A document of a provider that is kept in memory, such as its keys. While the provider is down, the last one stays.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwapOption;
+use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::task::JoinHandle;
+
+use crate::sys;
+
+/// Age at which a document is read again, while requests go on with the old one.
+const AGE_MAX: Duration = Duration::from_secs(600);
+/// Minimum time between two reads while there is a document.
+const PAUSE: Duration = Duration::from_secs(60);
+/// Minimum time between two reads while there is none.
+const PAUSE_WITHOUT_DOCUMENT: Duration = Duration::from_secs(1);
+
+/// A document that is read when it is needed, by one request at a time.
+pub(super) struct CachedDocument<T> {
+    current: Arc<ArcSwapOption<(Arc<T>, Instant)>>,
+    /// The earliest time for the next read. It is locked during a read.
+    reads_at: Arc<Mutex<Instant>>,
+}
+
+impl<T: Send + Sync + 'static> CachedDocument<T> {
+    pub(super) fn new() -> Self {
+        Self { current: Arc::default(), reads_at: Arc::new(Mutex::new(sys::now())) }
+    }
+
+    /// Returns the document. If there is none, or `is_enough` rejects it, waits for a read unless there just was one.
+    pub(super) async fn get<F>(&self, is_enough: impl Fn(&T) -> bool, read: impl FnOnce() -> F) -> Option<Arc<T>>
+    where
+        F: Future<Output = Option<T>> + Send + 'static,
+    {
+        let usable = || self.current.load().as_deref().filter(|(document, _)| is_enough(document)).cloned();
+        if let Some((document, read_at)) = usable() {
+            if sys::now() >= read_at + AGE_MAX
+                && let Ok(turn) = Arc::clone(&self.reads_at).try_lock_owned()
+            {
+                self.start_reading(turn, read);
+            }
+            return Some(document);
+        }
+        let turn = Arc::clone(&self.reads_at).lock_owned().await;
+        if usable().is_none()
+            && let Some(task) = self.start_reading(turn, read)
+        {
+            let _ = task.await;
+        }
+        self.current.load().as_deref().map(|(document, _)| Arc::clone(document))
+    }
+
+    /// Reads the document if the pause is over. A task does it, so that a client cannot cancel it by disconnecting.
+    fn start_reading<F>(&self, mut turn: OwnedMutexGuard<Instant>, read: impl FnOnce() -> F) -> Option<JoinHandle<()>>
+    where
+        F: Future<Output = Option<T>> + Send + 'static,
+    {
+        let (reading, current) = ((*turn <= sys::now()).then(read)?, Arc::clone(&self.current));
+        Some(tokio::spawn(async move {
+            let (had_one, document) = (current.load().is_some(), reading.await);
+            match (had_one, &document) {
+                (true, _) => *turn = sys::now() + PAUSE,
+                (false, None) => *turn = sys::now() + PAUSE_WITHOUT_DOCUMENT,
+                (false, Some(_)) => {}
+            }
+            if let Some(document) = document {
+                current.store(Some(Arc::new((Arc::new(document), sys::now()))));
+            }
+        }))
+    }
+}

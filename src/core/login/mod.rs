@@ -1,0 +1,119 @@
+//! Finds out who a user is, by a password, an OpenID provider or a JSON Web Token. `proxy/http/login/` has the pages
+//! and cookies of sites, and `api/access/` the users of the API.
+//!
+//! `credential.rs` and `htpasswd.rs` have the hashes, and `password_checker.rs` the limits of checks and of failures.
+//! `token.rs` verifies tokens, `oidc.rs` talks to providers, and `identity.rs` reads the user from their claims.
+
+mod cached_document;
+mod credential;
+mod htpasswd;
+mod identity;
+mod oidc;
+mod password_checker;
+mod settings;
+mod token;
+mod users;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use zeroize::Zeroizing;
+
+pub use credential::{Credential, CredentialError, PasswordHash, TokenHash, new_token};
+pub use identity::{Claims, Identity, is_named_in};
+pub use oidc::{CodeVerifier, OidcProvider};
+pub use password_checker::{LoginAttempt, PasswordChecker, PasswordError, TooManyFailuresError, parse_basic};
+pub use settings::{JwtSettings, OidcSettings, ProviderSettings};
+pub use token::{TokenError, TokenIssuer};
+pub use users::{UserError, UserKind, UserLine, UserTable};
+
+use crate::model::{Ipv6Prefix, ProviderName};
+use crate::rate_limit::{LimitKey, Limiter};
+use crate::tls::NodeTlsCell;
+
+/// The users of sites and proxies, and the providers of a peer. Workers read them without a lock.
+pub struct Logins {
+    users: ArcSwap<UserTable>,
+    providers: ArcSwap<BTreeMap<ProviderName, Arc<OidcProvider>>>,
+    issuers: ArcSwap<BTreeMap<ProviderName, Arc<TokenIssuer>>>,
+    /// Checks passwords, and counts failed logins.
+    pub passwords: PasswordChecker,
+    limiter: Arc<Limiter>,
+    tls: NodeTlsCell,
+}
+
+impl Logins {
+    /// Creates the logins of a peer without users and providers.
+    pub fn new(limiter: &Arc<Limiter>, tls: NodeTlsCell) -> Self {
+        Self {
+            users: ArcSwap::default(),
+            providers: ArcSwap::default(),
+            issuers: ArcSwap::default(),
+            passwords: PasswordChecker::for_clients(Arc::clone(limiter)),
+            limiter: Arc::clone(limiter),
+            tls,
+        }
+    }
+
+    /// Replaces the users.
+    pub fn set_users(&self, users: UserTable) {
+        self.limiter.set_has_users(!users.is_empty());
+        self.users.store(Arc::new(users));
+    }
+
+    /// Replaces the OpenID providers and the issuers of tokens.
+    pub fn set_providers(&self, ProviderSettings { oidc, jwt }: &ProviderSettings) {
+        let providers = oidc.iter().map(|of| (of.name.clone(), Arc::new(OidcProvider::new(of, &self.tls))));
+        self.providers.store(Arc::new(providers.collect()));
+        let issuers = jwt.iter().map(|of| (of.name.clone(), Arc::new(TokenIssuer::new(of, &self.tls))));
+        self.issuers.store(Arc::new(issuers.collect()));
+    }
+
+    /// Returns the hash of a user's password; `None`: there is no such user.
+    pub fn password_hash(&self, kind: UserKind, name: &str) -> Option<PasswordHash> {
+        self.users.load().get(kind, name).cloned()
+    }
+
+    /// Returns the OpenID provider with this name.
+    pub fn provider(&self, name: &str) -> Option<Arc<OidcProvider>> {
+        self.providers.load().get(name).cloned()
+    }
+
+    /// Returns the issuer of tokens with this name.
+    pub fn issuer(&self, name: &str) -> Option<Arc<TokenIssuer>> {
+        self.issuers.load().get(name).cloned()
+    }
+
+    /// Checks the password that a client has sent for a user, and returns its hash.
+    pub async fn check_password(
+        &self,
+        (kind, name): (UserKind, &str),
+        password: Zeroizing<String>,
+        client: IpAddr,
+    ) -> Result<PasswordHash, PasswordError> {
+        let hash = self.password_hash(kind, name);
+        // An unknown user name is not logged, because it may be a password in the wrong field.
+        let user = hash.as_ref().map(|_| name.to_owned());
+        let log = move || tracing::info!(from = %client, user, kind = kind.as_str(), "Login failed: wrong password");
+        self.passwords.check(LimitKey::client(client, Ipv6Prefix::DEFAULT), (name, hash), password, log).await
+    }
+
+    /// Returns the claims of a token that one of the issuers accepts.
+    pub async fn verify_with_any_issuer(&self, token: &[u8]) -> Option<Claims> {
+        for issuer in self.issuers.load_full().values().filter(|issuer| issuer.is_named_in(token)) {
+            if let Ok(claims) = issuer.verify(token).await {
+                return Some(claims);
+            }
+        }
+        None
+    }
+}
+
+impl fmt::Debug for Logins {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Logins").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,230 @@
+//! The client of an OpenID provider: the authorization code flow (OpenID Connect Core 1.0 section 3.1) with PKCE (RFC
+//! 7636). It keeps nothing of a login, so any peer can finish one that another has begun.
+
+use std::fmt;
+use std::sync::Arc;
+
+use aws_lc_rs::digest::{SHA256, digest};
+use base64::Engine;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use bytes::Bytes;
+use hyper::Request;
+use hyper::http::request::Builder;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
+
+use super::cached_document::CachedDocument;
+use super::credential::new_token;
+use super::identity::{Claims, Identity};
+use super::settings::{ALGORITHMS, OidcSettings, parse_safe_url};
+use super::token::{KeySet, read_header, request_json};
+use crate::http_client::percent_encode;
+use crate::model::sanitize_line;
+use crate::tls::NodeTlsCell;
+
+/// Maximum number of logins for which a peer waits for one provider.
+const LOGINS_MAX: usize = 64;
+
+/// The random secret of one login. The state, the nonce and the PKCE challenge are derived from it.
+#[derive(Debug, Deserialize, Serialize)]
+pub struct CodeVerifier(String);
+
+impl CodeVerifier {
+    /// Creates a secret; `None` if the system has no random numbers.
+    pub fn generate() -> Option<Self> {
+        new_token().ok().map(|(token, _)| Self(token.to_string()))
+    }
+
+    /// Returns the value by which the answer of the provider names this login.
+    pub fn state(&self) -> String {
+        self.derive("state ")
+    }
+
+    fn derive(&self, label: &str) -> String {
+        URL_SAFE_NO_PAD.encode(digest(&SHA256, format!("{label}{}", self.0).as_bytes()))
+    }
+}
+
+/// The discovery document of a provider.
+#[derive(Deserialize)]
+struct ProviderMetadata {
+    issuer: String,
+    authorization_endpoint: String,
+    token_endpoint: String,
+    jwks_uri: String,
+    userinfo_endpoint: Option<String>,
+    end_session_endpoint: Option<String>,
+    scopes_supported: Option<Vec<String>>,
+    token_endpoint_auth_methods_supported: Option<Vec<String>>,
+}
+
+#[derive(Deserialize)]
+struct TokenResponse {
+    id_token: String,
+    access_token: String,
+}
+
+/// An OpenID provider.
+pub struct OidcProvider {
+    settings: OidcSettings,
+    metadata: CachedDocument<ProviderMetadata>,
+    logins: Semaphore,
+    tls: NodeTlsCell,
+}
+
+impl OidcProvider {
+    pub(super) fn new(settings: &OidcSettings, tls: &NodeTlsCell) -> Self {
+        let (metadata, logins) = (CachedDocument::new(), Semaphore::new(LOGINS_MAX));
+        Self { settings: settings.clone(), metadata, logins, tls: tls.clone() }
+    }
+
+    /// Returns a secret text that changes with the provider and the client. Cookies are signed together with it.
+    pub fn binding(&self) -> String {
+        let OidcSettings { issuer, client_id, secret, .. } = &self.settings;
+        format!("{issuer}\n{client_id}\n{}", *secret.0)
+    }
+
+    /// Returns the URL at which a browser logs in; `None`: the provider has never responded.
+    pub async fn login_url(&self, redirect_uri: &str, verifier: &CodeVerifier) -> Option<String> {
+        let metadata = self.metadata().await?;
+        let has_groups = metadata.scopes_supported.iter().flatten().any(|scope| scope == "groups");
+        let usual = || format!("profile email{}", if has_groups { " groups" } else { "" });
+        let scopes = self.settings.scopes.as_ref().map_or_else(usual, |scopes| scopes.join(" "));
+        let parameters = [
+            ("response_type", "code"),
+            ("client_id", &self.settings.client_id),
+            ("redirect_uri", redirect_uri),
+            ("scope", &format!("openid {scopes}")),
+            ("state", &verifier.state()),
+            ("nonce", &verifier.derive("nonce ")),
+            ("code_challenge", &verifier.derive("")),
+            ("code_challenge_method", "S256"),
+        ];
+        with_query(&metadata.authorization_endpoint, &parameters)
+    }
+
+    /// Returns the URL at which a browser logs out of the provider, if there is one.
+    pub async fn logout_url(&self) -> Option<String> {
+        with_query(self.metadata().await?.end_session_endpoint.as_ref()?, &[("client_id", &self.settings.client_id)])
+    }
+
+    /// Exchanges the code of a login for the identity of its user. `issuer`: the provider that the answer names (RFC
+    /// 9207). The error is for the log.
+    pub async fn finish_login(
+        &self,
+        (code, issuer): (&str, Option<&str>),
+        redirect_uri: &str,
+        verifier: &CodeVerifier,
+    ) -> Result<Identity, String> {
+        let OidcSettings { client_id, shared, .. } = &self.settings;
+        let _place = self.logins.try_acquire().map_err(|_| "too many logins wait for the provider")?;
+        let metadata = self.metadata().await.ok_or("its configuration cannot be read")?;
+        if issuer.is_some_and(|issuer| issuer != metadata.issuer) {
+            return Err("the answer is from another provider".to_owned());
+        }
+        let request = self.token_request(&metadata, code, redirect_uri, verifier);
+        let tokens: TokenResponse = self.request("token endpoint", &metadata.token_endpoint, request).await?;
+        // Logins are rare. With new keys for each, their rotation needs no rule.
+        let keys_url = parse_safe_url(&metadata.jwks_uri).map_err(|error| format!("jwks_uri: {}", error.why))?;
+        let keys =
+            KeySet::read(&keys_url, &self.tls, shared.timeout).await.map_err(|why| format!("jwks_uri: {why}"))?;
+        let (token, algorithms) = (tokens.id_token.as_bytes(), ALGORITHMS.iter().map(|(_, algorithm)| *algorithm));
+        let claims = read_header(token, &algorithms.collect::<Vec<_>>())
+            .and_then(|header| keys.verify((token, &header), (&metadata.issuer, client_id)));
+        let mut claims = claims.map_err(|error| format!("ID token: {error}"))?;
+        let is_for_others = claims.values("azp").iter().any(|party| **party != **client_id);
+        if claims.values("nonce") != [verifier.derive("nonce ")] || is_for_others || claims.values("sub").is_empty() {
+            return Err("the ID token is not for this login".to_owned());
+        }
+        let lacks_some =
+            [&shared.user_claim, "email", &shared.groups_claim].iter().any(|of| claims.values(of).is_empty());
+        if let Some(endpoint) = metadata.userinfo_endpoint.as_ref().filter(|_| lacks_some) {
+            let head = Request::builder().header("authorization", format!("Bearer {}", tokens.access_token));
+            let mut more: Claims = self.request("userinfo endpoint", endpoint, (head, Bytes::new())).await?;
+            if more.values("sub") != claims.values("sub") {
+                return Err("the userinfo endpoint describes another user".to_owned());
+            }
+            more.0.extend(claims.0);
+            claims = more;
+        }
+        Ok(claims.to_identity(shared))
+    }
+
+    fn token_request(
+        &self,
+        metadata: &ProviderMetadata,
+        code: &str,
+        redirect_uri: &str,
+        verifier: &CodeVerifier,
+    ) -> (Builder, Bytes) {
+        let (id, secret) = (&*self.settings.client_id, self.settings.secret.0.as_str());
+        let mut head = Request::builder().method("POST").header("content-type", "application/x-www-form-urlencoded");
+        let mut form = vec![("grant_type", "authorization_code"), ("code", code), ("redirect_uri", redirect_uri)];
+        form.push(("code_verifier", &verifier.0));
+        let methods = metadata.token_endpoint_auth_methods_supported.as_ref();
+        if methods.is_none_or(|methods| methods.iter().any(|method| method == "client_secret_basic")) {
+            let login = STANDARD.encode(format!("{}:{}", percent_encode(id), percent_encode(secret)));
+            head = head.header("authorization", format!("Basic {login}"));
+        } else {
+            form.extend([("client_id", id), ("client_secret", secret)]);
+        }
+        (head, encode_form(&form).into())
+    }
+
+    async fn request<T: DeserializeOwned>(
+        &self,
+        what: &str,
+        url: &str,
+        request: (Builder, Bytes),
+    ) -> Result<T, String> {
+        let url = parse_safe_url(url).map_err(|error| format!("{what}: {}", error.why))?;
+        request_json(&url, &self.tls, request, self.settings.shared.timeout)
+            .await
+            .map_err(|why| format!("{what}: {why}"))
+    }
+
+    async fn metadata(&self) -> Option<Arc<ProviderMetadata>> {
+        let read = || {
+            let (settings, tls) = (self.settings.clone(), self.tls.clone());
+            async move {
+                let log = |error: &String| {
+                    tracing::warn!(oidc = %settings.name, error, "Cannot read the configuration of an OpenID provider");
+                };
+                read_metadata(&settings, &tls).await.inspect_err(log).ok()
+            }
+        };
+        self.metadata.get(|_| true, read).await
+    }
+}
+
+async fn read_metadata(settings: &OidcSettings, tls: &NodeTlsCell) -> Result<ProviderMetadata, String> {
+    let issuer = settings.issuer.trim_end_matches('/');
+    let url = parse_safe_url(&format!("{issuer}/.well-known/openid-configuration")).map_err(|error| error.why)?;
+    let metadata: ProviderMetadata =
+        request_json(&url, tls, (Request::builder(), Bytes::new()), settings.shared.timeout).await?;
+    if metadata.issuer.trim_end_matches('/') != issuer {
+        return Err(format!("it has the issuer {}; write that as `issuer`", sanitize_line(&metadata.issuer)));
+    }
+    parse_safe_url(&metadata.authorization_endpoint)
+        .map_err(|error| format!("authorization_endpoint: {}", error.why))?;
+    Ok(metadata)
+}
+
+fn encode_form(parameters: &[(&str, &str)]) -> String {
+    let pairs: Vec<String> =
+        parameters.iter().map(|(name, value)| format!("{name}={}", percent_encode(value))).collect();
+    pairs.join("&")
+}
+
+/// Appends parameters to the URL of an endpoint; `None` if no browser may be sent there.
+fn with_query(url: &str, parameters: &[(&str, &str)]) -> Option<String> {
+    parse_safe_url(url).ok()?;
+    Some(format!("{url}{}{}", if url.contains('?') { '&' } else { '?' }, encode_form(parameters)))
+}
+
+impl fmt::Debug for OidcProvider {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.settings.fmt(f)
+    }
+}

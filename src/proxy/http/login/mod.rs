@@ -1,0 +1,136 @@
+//! Logins in front of sites. A peer keeps nothing of a session: all is in cookies that any peer can verify.
+//!
+//! ```text
+//! request --> valid cookie, password or token? --yes--> may the user pass? --yes--> node, with identity headers
+//!                 '--no--> page load: form (password.rs) or provider (oidc.rs); other requests: 401
+//! ```
+//!
+//! The form and the provider lead back to paths below `/.evenkeel/`, which the peer answers itself. `cookies.rs` signs
+//! and reads the cookies, and `replies.rs` has the pages.
+
+mod cookies;
+mod oidc;
+mod password;
+mod replies;
+mod visit;
+
+use std::ops::ControlFlow::{self, Break, Continue};
+
+use super::client_connection::{ClientConnection, ConnectionContext};
+use super::exchange::Exchange;
+use super::fields::Fields;
+use super::message::RequestHead;
+use super::reply::Reply;
+use super::route_request::route_request;
+use super::status_reply::StatusReply;
+use crate::listener_counters::increment;
+use crate::login::{Identity, TokenError, parse_basic};
+use crate::model::{Login, ProviderName};
+use crate::route::path::without_query;
+use crate::worker::Worker;
+use visit::{OWN_PATHS, Visit};
+
+/// Routes a request again, with the claims of its token. A token that is not valid has none.
+pub(super) async fn route_with_claims(context: &ConnectionContext<'_>, exchange: &mut Exchange) {
+    let Some(token) = bearer_token(&exchange.request.fields) else { return };
+    if let Some(claims) = context.worker.shared.logins.verify_with_any_issuer(token).await {
+        route_request(context, exchange, Some(&claims));
+    }
+}
+
+/// Returns true if a request is for a path at which logins are finished or ended.
+pub(super) fn is_own_path(request: &RequestHead) -> bool {
+    request.target.starts_with(OWN_PATHS.as_bytes())
+}
+
+/// Answers a request for a path at which logins are finished or ended.
+pub(super) async fn answer_own_path(connection: &mut ClientConnection<'_>) -> Reply {
+    let is_form = &without_query(&connection.exchange.request.target)[OWN_PATHS.len()..] == b"login";
+    let form = if is_form { password::read_form(connection).await } else { None };
+    let visit = Visit::new(&connection.context, &connection.exchange);
+    if !visit.is_secure {
+        return replies::require_https(&visit);
+    }
+    match &without_query(&visit.request.target)[OWN_PATHS.len()..] {
+        b"login" => password::submit_form(&visit, form.as_deref().map_or(&[], Vec::as_slice)).await,
+        b"callback" => oidc::finish_login(&visit).await,
+        b"logout" => oidc::log_out(&visit).await,
+        _ => StatusReply::NO_FILE.into(),
+    }
+}
+
+/// Applies the logins of all matching routes. If the user may pass, the request has the identity in place of the
+/// secrets.
+pub(super) async fn authenticate(context: &ConnectionContext<'_>, exchange: &mut Exchange) -> ControlFlow<Reply> {
+    let (visit, mut passed) = (Visit::new(context, exchange), Vec::new());
+    for login in exchange.routed.decision.routes().filter_map(|route| route.then.login.as_ref()) {
+        let reply = match identify(&visit, login).await {
+            Ok(identity) if identity.may_pass(login) => {
+                passed.push((login, identity));
+                continue;
+            }
+            Ok(_) => replies::forbid(&visit),
+            Err(reply) => *reply,
+        };
+        increment(&context.listener.counts.requests_refused);
+        return Break(reply);
+    }
+    let fields = &mut exchange.request.fields;
+    remove_login_fields(context.worker, fields);
+    for (login, Identity { name, email, groups }) in passed {
+        let is_own = |value: &[u8]| parse_basic(value).is_some_and(|(user, _)| user == name);
+        if login.oidc.is_none() && fields.first_value(b"authorization").is_some_and(is_own) {
+            fields.drop_field(b"authorization");
+        }
+        let groups: Vec<String> = groups.iter().map(|group| group.replace(',', "%2C")).collect();
+        for (field, value) in login.fields.names().into_iter().zip([name, email, groups.join(",")]) {
+            fields.drop_field_and_variants(field.as_str().as_bytes());
+            if !value.is_empty() {
+                fields.push_own(field.as_str().as_bytes(), value.as_bytes());
+            }
+        }
+    }
+    Continue(())
+}
+
+/// Removes the cookies of logins from a request, and the identity headers that its client has sent. This concerns all
+/// routes, because one without a login may lead to the same application.
+pub(super) fn remove_login_fields(worker: &Worker, fields: &mut Fields) {
+    worker.with_view(|view| {
+        let names = view.routes().identity_fields();
+        names.iter().for_each(|name| fields.drop_field_and_variants(name.as_str().as_bytes()));
+    });
+    cookies::remove_own_cookies(fields);
+}
+
+/// Returns the user of a request, or the reply that asks for a login.
+async fn identify(visit: &Visit<'_>, login: &Login) -> Result<Identity, Box<Reply>> {
+    let token = bearer_token(&visit.request.fields);
+    match (&login.jwt, &login.oidc) {
+        (Some(issuer), oidc) if token.is_some() || oidc.is_none() => identify_by_token(visit, issuer, token).await,
+        _ if !visit.is_secure => Err(replies::require_https(visit).into()),
+        (_, Some(provider)) => oidc::identify(visit, login, provider).await,
+        (_, None) => password::identify(visit, login).await,
+    }
+}
+
+async fn identify_by_token(
+    visit: &Visit<'_>,
+    name: &ProviderName,
+    token: Option<&[u8]>,
+) -> Result<Identity, Box<Reply>> {
+    let issuer = visit.logins().issuer(name.as_str()).ok_or_else(|| Reply::from(replies::NO_PROVIDER))?;
+    let token = token.ok_or_else(|| replies::challenge("Bearer", "a bearer token is required"))?;
+    Ok(issuer.identify(token).await.map_err(|error| match error {
+        TokenError::Invalid(reason) => replies::challenge("Bearer error=\"invalid_token\"", reason),
+        TokenError::NoKeys => replies::PROVIDER_DOWN.into(),
+    })?)
+}
+
+/// Returns the token in `Authorization`, unless there are several such fields: the node might read another one.
+fn bearer_token(fields: &Fields) -> Option<&[u8]> {
+    let mut all = fields.iter().filter(|field| field.name.eq_ignore_ascii_case(b"authorization"));
+    let (Some(field), None) = (all.next(), all.next()) else { return None };
+    let (scheme, token) = field.value.split_at_checked(7)?;
+    scheme.eq_ignore_ascii_case(b"bearer ").then(|| token.trim_ascii())
+}

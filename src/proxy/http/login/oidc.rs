@@ -1,0 +1,137 @@
+//! Logins at an OpenID provider, and the end of all sessions of a host.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::cookies::{COOKIE_BYTES_MAX, LoginSession, SESSION, delete_cookie, is_younger};
+use super::replies;
+use super::visit::{OWN_PATHS, Visit, form_value};
+use crate::http::reply::Reply;
+use crate::http::status_reply::StatusReply;
+use crate::login::{CodeVerifier, Identity, LoginAttempt, OidcProvider};
+use crate::model::{Ipv6Prefix, Login, ProviderName, sanitize_line};
+use crate::rate_limit::LimitKey;
+use crate::route::path::without_query;
+use crate::sys;
+
+/// Name of the cookie of a login that has begun. Its state follows, so that several tabs can log in at once.
+const PENDING: &str = "state.";
+/// Time that a user has at the provider.
+const PENDING_LIFETIME: Duration = Duration::from_secs(30 * 60);
+/// Total size of these cookies from which on the older ones are deleted, so that requests stay within their limit.
+const PENDING_BYTES_MAX: usize = 4_096;
+
+/// The content of the cookie of a login that has begun.
+#[derive(Deserialize, Serialize)]
+struct PendingLogin {
+    provider: ProviderName,
+    verifier: CodeVerifier,
+    return_path: String,
+    session: Duration,
+    since_ms: u64,
+}
+
+/// Returns the user of a request's session, or the reply that sends a browser to the provider.
+pub(super) async fn identify(visit: &Visit<'_>, login: &Login, name: &ProviderName) -> Result<Identity, Box<Reply>> {
+    let provider = visit.logins().provider(name.as_str()).ok_or_else(|| Reply::from(replies::NO_PROVIDER))?;
+    if let Some(user) = visit.session_user((&format!("{SESSION}.{name}"), login.session), |_| Some(provider.binding()))
+    {
+        return Ok(user);
+    }
+    Err(Box::new(if visit.is_page_load() {
+        begin_login(visit, login, (name, &provider)).await.unwrap_or_else(|| replies::PROVIDER_DOWN.into())
+    } else {
+        replies::challenge(if login.jwt.is_some() { "Bearer" } else { "Form" }, "a login is required")
+    }))
+}
+
+async fn begin_login(
+    visit: &Visit<'_>,
+    login: &Login,
+    (name, provider): (&ProviderName, &OidcProvider),
+) -> Option<Reply> {
+    let verifier = CodeVerifier::generate()?;
+    let url = provider.login_url(&redirect_uri(visit), &verifier).await?;
+    let cookie_name = format!("{PENDING}{}", verifier.state());
+    let pending = PendingLogin {
+        provider: name.clone(),
+        verifier,
+        return_path: visit.return_path().to_owned(),
+        session: login.session,
+        since_ms: sys::wall_now_ms(),
+    };
+    let mut cookies = vec![visit.set_cookie((&cookie_name, PENDING_LIFETIME), &pending, &provider.binding())];
+    // Browsers send the oldest cookie first.
+    let earlier: Vec<_> = visit.own_cookies().filter(|(name, _)| name.starts_with(PENDING)).collect();
+    let mut bytes = 0;
+    for (name, value) in earlier.into_iter().rev() {
+        bytes += name.len() + value.len();
+        cookies.extend((bytes > PENDING_BYTES_MAX).then(|| delete_cookie(name)));
+    }
+    Some(replies::redirect(&url, &cookies))
+}
+
+/// Handles the answer of a provider, and begins a session.
+pub(super) async fn finish_login(visit: &Visit<'_>) -> Reply {
+    let target = &visit.request.target;
+    let query = target.get(without_query(target).len() + 1..).unwrap_or_default();
+    let [state, code, issuer, error] = ["state", "code", "iss", "error"].map(|name| form_value(query, name));
+    let cookie_name = format!("{PENDING}{}", state.unwrap_or_default());
+    let provider_of = |pending: &PendingLogin| visit.logins().provider(pending.provider.as_str());
+    let pending = visit.signed_cookie(&cookie_name, |pending| Some(provider_of(pending)?.binding()));
+    let pending = pending.filter(|pending| is_younger(pending.since_ms, PENDING_LIFETIME));
+    let Some((provider, pending)) = pending.and_then(|pending| Some((provider_of(&pending)?, pending))) else {
+        return replies::failure(400, "This login has expired", "It took too long, or began in another browser.");
+    };
+    let (passwords, client) = (&visit.logins().passwords, LimitKey::client(visit.client, Ipv6Prefix::DEFAULT));
+    if let Err(error) = passwords.check_limits(client, LoginAttempt::Token) {
+        return StatusReply::for_password(error.into()).into();
+    }
+    let user = match &code {
+        Some(code) => provider.finish_login((code, issuer.as_deref()), &redirect_uri(visit), &pending.verifier).await,
+        None => Err(format!("the provider has declined: {}", sanitize_line(&error.unwrap_or_default()))),
+    };
+    match user.and_then(|user| session_cookie(visit, &pending, user, &provider.binding())) {
+        Ok(cookie) => replies::redirect(&visit.url_of(&pending.return_path), &[cookie, delete_cookie(&cookie_name)]),
+        Err(error) => {
+            passwords.record_failure(client, LoginAttempt::Token);
+            tracing::warn!(oidc = %pending.provider, from = %visit.client, error, "A login at an OpenID provider failed");
+            let advice = "Try again. If it fails again, the log of the load balancer says why.";
+            replies::failure(if code.is_some() { 502 } else { 403 }, "The login has failed", advice)
+        }
+    }
+}
+
+/// Returns the value of `Set-Cookie` for a session. If the groups do not fit, it has only those that routes name.
+fn session_cookie(visit: &Visit<'_>, pending: &PendingLogin, user: Identity, binding: &str) -> Result<String, String> {
+    let (name, mut session) =
+        (format!("{SESSION}.{}", pending.provider), LoginSession { user, since_ms: sys::wall_now_ms() });
+    let to_cookie = |session: &LoginSession| {
+        Some(visit.set_cookie((&name, pending.session), session, binding)).filter(|of| of.len() <= COOKIE_BYTES_MAX)
+    };
+    let cookie = to_cookie(&session).or_else(|| {
+        visit.worker.with_view(|view| {
+            let logins = view.routes().entries().iter().filter_map(|entry| entry.route.then.login.as_ref());
+            session.user.keep_named_groups(&logins.collect::<Vec<_>>());
+        });
+        to_cookie(&session)
+    });
+    cookie.ok_or_else(|| "the groups of the user do not fit into a cookie; let routes name fewer".to_owned())
+}
+
+/// Deletes the cookies of logins. Also sends the browser to its provider, which would otherwise log it in again.
+pub(super) async fn log_out(visit: &Visit<'_>) -> Reply {
+    let cookies: Vec<String> = visit.own_cookies().map(|(name, _)| delete_cookie(name)).collect();
+    let mut names = visit.own_cookies().filter_map(|(name, _)| name.strip_prefix(SESSION)?.strip_prefix('.'));
+    if let Some(provider) = names.find_map(|name| visit.logins().provider(name))
+        && let Some(url) = provider.logout_url().await
+    {
+        return replies::redirect(&url, &cookies);
+    }
+    replies::page(200, "You are logged out", "<p><a href=\"/\">Log in again</a></p>", &cookies)
+}
+
+fn redirect_uri(visit: &Visit<'_>) -> String {
+    visit.url_of(&format!("{OWN_PATHS}callback"))
+}

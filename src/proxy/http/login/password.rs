@@ -1,0 +1,113 @@
+//! Logins with a password: by a form for browsers, and by Basic authentication for programs.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+use zeroize::Zeroizing;
+
+use super::cookies::{LoginSession, SESSION};
+use super::replies;
+use super::visit::{OWN_PATHS, Visit, form_value};
+use crate::http::body::Decoder;
+use crate::http::body_reader::read_body;
+use crate::http::client_connection::ClientConnection;
+use crate::http::message::Length;
+use crate::http::reply::Reply;
+use crate::http::status_reply::StatusReply;
+use crate::login::{Identity, PasswordError, UserKind, parse_basic};
+use crate::model::Login;
+use crate::sys;
+
+const FORM_BYTES_MAX: u64 = 16 * 1024;
+const BASIC: &str = "Basic realm=\"login\", charset=\"UTF-8\"";
+
+/// The hidden value of a form. It is signed, so passwords are checked only at hosts that have shown the form.
+#[derive(Deserialize, Serialize)]
+struct FormState {
+    return_path: String,
+    session: Duration,
+}
+
+/// Returns the user of a request's session or password, or the reply that asks for a password.
+pub(super) async fn identify(visit: &Visit<'_>, login: &Login) -> Result<Identity, Box<Reply>> {
+    let binding = |user: &Identity| Some(visit.logins().password_hash(UserKind::Site, &user.name)?.to_string());
+    if let Some(user) = visit.session_user((SESSION, login.session), binding) {
+        return Ok(user);
+    }
+    let reason = match visit.field("authorization").and_then(parse_basic) {
+        None => "a login is required",
+        Some((name, password)) => {
+            match visit.logins().check_password((UserKind::Site, &name), password, visit.client).await {
+                Ok(_) => return Ok(Identity { name, ..Identity::default() }),
+                Err(PasswordError::Wrong) => "wrong user name or password",
+                Err(error) => return Err(Reply::from(StatusReply::for_password(error)).into()),
+            }
+        }
+    };
+    Err(Box::new(if visit.is_page_load() {
+        let state = FormState { return_path: visit.return_path().to_owned(), session: login.session };
+        show_form(401, &visit.sign("form", &state, ""), "")
+    } else {
+        // For a request of a page, the browser would show a dialog of its own.
+        replies::challenge(if visit.field("sec-fetch-site").is_some() { "Form" } else { BASIC }, reason)
+    }))
+}
+
+/// Reads the body of a request, if it is as short as that of the form.
+pub(super) async fn read_form(connection: &mut ClientConnection<'_>) -> Option<Zeroizing<Vec<u8>>> {
+    let ClientConnection { context, client, exchange, .. } = connection;
+    let request = &mut exchange.request;
+    let Length::Counted(length @ ..=FORM_BYTES_MAX) = request.length else { return None };
+    let mut form = Zeroizing::new(Vec::with_capacity(usize::try_from(length).ok()?));
+    let keep = |data: &[u8]| {
+        form.extend_from_slice(data);
+        true
+    };
+    let mut decoder = Decoder::for_request(request, Some(FORM_BYTES_MAX));
+    let reading = read_body(client, &context.worker.buffers, &mut decoder, keep);
+    let is_read = timeout(context.settings.head_timeout, reading).await == Ok(Ok(true));
+    (request.length, request.persistent) = (Length::None, request.persistent && is_read);
+    is_read.then_some(form)
+}
+
+/// Checks the password in a form, and begins a session.
+pub(super) async fn submit_form(visit: &Visit<'_>, form: &[u8]) -> Reply {
+    let [signed, name, password] = ["state", "user", "password"].map(|name| form_value(form, name).unwrap_or_default());
+    let state = visit.verify("form", &signed, |_: &FormState| Some(String::new()));
+    let Some(FormState { return_path, session }) = state.filter(|_| is_from_same_site(visit)) else {
+        return replies::failure(400, "This form is not valid", "Open the page again to get a new one.");
+    };
+    let name = name.trim().to_owned();
+    let error = match visit.logins().check_password((UserKind::Site, &name), password.into(), visit.client).await {
+        Ok(hash) => {
+            let value = LoginSession { user: Identity { name, ..Identity::default() }, since_ms: sys::wall_now_ms() };
+            let cookie = visit.set_cookie((SESSION, session), &value, &hash.to_string());
+            return replies::redirect(&visit.url_of(&return_path), &[cookie]);
+        }
+        Err(error) => error,
+    };
+    let alert = match error {
+        PasswordError::Wrong => "Wrong user name or password.",
+        PasswordError::Blocked(_) => "Too many failed logins. Try again in a minute.",
+        PasswordError::Busy => "Too many logins at the same time. Try again.",
+    };
+    show_form(StatusReply::for_password(error).status, &signed, &format!("<p role=\"alert\">{alert}</p>"))
+}
+
+/// Returns false if a page of another site has sent the form, to log the browser in as somebody else.
+fn is_from_same_site(visit: &Visit<'_>) -> bool {
+    let has_own_origin = || visit.field("origin").is_none_or(|origin| origin == visit.url_of("").as_bytes());
+    visit.field("sec-fetch-site").map_or_else(has_own_origin, |site| site == b"same-origin")
+}
+
+/// Returns the page with the form. `state` has a valid signature, so it has no character that needs escaping.
+fn show_form(status: u16, state: &str, alert: &str) -> Reply {
+    let html = format!(
+        "{alert}<form method=\"post\" action=\"{OWN_PATHS}login\"><input type=\"hidden\" name=\"state\" value=\"{state}\">\
+         <label>User name<input name=\"user\" autocomplete=\"username\" autocapitalize=\"none\" required autofocus>\
+         </label><label>Password<input name=\"password\" type=\"password\" autocomplete=\"current-password\" required>\
+         </label><button>Log in</button></form>"
+    );
+    replies::page(status, "Log in", &html, &[])
+}

@@ -1,0 +1,81 @@
+//! The pages, redirects and errors of logins. No page contains a text of a client or a provider.
+
+use super::visit::{OWN_PATHS, Visit};
+use crate::http::fields::Fields;
+use crate::http::local_reply::{AuthorizationResponse, LocalReply};
+use crate::http::reply::Reply;
+use crate::http::status_reply::StatusReply;
+use crate::route::host_of;
+
+pub(super) const NO_PROVIDER: StatusReply =
+    StatusReply { status: 503, reason: "the login is not set up at this load balancer", retry_after_s: None };
+pub(super) const PROVIDER_DOWN: StatusReply =
+    StatusReply { status: 503, reason: "the login provider is unavailable", retry_after_s: Some(1) };
+
+const STYLE: &str = ":root{color-scheme:light dark;font:16px/1.5 system-ui,sans-serif}\
+    main{max-width:20rem;margin:15vh auto;padding:0 1rem}h1{font-size:1.5rem}\
+    input,button{display:block;box-sizing:border-box;width:100%;margin:.25rem 0 1rem;padding:.5rem;font:inherit}\
+    [role=alert]{border-left:4px solid #d33;padding-left:.75rem}";
+
+/// Returns a page with a heading, which is also the reason in the access log, and this HTML.
+pub(super) fn page(status: u16, heading: &'static str, html: &str, cookies: &[String]) -> Reply {
+    let mut fields = Fields::default();
+    fields.push(b"Content-Type", b"text/html; charset=utf-8");
+    fields.push(b"Content-Security-Policy", b"default-src 'none'; style-src 'unsafe-inline'; frame-ancestors 'none'");
+    if status == 401 {
+        // A challenge is required, and browsers would show their own dialog for `Basic`.
+        fields.push(b"WWW-Authenticate", b"Form");
+    }
+    let body = format!(
+        "<!doctype html>\n<html lang=\"en\"><meta name=\"viewport\" content=\"width=device-width\">\
+         <title>{heading}</title><style>{STYLE}</style><main><h1>{heading}</h1>{html}</main></html>\n"
+    );
+    with_cookies(AuthorizationResponse { status, fields, body: body.into(), reason: heading }, cookies)
+}
+
+/// Returns a page that says why a login has not worked, and offers another try at the start page.
+pub(super) fn failure(status: u16, heading: &'static str, advice: &str) -> Reply {
+    page(status, heading, &format!("<p>{advice}</p><p><a href=\"/\">Go to the start page</a></p>"), &[])
+}
+
+/// Returns a redirect that sets these cookies.
+pub(super) fn redirect(url: &str, cookies: &[String]) -> Reply {
+    let mut fields = Fields::default();
+    fields.push(b"Location", url.as_bytes());
+    with_cookies(
+        AuthorizationResponse { status: 303, fields, body: Vec::new(), reason: "redirected by a login" },
+        cookies,
+    )
+}
+
+fn with_cookies(mut response: AuthorizationResponse, cookies: &[String]) -> Reply {
+    response.fields.push(b"Cache-Control", b"no-store");
+    cookies.iter().for_each(|cookie| response.fields.push(b"Set-Cookie", cookie.as_bytes()));
+    Reply::Local(LocalReply::Checked(response))
+}
+
+/// Returns 401 with this challenge, for programs.
+pub(super) fn challenge(challenge: &str, reason: &'static str) -> Reply {
+    let mut fields = Fields::default();
+    fields.push(b"WWW-Authenticate", challenge.as_bytes());
+    Reply::Local(LocalReply::Instead(StatusReply { status: 401, reason, retry_after_s: None }, fields))
+}
+
+/// Returns the reply for a user who has logged in and may not pass.
+pub(super) fn forbid(visit: &Visit<'_>) -> Reply {
+    if visit.is_page_load() {
+        let html =
+            format!("<p>Your account may not open this page.</p><p><a href=\"{OWN_PATHS}logout\">Log out</a></p>");
+        return page(403, "No access", &html, &[]);
+    }
+    StatusReply { status: 403, reason: "this user has no access", retry_after_s: None }.into()
+}
+
+/// Returns the reply for a request without HTTPS. Only at the usual port is it known where HTTPS is.
+pub(super) fn require_https(visit: &Visit<'_>) -> Reply {
+    let authority = visit.request.authority.as_slice();
+    if visit.is_page_load() && !authority.is_empty() && host_of(authority) == authority {
+        return redirect(&visit.url_of(visit.return_path()), &[]);
+    }
+    StatusReply { status: 403, reason: "the login needs HTTPS", retry_after_s: None }.into()
+}
