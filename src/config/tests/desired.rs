@@ -143,6 +143,8 @@ fn the_sample_file_gives_a_valid_document() {
         "no [[files]] with the name \"site\"",
         "no [[webhook]] or [[command]] with the name \"chat\"",
         "no [[webhook]] or [[command]] with the name \"pager\"",
+        "no [[oidc]] with the name \"company\"",
+        "no [[jwt]] with the name \"api\"",
         "this file has no [geoip]",
         "pool \"web\" has no node in region \"eu-west\"",
         "it needs a server name, but none of its listeners has TLS",

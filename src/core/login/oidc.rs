@@ -141,12 +141,15 @@ impl OidcProvider {
             [&shared.user_claim, "email", &shared.groups_claim].iter().any(|of| claims.values(of).is_empty());
         if let Some(endpoint) = metadata.userinfo_endpoint.as_ref().filter(|_| lacks_some) {
             let head = Request::builder().header("authorization", format!("Bearer {}", tokens.access_token));
-            let mut more: Claims = self.request("userinfo endpoint", endpoint, (head, Bytes::new())).await?;
-            if more.values("sub") != claims.values("sub") {
-                return Err("the userinfo endpoint describes another user".to_owned());
+            match self.request::<Claims>("userinfo endpoint", endpoint, (head, Bytes::new())).await {
+                Ok(mut more) if more.values("sub") == claims.values("sub") => {
+                    more.0.extend(claims.0);
+                    claims = more;
+                }
+                Ok(_) => return Err("the userinfo endpoint describes another user".to_owned()),
+                Err(error) if claims.values(&shared.user_claim).is_empty() => return Err(error),
+                Err(error) => tracing::warn!(oidc = %self.settings.name, error, "A login has only the claims of its ID token"),
             }
-            more.0.extend(claims.0);
-            claims = more;
         }
         Ok(claims.to_identity(shared))
     }

@@ -13,6 +13,7 @@ use aws_lc_rs::digest::{Context, SHA256};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use zeroize::Zeroizing;
 
@@ -154,10 +155,6 @@ impl PasswordChecker {
         let (sender, result) = oneshot::channel();
         // The thread continues if the client disconnects, so it holds the turn and counts the failure itself.
         let verify = move || {
-            if checker.0.is_for_clients {
-                // On Linux, this concerns only the calling thread.
-                let _ = rustix::process::nice(NICE);
-            }
             let is_right = hash.as_ref().or(NOBODY.as_ref()).is_some_and(|hash| hash.is_of(&password));
             let hash = hash.filter(|_| is_right);
             if hash.is_some() {
@@ -169,7 +166,11 @@ impl PasswordChecker {
             drop(turn);
             let _ = sender.send(hash);
         };
-        thread::Builder::new().name("password".to_owned()).spawn(verify).map_err(|_| PasswordError::Busy)?;
+        if self.0.is_for_clients {
+            spawn_with_low_priority(verify).map_err(|_| PasswordError::Busy)?;
+        } else {
+            spawn_blocking(verify);
+        }
         result.await.ok().flatten().ok_or(PasswordError::Wrong)
     }
 
@@ -186,6 +187,8 @@ impl PasswordChecker {
 
     /// Counts a failed login.
     pub fn record_failure(&self, client: LimitKey<'_>, tried: LoginAttempt<'_>) {
+        // The mark lasts for a minute from the last failure.
+        self.0.limiter.take_back(CounterScope::Attempts(""), &self.0.of_first_failure, client);
         let limits = self.limits(tried).map(|(scope, limit, _)| (scope, limit));
         for (scope, limit) in limits.chain([(CounterScope::Attempts(""), &self.0.of_first_failure)]) {
             // The result does not matter here: `check_limits` rejects the next attempt.
@@ -214,8 +217,15 @@ impl PasswordChecker {
 
     async fn wait_for_turn(&self, client: LimitKey<'static>) -> Option<OwnedSemaphorePermit> {
         let CheckerState { limiter, of_first_failure, after_failure, turns, .. } = &*self.0;
-        let has_failed = limiter.left(CounterScope::Attempts(""), of_first_failure, client, sys::now()).requests == 0;
-        let _place = if has_failed { after_failure.acquire().await.ok() } else { None };
+        let has_failed = || limiter.left(CounterScope::Attempts(""), of_first_failure, client, sys::now()).requests == 0;
+        if !has_failed() {
+            let turn = Arc::clone(turns).acquire_owned().await.ok();
+            // The client may have sent many passwords at once.
+            if !has_failed() {
+                return turn;
+            }
+        }
+        let _place = after_failure.acquire().await.ok()?;
         Arc::clone(turns).acquire_owned().await.ok()
     }
 
@@ -244,6 +254,16 @@ impl fmt::Debug for PasswordChecker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PasswordChecker").finish_non_exhaustive()
     }
+}
+
+/// Runs a function on a thread of its own, because a thread cannot get its priority back.
+fn spawn_with_low_priority(work: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
+    let run = move || {
+        // On Linux, this concerns only the calling thread.
+        let _ = rustix::process::nice(NICE);
+        work();
+    };
+    thread::Builder::new().name("password".to_owned()).spawn(run).map(drop)
 }
 
 /// Returns the user name and the password in the value of a header for Basic authentication (RFC 7617).

@@ -249,6 +249,11 @@ impl Fields {
         }
     }
 
+    /// Removes the fields that [`Self::drop_field_and_variants`] would drop, so that routes and logs do not see them.
+    pub(crate) fn remove_field_and_variants(&mut self, name: &[u8]) {
+        self.places.retain(|place| !eq_ignore_case_and_separator(&self.bytes[place.name.clone()], name));
+    }
+
     /// Returns all fields of the message head, including dropped ones.
     pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = Field<'_>> {
         self.places.iter().map(|place| Field {

@@ -20,7 +20,7 @@ use super::route_request::{redirect_location, route_request};
 use super::static_files;
 use super::status_reply::StatusReply;
 use crate::listener_counters::increment;
-use crate::model::FixedResponse;
+use crate::model::{FinalAction, FixedResponse};
 use crate::sys;
 use crate::upstream_target::{RouteAction, UpstreamTarget};
 
@@ -74,6 +74,10 @@ async fn run_steps(connection: &mut ClientConnection<'_>, is_new: bool) -> Contr
     let entry = exchange.routed.decision.end.clone();
     let end = entry.as_ref().and_then(|entry| entry.route.then.end.as_ref());
     let action = worker.with_view(|view| RouteAction::from_route_end(end, listener.current_pool_name(view), view));
+    if matches!(end, Some(FinalAction::Refuse(_))) && entry.as_ref().is_some_and(|of| of.route.when.needs_claims()) {
+        // The claim may be missing because the token has expired, and clients renew it only after 401.
+        Box::pin(login::authenticate(context, exchange)).await?;
+    }
     reject_before_authorization(context, exchange, action.as_ref())?;
     let mut client_fields = None;
     if exchange.routed.requires_authorization {
@@ -82,7 +86,7 @@ async fn run_steps(connection: &mut ClientConnection<'_>, is_new: bool) -> Contr
         Box::pin(login::authenticate(context, exchange)).await?;
         Box::pin(external_auth::authorize(connection)).await?;
     } else if exchange.routed.has_logins {
-        login::remove_login_fields(worker, &mut exchange.request.fields);
+        login::remove_own_cookies(&mut exchange.request.fields);
     }
     let target = answer_without_node(&connection.context, &connection.exchange, action).await?;
     read_body_ahead(connection, &target).await?;

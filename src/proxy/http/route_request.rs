@@ -10,12 +10,16 @@ use crate::model::Redirect;
 use crate::route::render;
 
 impl RoutingResult {
-    /// Matches a request against the current routes.
-    fn from_request(context: &ConnectionContext<'_>, request: (&RequestHead, Option<&Claims>)) -> Self {
+    /// Matches a request against the current routes, without the identity headers that its client has sent.
+    fn from_request(context: &ConnectionContext<'_>, request: &mut RequestHead, claims: Option<&Claims>) -> Self {
         let ConnectionContext { worker, listener, settings, origin, .. } = *context;
         worker.with_view(|view| {
+            // A route without a login may lead to the same application, so this concerns all requests.
+            for name in view.routes().identity_fields() {
+                request.fields.remove_field_and_variants(name.as_str().as_bytes());
+            }
             let of = (settings, origin, &worker.shared.geo);
-            Self::match_routes(view, listener, of, request, &mut worker.rng.borrow_mut())
+            Self::match_routes(view, listener, of, (request, claims), &mut worker.rng.borrow_mut())
         })
     }
 }
@@ -24,7 +28,7 @@ impl RoutingResult {
 /// was routed before, it keeps its concurrency permits.
 pub(super) fn route_request(context: &ConnectionContext<'_>, exchange: &mut Exchange, claims: Option<&Claims>) {
     let permits = std::mem::take(&mut exchange.routed.permits);
-    exchange.routed = RoutingResult::from_request(context, (&exchange.request, claims));
+    exchange.routed = RoutingResult::from_request(context, &mut exchange.request, claims);
     exchange.routed.permits = permits;
 }
 

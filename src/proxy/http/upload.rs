@@ -29,7 +29,7 @@ pub(super) fn prepare_upload(context: &ConnectionContext<'_>, exchange: &mut Exc
     upload.restart(decoder, Encoder::new(request.length, is_http2), |out| {
         forward::write_head_for_node(context, request, &upstream.picked, target, HeadWriter::new(is_http2, out));
     });
-    if edits.is_some() || routed.requires_authorization {
+    if edits.is_some() || routed.requires_authorization || routed.has_logins {
         upload.drop_trailers();
     }
     // A node may refuse any request over HTTP/2 without processing it.

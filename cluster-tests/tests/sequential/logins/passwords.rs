@@ -13,7 +13,8 @@ use evenkeel::sys;
 
 use super::{PAGE, PASSWORD, Site, basic, send};
 
-const ROUTE: &str = "[[route]]\nname = 'wiki'\nwhen.path = '/private/*'\nthen.login.users = ['ada', 'bob']\n";
+const ROUTE: &str = "[[route]]\nname = 'wiki'\nwhen.path = '/private/*'\nthen.login.users = ['ada', 'bob']\n\
+    [[route]]\nname = 'forged'\nwhen.header.name = 'remote-user'\nthen.refuse = 418\n";
 
 #[test]
 fn a_browser_stays_logged_in_at_all_peers_over_a_restart_and_without_a_leader() {
@@ -88,7 +89,7 @@ fn only_the_right_users_pass_and_no_secret_reaches_the_node() {
             (basic("eve", "secret"), 403, None),
             (basic("ada", PASSWORD) + "X-Forwarded-Proto: http\r\n", 403, None),
             (format!("{PAGE}X-Forwarded-Proto: http\r\n"), 303, None),
-            (session.clone() + &basic("ada", PASSWORD), 200, Some("ada")),
+            (session.clone() + &basic("bob", "secret"), 200, Some("ada")),
             (session.clone() + "Host: other.test\r\n", 401, None),
             (session.replace("=ey", "=eY"), 401, None),
         ] {
@@ -170,8 +171,11 @@ fn guessing_is_blocked_at_all_peers_and_delays_nobody_else() {
             });
             let flooded = measure_latency(&site);
             // Once each address has failed, others come first.
-            wait_until("a login", || site.get(0, "/private/a", &from("203.0.113.3", "bob", PASSWORD)).status == 200);
+            pause(Duration::from_secs(4));
+            let (began, status) = (sys::now(), site.get(0, "/private/a", &from("203.0.113.3", "bob", PASSWORD)).status);
             is_done.store(true, Relaxed);
+            report::line(&format!("a login during the flood took {:?}", began.elapsed()));
+            assert_eq!(status, 200);
             flooded
         });
         report::line(&format!("median and 99th percentile: {quiet:?}, with 200 wrong passwords a second {flooded:?}"));

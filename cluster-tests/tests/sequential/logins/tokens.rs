@@ -124,7 +124,8 @@ fn only_valid_tokens_pass_and_their_claims_select_routes() {
             "[[jwt]]\nname = 'api'\nkeys_url = 'http://{}/keys'\nissuer = 'https://id.test'\naudience = 'api'\n\
              [[route]]\nname = 'gold'\nwhen.claim = {{ name = 'scope', value = 'gold' }}\nthen.answer.status = 202\n\
              [[route]]\nname = 'admin'\nwhen.path = '/admin'\nthen.login = {{ jwt = 'api', groups = 'admin' }}\n\
-             [[route]]\nname = 'api'\nthen.login.jwt = 'api'\n",
+             [[route]]\nname = 'api'\nthen.login.jwt = 'api'\n\
+             [[route]]\nname = 'write'\nwhen = {{ path = '/write', not.claim.name = 'writes' }}\nthen.refuse = 403\n",
             issuer.address()
         );
         let site = Site::start(1, &sections);
@@ -148,6 +149,9 @@ fn only_valid_tokens_pass_and_their_claims_select_routes() {
             ("/", third.sign(&none, &none), 401),
             ("/", key.sign(&json!({ "kid": null }), &none), 200),
             ("/", key.sign(&none, &gold), 202),
+            ("/write", key.sign(&none, &json!({ "writes": true })), 200),
+            ("/write", key.sign(&none, &none), 403),
+            ("/write", key.sign(&none, &json!({ "writes": true, "exp": 1 })), 401),
             ("/", SigningKey::new("1").sign(&none, &gold), 401),
             ("/admin", key.sign(&none, &json!({ "groups": ["a,admin"] })), 403),
             ("/admin", key.sign(&none, &json!({ "groups": ["a,b", "admin"] })), 200),

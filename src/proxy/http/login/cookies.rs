@@ -111,7 +111,7 @@ fn format_cookie(name: &str, value: &str, lifetime: Duration) -> String {
 }
 
 /// Removes the cookies of logins from a request, and keeps the others.
-pub(super) fn remove_own_cookies(fields: &mut Fields) {
+pub(in crate::http) fn remove_own_cookies(fields: &mut Fields) {
     let is_own = |cookie: &[u8]| cookie.starts_with(PREFIX.as_bytes());
     if cookies_in(fields).any(is_own) {
         let others = cookies_in(fields).filter(|cookie| !is_own(cookie)).collect::<Vec<_>>().join(&b"; "[..]);

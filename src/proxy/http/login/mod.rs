@@ -24,10 +24,10 @@ use super::reply::Reply;
 use super::route_request::route_request;
 use super::status_reply::StatusReply;
 use crate::listener_counters::increment;
-use crate::login::{Identity, TokenError, parse_basic};
+use crate::login::{Identity, TokenError, UserKind, parse_basic};
 use crate::model::{Login, ProviderName};
 use crate::route::path::without_query;
-use crate::worker::Worker;
+pub(super) use cookies::remove_own_cookies;
 use visit::{OWN_PATHS, Visit};
 
 /// Routes a request again, with the claims of its token. A token that is not valid has none.
@@ -76,12 +76,14 @@ pub(super) async fn authenticate(context: &ConnectionContext<'_>, exchange: &mut
         return Break(reply);
     }
     let fields = &mut exchange.request.fields;
-    remove_login_fields(context.worker, fields);
+    remove_own_cookies(fields);
+    let is_of_user = |(name, _): (String, _)| context.worker.shared.logins.password_hash(UserKind::Site, &name).is_some();
+    if passed.iter().any(|(login, _)| login.oidc.is_none())
+        && fields.first_value(b"authorization").and_then(parse_basic).is_some_and(is_of_user)
+    {
+        fields.drop_field(b"authorization");
+    }
     for (login, Identity { name, email, groups }) in passed {
-        let is_own = |value: &[u8]| parse_basic(value).is_some_and(|(user, _)| user == name);
-        if login.oidc.is_none() && fields.first_value(b"authorization").is_some_and(is_own) {
-            fields.drop_field(b"authorization");
-        }
         let groups: Vec<String> = groups.iter().map(|group| group.replace(',', "%2C")).collect();
         for (field, value) in login.fields.names().into_iter().zip([name, email, groups.join(",")]) {
             fields.drop_field_and_variants(field.as_str().as_bytes());
@@ -91,16 +93,6 @@ pub(super) async fn authenticate(context: &ConnectionContext<'_>, exchange: &mut
         }
     }
     Continue(())
-}
-
-/// Removes the cookies of logins from a request, and the identity headers that its client has sent. This concerns all
-/// routes, because one without a login may lead to the same application.
-pub(super) fn remove_login_fields(worker: &Worker, fields: &mut Fields) {
-    worker.with_view(|view| {
-        let names = view.routes().identity_fields();
-        names.iter().for_each(|name| fields.drop_field_and_variants(name.as_str().as_bytes()));
-    });
-    cookies::remove_own_cookies(fields);
 }
 
 /// Returns the user of a request, or the reply that asks for a login.

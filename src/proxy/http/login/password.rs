@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use zeroize::Zeroizing;
 
-use super::cookies::{LoginSession, SESSION};
+use super::cookies::{LoginSession, SESSION, is_younger};
 use super::replies;
 use super::visit::{OWN_PATHS, Visit, form_value};
 use crate::http::body::Decoder;
@@ -20,13 +20,16 @@ use crate::model::Login;
 use crate::sys;
 
 const FORM_BYTES_MAX: u64 = 16 * 1024;
+/// Time for which a form can be sent.
+const FORM_LIFETIME: Duration = Duration::from_secs(12 * 3_600);
 const BASIC: &str = "Basic realm=\"login\", charset=\"UTF-8\"";
 
-/// The hidden value of a form. It is signed, so passwords are checked only at hosts that have shown the form.
+/// The hidden value of a form. It is signed, so passwords are checked only for clients that got the form.
 #[derive(Deserialize, Serialize)]
 struct FormState {
     return_path: String,
     session: Duration,
+    since_ms: u64,
 }
 
 /// Returns the user of a request's session or password, or the reply that asks for a password.
@@ -46,7 +49,7 @@ pub(super) async fn identify(visit: &Visit<'_>, login: &Login) -> Result<Identit
         }
     };
     Err(Box::new(if visit.is_page_load() {
-        let state = FormState { return_path: visit.return_path().to_owned(), session: login.session };
+        let state = FormState { return_path: visit.return_path().to_owned(), session: login.session, since_ms: sys::wall_now_ms() };
         show_form(401, &visit.sign("form", &state, ""), "")
     } else {
         // For a request of a page, the browser would show a dialog of its own.
@@ -75,9 +78,12 @@ pub(super) async fn read_form(connection: &mut ClientConnection<'_>) -> Option<Z
 pub(super) async fn submit_form(visit: &Visit<'_>, form: &[u8]) -> Reply {
     let [signed, name, password] = ["state", "user", "password"].map(|name| form_value(form, name).unwrap_or_default());
     let state = visit.verify("form", &signed, |_: &FormState| Some(String::new()));
-    let Some(FormState { return_path, session }) = state.filter(|_| is_from_same_site(visit)) else {
+    let Some(FormState { return_path, session, since_ms }) = state.filter(|_| is_from_same_site(visit)) else {
         return replies::failure(400, "This form is not valid", "Open the page again to get a new one.");
     };
+    if !is_younger(since_ms, FORM_LIFETIME) {
+        return replies::redirect(&visit.url_of(&return_path), &[]);
+    }
     let name = name.trim().to_owned();
     let error = match visit.logins().check_password((UserKind::Site, &name), password.into(), visit.client).await {
         Ok(hash) => {
