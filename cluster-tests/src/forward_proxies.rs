@@ -1,6 +1,6 @@
 //! Runs real forward proxies: tinyproxy for HTTP, and microsocks for SOCKS5.
 
-use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::path::Path;
 
 use rustix::process::Signal;
@@ -24,6 +24,11 @@ impl ForwardProxy {
     /// Starts an HTTP proxy on loopback. `tunnels_to` is the only port to which it opens tunnels; `None` allows all. If
     /// tinyproxy is not installed, reports it and returns `None`.
     pub fn http(login: Login<'_>, tunnels_to: Option<u16>) -> Option<Self> {
+        Self::http_from(Ipv4Addr::LOCALHOST, login, tunnels_to)
+    }
+
+    /// Starts an HTTP proxy like [`Self::http`], whose connections leave from this loopback address.
+    pub fn http_from(source: Ipv4Addr, login: Login<'_>, tunnels_to: Option<u16>) -> Option<Self> {
         let program = need::program("tinyproxy")?;
         let address = ports::free();
         let folder = tempfile::tempdir().expect("can create a temporary folder");
@@ -31,7 +36,9 @@ impl ForwardProxy {
         let login = login.map(|(user, password)| format!("BasicAuth {user} {password}\n")).unwrap_or_default();
         let port = tunnels_to.map(|port| format!("ConnectPort {port}\n")).unwrap_or_default();
         let (ip, own) = (address.ip(), address.port());
-        let text = format!("Port {own}\nListen {ip}\nTimeout 60\nMaxClients 64\nLogLevel Connect\n{login}{port}");
+        let text = format!(
+            "Port {own}\nListen {ip}\nBind {source}\nTimeout 60\nMaxClients 64\nLogLevel Connect\n{login}{port}"
+        );
         std::fs::write(&file, text).expect("can write to the temporary folder");
         let spawn = Spawn::new("tinyproxy", &program, Signal::TERM).arg("-d").arg("-c").arg(file);
         Some(Self::await_open(spawn.start(folder), address))
@@ -39,10 +46,16 @@ impl ForwardProxy {
 
     /// Starts a SOCKS5 proxy on loopback. If microsocks is not installed, reports it and returns `None`.
     pub fn socks(login: Login<'_>) -> Option<Self> {
+        Self::socks_from(Ipv4Addr::LOCALHOST, login)
+    }
+
+    /// Starts a SOCKS5 proxy like [`Self::socks`], whose connections leave from this loopback address.
+    pub fn socks_from(source: Ipv4Addr, login: Login<'_>) -> Option<Self> {
         let program = need::program("microsocks")?;
         let address = ports::free();
         let mut spawn =
             Spawn::new("microsocks", &program, Signal::TERM).args(socks_arguments(address.ip(), address.port()));
+        spawn = spawn.args(["-b", &source.to_string()]);
         if let Some((user, password)) = login {
             spawn = spawn.args(["-u", user, "-P", password]);
         }

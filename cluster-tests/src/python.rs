@@ -2,6 +2,7 @@
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use rustix::process::Signal;
 
@@ -16,14 +17,25 @@ const APPS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/apps");
 /// Starts a program from `apps/` and waits until it prints `ready`. If the interpreter is missing, reports it and
 /// returns `None`.
 pub fn start<A: AsRef<OsStr>>(program: &str, arguments: impl IntoIterator<Item = A>) -> Option<Process> {
-    if !Path::new(PYTHON).exists() {
-        need::missing("there is no Python in target/python; .ci/run installs it");
-        return None;
-    }
-    let spawn = Spawn::new(program, Path::new(PYTHON), Signal::TERM).arg(Path::new(APPS).join(program)).args(arguments);
+    let spawn = Spawn::new(program, interpreter()?, Signal::TERM).arg(Path::new(APPS).join(program)).args(arguments);
     let mut process = spawn.start(tempfile::tempdir().expect("can create a temporary folder"));
     process.wait_log("readiness", WAIT_TIMEOUT, |log| log.lines().any(|line| line == "ready").then_some(()));
     Some(process)
+}
+
+/// Returns a command that runs a Python script. If the interpreter is missing, reports it and returns `None`.
+pub fn script(text: &str) -> Option<Command> {
+    let mut command = Command::new(interpreter()?);
+    command.args(["-c", text]);
+    Some(command)
+}
+
+fn interpreter() -> Option<&'static Path> {
+    let found = Some(Path::new(PYTHON)).filter(|path| path.exists());
+    if found.is_none() {
+        need::missing("there is no Python in target/python; .ci/run installs it");
+    }
+    found
 }
 
 /// Returns the path of a file in a Python package that `.ci/run` installs. If it is missing, reports it and returns

@@ -277,6 +277,7 @@ fn result_json(end: &ExplainedAction) -> Value {
         ExplainedAction::Reset => json!({"action": "reset"}),
         ExplainedAction::Close(error) => json!({"action": "close", "reason": error.to_string()}),
         ExplainedAction::Banned => json!({"action": "banned"}),
+        ExplainedAction::Direct => json!({"action": "direct"}),
         ExplainedAction::Decrypt => json!({"action": "decrypt"}),
         ExplainedAction::File(folder) => json!({"action": "file", "folder": folder}),
         ExplainedAction::Forward { pool, role, is_passthrough, target, pick, regions, home, fallback, retry } => {

@@ -122,6 +122,7 @@ fn describe_result(explanation: &Value) -> String {
         "health" => "The listener responds with the health of the peer (`health_path`)".to_owned(),
         "refuse" => format!("{by} rejects the request with {status}"),
         "reset" => format!("{by} resets the connection"),
+        "direct" => format!("{by} connects the client directly, if the address is public or in `allow`"),
         "close" => format!("The listener closes the connection: {}", format_value(&end["reason"])),
         "banned" => "The client is banned; `evenkeel bans` shows why, and until when".to_owned(),
         "decrypt" => "The listener decrypts the connection; explain a URL to see where its requests go".to_owned(),

@@ -12,7 +12,7 @@ use super::error::ApiError;
 use super::list::{PageRequest, QueryParams};
 use super::timestamp::rfc3339_from_ms;
 use super::write::{WriteHeaders, parse_body};
-use crate::login::{UserKind, UserLine};
+use crate::login::{ProxyUserName, UserKind, UserLine};
 use crate::model::PeerId;
 use crate::peer::Handles;
 use crate::users::UsersError;
@@ -65,6 +65,12 @@ pub(super) async fn set(
     let invalid = |at: usize, error| ApiError::bad_body(format!("Invalid value for \"users[{at}]\": {error}"));
     let users = lines.iter().enumerate().map(|(at, line)| line.parse().map_err(|error| invalid(at, error)));
     let users: Vec<UserLine> = users.collect::<Result<_, _>>()?;
+    let is_ambiguous = |user: &&UserLine| kind == UserKind::Proxy && ProxyUserName::parse(&user.name).user != user.name;
+    if let Some(UserLine { name, .. }) = users.iter().find(is_ambiguous) {
+        return Err(ApiError::bad_body(format!(
+            "Invalid name {name:?}: after \"region-\" or \"session-\", clients choose an exit"
+        )));
+    }
     let silent = handles.agreed.users.set(kind, &users).await.map_err(to_api_error)?;
     tracing::info!(by = by.as_str(), kind = kind.as_str(), users = users.len(), "Set the passwords of users");
     Ok(describe_change(users.into_iter().map(|user| user.name).collect(), silent, &handles))

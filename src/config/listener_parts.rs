@@ -41,7 +41,7 @@ fn find_listeners_without_certificates(peer: &Settings) -> impl Iterator<Item = 
 fn http_listeners(peer: &Settings) -> impl Iterator<Item = (&ListenerSettings, &HttpSettings)> {
     peer.proxy.listeners.iter().filter_map(|listener| match &listener.protocol {
         Protocol::Http(http) => Some((listener, http)),
-        Protocol::Tcp(_) => None,
+        Protocol::Tcp(_) | Protocol::Proxy(_) => None,
     })
 }
 
@@ -88,7 +88,7 @@ fn find_http_actions_for_tcp(peer: &Settings, route: &Route) -> Vec<MissingPart>
     let (when, then) = (&route.when, &route.then);
     let is_tcp = |name: &ListenerName| {
         let listener = peer.proxy.listeners.iter().find(|listener| listener.name == *name);
-        listener.is_some_and(|listener| matches!(listener.protocol, Protocol::Tcp(_)))
+        listener.is_some_and(|listener| !matches!(listener.protocol, Protocol::Http(_)))
     };
     // With a condition that needs HTTP, the route never matches, which is reported.
     if when.listeners.is_empty() || when.needs_http() || !when.listeners.iter().all(is_tcp) {
@@ -98,7 +98,7 @@ fn find_http_actions_for_tcp(peer: &Settings, route: &Route) -> Vec<MissingPart>
         Some(FinalAction::Redirect(_)) => Some("then.redirect"),
         Some(FinalAction::Answer(_)) => Some("then.answer"),
         Some(FinalAction::Files(_)) => Some("then.files"),
-        Some(FinalAction::Forward(_) | FinalAction::Refuse(_)) | None => None,
+        Some(FinalAction::Forward(_) | FinalAction::Refuse(_) | FinalAction::Direct(_)) | None => None,
     };
     let closing = "a tcp listener sends no responses, so connections are closed; write then.refuse = 403 if that is \
                    intended";

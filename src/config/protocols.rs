@@ -91,7 +91,7 @@ fn find_targets(traffic: &TrafficSections) -> Vec<(&ListenerSettings, &Pool, Str
         let named = &route.when.listeners;
         let applies = |listener: &&ListenerSettings| match listener.protocol {
             Protocol::Http(_) => named.is_empty() || named.contains(&listener.name),
-            Protocol::Tcp(_) => named.contains(&listener.name) && !route.when.needs_http(),
+            Protocol::Tcp(_) | Protocol::Proxy(_) => named.contains(&listener.name) && !route.when.needs_http(),
         };
         let has_node = |pool: &Pool| route.then.node().is_some_and(|id| pool.nodes.iter().any(|node| node.id == *id));
         for pool in pools.iter().filter(|pool| route.then.pools().any(|name| *name == pool.name) || has_node(pool)) {

@@ -71,7 +71,7 @@ fn no_requests_reason(route: &Route, listeners: &[ListenerSettings]) -> Option<&
     }
     let meant = listeners_of_route(route, listeners)?;
     let has_scheme = |scheme: Scheme| meant.iter().any(|listener| listener.may_have_scheme(scheme));
-    let is_relay = |listener: &&ListenerSettings| matches!(listener.protocol, Protocol::Tcp(_));
+    let is_relay = |listener: &&ListenerSettings| !matches!(listener.protocol, Protocol::Http(_));
     let has_server_names = |listener: &&ListenerSettings| {
         if is_relay(listener) {
             !when.listeners.is_empty()
@@ -79,7 +79,14 @@ fn no_requests_reason(route: &Route, listeners: &[ListenerSettings]) -> Option<&
             listener.tls.is_some() || (listener.proxy_protocol && !route.then.is_passthrough())
         }
     };
+    let is_proxy = |listener: &&ListenerSettings| matches!(listener.protocol, Protocol::Proxy(_));
     match when.scheme {
+        _ if when.needs_destination() && (when.listeners.is_empty() || !meant.iter().any(is_proxy)) => {
+            Some("only proxy listeners have `domain`, `port` and `exit_region`; name one in `listener`")
+        }
+        _ if when.needs_http() && !when.listeners.is_empty() && meant.iter().all(is_proxy) => {
+            Some("it needs HTTP requests, but a proxy listener has only tunnels; use `domain` and `port` for these")
+        }
         Some(Scheme::Https) if !has_scheme(Scheme::Https) => Some(
             "it has scheme = \"https\", but none of its listeners has TLS; add [listener.tls], or `trusted_proxies` if \
              another proxy has it, or remove `scheme`",
@@ -162,6 +169,6 @@ fn paths(when: &Conditions) -> Vec<&str> {
 pub(super) fn cover_listener(table: &Table, listener: &ListenerSettings) -> bool {
     match listener.protocol {
         Protocol::Http(_) => table.covers_listener(&listener.name),
-        Protocol::Tcp(_) => table.covers_tcp_listener(&listener.name),
+        Protocol::Tcp(_) | Protocol::Proxy(_) => table.covers_tcp_listener(&listener.name),
     }
 }

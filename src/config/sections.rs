@@ -18,7 +18,7 @@ use crate::discovery::SourceSettings;
 use crate::driver::DriverSettings;
 use crate::limits::ListSource;
 use crate::login::ProviderSettings;
-use crate::model::bounds::{DRIVERS_MAX, FLOATING_ADDRESSES_MAX, SOURCES_MAX};
+use crate::model::bounds::{DRIVERS_MAX, FLOATING_ADDRESSES_MAX};
 use crate::model::{DriverName, PoolName};
 use crate::peer::ClusterSettings;
 use crate::proxy::ConnectionPoolSettings;
@@ -52,9 +52,9 @@ section! {
         catalog: CatalogKeys = table(|s| CatalogKeys::read(s, parts)),
         /// A source of nodes or servers that are not written in the catalog. All peers use what one of them finds. See
         /// docs/manual/discovery.md.
-        discover: Vec<SourceSettings> = list(SourceSettings::read).at_most(SOURCES_MAX),
-        /// A list of client addresses for routes. The leader reads it and sends it to all peers, so give every elector
-        /// the same section. See docs/manual/limits.md.
+        discover: Vec<SourceSettings> = list(SourceSettings::read).at_most(SourceSettings::COUNT_MAX),
+        /// A list of client addresses or of domains, for routes. The leader reads it and sends it to all peers, so give
+        /// every elector the same section. See docs/manual/limits.md.
         lists: Vec<ListSource> = list(ListSource::read).at_most(ListSource::COUNT_MAX).named("list"),
         providers: ProviderSettings = inline(ProviderSettings::read),
         traffic: TrafficSections = inline(|s| {

@@ -17,7 +17,7 @@ pub(super) fn expand(root: &mut DocumentTable) {
     root.tables_mut("pool").into_iter().for_each(expand_nodes);
     let to_listener = |table: &mut DocumentTable| {
         let [name, pool, protocol] = ["name", "pool", "protocol"].map(|key| table.text(key).unwrap_or_default());
-        ListenerPool { name: name.to_owned(), pool: pool.to_owned(), is_tcp: protocol == "tcp" }
+        ListenerPool { name: name.to_owned(), pool: pool.to_owned(), is_tcp: matches!(protocol, "tcp" | "proxy") }
     };
     let listeners: Vec<_> = root.tables_mut("listener").into_iter().take(LISTENERS_MAX).map(to_listener).collect();
     for route in root.tables_mut("route") {

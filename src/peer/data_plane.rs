@@ -104,6 +104,7 @@ impl DataPlane {
             shared_tls: context.tls.clone(),
             cookie_keys: plane.cookie_keys.clone(),
             logins: Arc::clone(&agreed.users.logins),
+            is_peer: super::limits::peer_addresses(settings, context),
             geo: plane.geo.clone(),
             traces: plane.traces.clone(),
             suspects: suspects.clone(),

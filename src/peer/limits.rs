@@ -1,11 +1,12 @@
-//! Creates the shared limits, bans and lists of a peer.
+//! Creates the shared limits, bans and lists of a peer, and tells which addresses are those of peers.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use super::resources::PeerResources;
 use super::settings::Settings;
 use crate::addresses::FloatingAddress;
+use crate::context::PeerContext;
 use crate::limits::LimitsHandle;
 use crate::model::Cidr;
 use crate::supervise::ChildSpec;
@@ -29,4 +30,18 @@ pub(super) fn build_limits(
         LimitsHandle::new(context, protected, (&settings.lists, tls), (&saved.folder, saved.clients.clone()));
     children.extend(own_children);
     handle
+}
+
+/// Returns a function that says whether an address belongs to another peer, or is a floating or public one of this
+/// peer.
+pub(super) fn peer_addresses(settings: &Settings, context: &PeerContext) -> Arc<dyn Fn(IpAddr) -> bool + Send + Sync> {
+    let public = settings.dns.iter().flat_map(|dns| dns.public_addresses.iter().copied());
+    let advertised = settings.cluster.as_ref().and_then(|cluster| cluster.advertise).map(|address| address.get().ip());
+    let own: Vec<IpAddr> = settings.addresses.iter().map(FloatingAddress::ip).chain(public).chain(advertised).collect();
+    let state = context.state.clone();
+    Arc::new(move |ip| {
+        let peers = Arc::clone(&state.load().peers);
+        own.contains(&ip)
+            || peers.iter().any(|peer| peer.address.ip().to_canonical() == ip || peer.public_addresses.contains(&ip))
+    })
 }

@@ -25,7 +25,7 @@ use crate::rate_limit::Limiter;
 use crate::route::RouteEntry;
 use crate::sys::Rng;
 use crate::view::{PickContext, PickRequest, UnavailableError, View, ViewCell};
-use connection::explain_connection;
+use connection::{explain_connection, find_destination};
 use request::explain_request;
 
 /// A request or connection to explain.
@@ -88,6 +88,8 @@ pub enum ExplainedAction {
     Banned,
     /// The listener decrypts the connection, and routes each of its requests.
     Decrypt,
+    /// The peer connects the client of a proxy listener to its destination, without an exit.
+    Direct,
     /// The peer serves a file from this folder, or responds that there is none.
     File(FolderName),
     /// The request is forwarded to a node of this pool.
@@ -202,7 +204,12 @@ impl Explainer {
                 return Ok(explain_request((listener, http), view, &self.beside, head, question.from, rng));
             }
             (Protocol::Http(_), None) if !is_passed_through => ExplainedAction::Decrypt,
-            _ => return Ok(explain_connection((listener, !is_passed_through), view, &self.beside, client, rng)),
+            (Protocol::Proxy(proxy), _) if !proxy.admits(client.0) => ExplainedAction::Reset,
+            _ => {
+                let to = find_destination(question).filter(|_| matches!(settings.protocol, Protocol::Proxy(_)));
+                let of = (listener.as_ref(), !is_passed_through);
+                return Ok(explain_connection(of, view, &self.beside, (client, to.as_ref()), rng));
+            }
         };
         let client_region = self.region_of(client.0).unwrap_or_else(|| view.regions().own().clone());
         let (listener, routes, limits) = (settings.name.clone(), Vec::new(), Vec::new());
@@ -222,6 +229,7 @@ impl Explainer {
         let speaks = |listener: &OpenListener| match listener.settings().protocol {
             Protocol::Http(_) => "http",
             Protocol::Tcp(_) => "tcp",
+            Protocol::Proxy(_) => "proxy",
         };
         // A connection with a server name may also be one for HTTPS.
         let is_handshake = question.head.is_none() && question.server_name.is_some();
@@ -239,7 +247,11 @@ impl Explainer {
         };
         let found = listeners.iter().find(|listener| listener.settings().name == *name).map(Arc::clone);
         let found = found.ok_or_else(|| ExplainError::NoListener(name.clone()))?;
-        if accepts(&found) { Ok(found) } else { Err(ExplainError::OtherProtocol(name.clone(), speaks(&found))) }
+        if accepts(&found) || speaks(&found) == "proxy" {
+            Ok(found)
+        } else {
+            Err(ExplainError::OtherProtocol(name.clone(), speaks(&found)))
+        }
     }
 }
 

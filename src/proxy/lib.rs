@@ -2,7 +2,7 @@
 //! and never waits for another thread.
 //!
 //! `worker/accept.rs` accepts connections, `first_bytes/` reads their PROXY header and does the TLS handshake, and then
-//! `http/` or `tcp.rs` handles each request or connection as follows:
+//! `http/`, `tcp.rs` or `forward_proxy/` handles each request or connection as follows:
 //!
 //! 1. `route/` finds the matching routes, and `request_limits.rs` checks their limits.
 //! 2. `upstream_target.rs` determines the destination: by the routes, or else the pool of the listener.
@@ -14,7 +14,7 @@
 //! `explain.rs` does steps 1 to 3 with the same code, and sends nothing.
 
 // These modules have the same paths here as in the crates `evenkeel-core` and `evenkeel`.
-use evenkeel_core::{balance, geo, keys, login, model, probe, rate_limit, route, sys, tls, view};
+use evenkeel_core::{balance, geo, http_client, keys, login, model, probe, rate_limit, route, sys, tls, view};
 
 pub mod access_log;
 mod attempts;
@@ -26,6 +26,7 @@ mod deadline_timer;
 mod drains;
 pub mod explain;
 mod first_bytes;
+mod forward_proxy;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod fuzzing;
@@ -54,8 +55,8 @@ pub use http::error_pages::{ErrorPage, ErrorPages};
 pub use listen::{BindError, Listeners, ListenersError, OpenListener, bind, bind_inherited, retire};
 pub use listener_counters::{FailureCounts, ListenerCounts};
 pub use settings::{
-    ConnectionPoolSettings, HttpSettings, ListenerSettings, ListenerTls, Protocol, Settings, StaticFolder, TcpSettings,
-    certificate_files,
+    ConnectionPoolSettings, ForwardProxySettings, HttpSettings, ListenerSettings, ListenerTls, Protocol, Settings,
+    StaticFolder, TcpSettings, certificate_files,
 };
 pub use sticky::{CookieKeys, CookieKeysCell};
 pub use worker::context::{TrafficPhase, WorkerContext};

@@ -83,16 +83,26 @@ impl<'a> RelayedBytes<'a> {
 
     /// Counts relayed bytes from the client to a node.
     pub(crate) fn count_from_client(&self, node: &NodeActivity, bytes: u64) {
-        self.up.set(self.up.get() + bytes);
-        self.listener.counts.bytes_received.fetch_add(bytes, Relaxed);
-        node.counts.bytes_sent.fetch_add(bytes, Relaxed);
+        self.count_up(Some(node), bytes);
     }
 
     /// Counts relayed bytes from a node to the client.
     pub(crate) fn count_to_client(&self, node: &NodeActivity, bytes: u64) {
+        self.count_down(Some(node), bytes);
+    }
+
+    /// Counts relayed bytes from the client, whose connection may have no node.
+    pub(crate) fn count_up(&self, node: Option<&NodeActivity>, bytes: u64) {
+        self.up.set(self.up.get() + bytes);
+        self.listener.counts.bytes_received.fetch_add(bytes, Relaxed);
+        node.inspect(|node| _ = node.counts.bytes_sent.fetch_add(bytes, Relaxed));
+    }
+
+    /// Counts relayed bytes to the client, whose connection may have no node.
+    pub(crate) fn count_down(&self, node: Option<&NodeActivity>, bytes: u64) {
         self.down.set(self.down.get() + bytes);
         self.listener.counts.bytes_sent.fetch_add(bytes, Relaxed);
-        node.counts.bytes_received.fetch_add(bytes, Relaxed);
+        node.inspect(|node| _ = node.counts.bytes_received.fetch_add(bytes, Relaxed));
     }
 }
 

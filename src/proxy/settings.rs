@@ -8,7 +8,7 @@ mod tls;
 
 pub use folder::StaticFolder;
 pub use listener::ListenerSettings;
-pub use protocol::{HttpSettings, Protocol, TcpSettings};
+pub use protocol::{ForwardProxySettings, HttpSettings, Protocol, TcpSettings};
 pub use tls::ListenerTls;
 
 use std::num::{NonZeroU32, NonZeroUsize};

@@ -3,12 +3,12 @@
 //! `setup.rs` finds the node: it applies the routes (`routing.rs`) and their limits, and `upstream.rs` connects to a
 //! node of the pool, or to another one if that fails. `access_log_record.rs` records the connection in the access log.
 
-mod access_log_record;
+pub(crate) mod access_log_record;
 mod cancel_requests;
 pub(crate) mod pick_inputs;
 pub(crate) mod routing;
 mod setup;
-mod upstream;
+pub(crate) mod upstream;
 
 use super::access_log::ExchangeEnd;
 use super::deadline_timer::DeadlineTimer;
@@ -21,6 +21,7 @@ use super::relay::{RelayEnd, RelayLimits, RelayedBytes, relay};
 use super::settings::TcpSettings;
 use super::stream::{AbortOnClose, BufferedStream, Stream};
 use super::worker::Worker;
+use crate::balance::NodeActivity;
 use crate::sys;
 use access_log_record::ConnectionLogGuard;
 use cancel_requests::handle_cancel_request;
@@ -79,9 +80,14 @@ pub(crate) async fn serve(
         ended = relay(&mut client, &mut node_stream, &mut timer, limits, buffers, &count_up, &count_down).await;
     }
     log_guard.record_end(&relayed, ended.into());
+    count_relay_end(listener, Some(&node.live), ended);
+}
+
+/// Counts a relay that the peer has ended, with its node if it has one.
+pub(crate) fn count_relay_end(listener: &OpenListener, node: Option<&NodeActivity>, ended: RelayEnd) {
     match ended {
         RelayEnd::Idle => increment(&listener.failures.timeouts_tcp_idle),
-        RelayEnd::Drained => count_closed_by_drain(listener, &node.live),
+        RelayEnd::Drained => node.into_iter().for_each(|node| count_closed_by_drain(listener, node)),
         RelayEnd::Demoted => increment(&listener.failures.demotions_cut),
         RelayEnd::Behind => increment(&listener.failures.lags_cut),
         RelayEnd::Moved => increment(&listener.failures.connections_moved),

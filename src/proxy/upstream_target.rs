@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use crate::model::{
-    Fallback, FinalAction, FixedResponse, Forward, ForwardTarget, PoolName, Redirect, RegionChoice, RegionName,
+    Cidr, Fallback, FinalAction, FixedResponse, Forward, ForwardTarget, PoolName, Redirect, RegionChoice, RegionName,
     StaticFiles,
 };
 use crate::view::{PickContext, PickRequest, PreferredNode, View};
@@ -21,6 +21,8 @@ pub(crate) enum RouteAction<'r> {
     Files(&'r StaticFiles),
     /// Reject the request with this status.
     Refuse(u16),
+    /// Connect the client of a proxy listener without an exit, also to these addresses that are not public.
+    Direct(&'r [Cidr]),
 }
 
 /// The pool to which a request is forwarded, and the nodes and regions that its route selects there.
@@ -93,6 +95,7 @@ impl<'r> RouteAction<'r> {
             Some(FinalAction::Answer(response)) => Self::Answer(response),
             Some(FinalAction::Files(files)) => Self::Files(files),
             Some(FinalAction::Refuse(status)) => Self::Refuse(*status),
+            Some(FinalAction::Direct(allowed)) => Self::Direct(allowed),
         })
     }
 }

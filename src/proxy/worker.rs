@@ -29,7 +29,7 @@ use super::tls_stream::ScratchBuffer;
 use super::upstream_pool::{ConnectionPool, NodeConnection};
 use crate::balance::NodeActivity;
 use crate::model::{AdminState, ListenerRole, PoolName, TrafficFailure};
-use crate::sys::{self, Rng};
+use crate::sys::{self, NameResolver, Rng};
 use crate::view::{ConnectionClosure, NodeView, PickContext, PickedNode, PoolView, View, ViewCache};
 use context::{TrafficPhase, WorkerContext};
 use moved_addresses::ConnectionTasks;
@@ -47,6 +47,8 @@ pub(crate) struct Worker {
     pub(crate) idle: RefCell<ConnectionPool>,
     pub(crate) codecs: CodecLimiter,
     pub(crate) rng: RefCell<Rng>,
+    /// Resolves the destinations that the clients of proxy listeners reach directly.
+    pub(crate) names: NameResolver,
     /// Notified once the peer drains.
     pub(crate) drain: Notify,
     /// Limits the log messages about connections to nodes that this peer itself could not open.
@@ -54,6 +56,8 @@ pub(crate) struct Worker {
     accepts_failed: LogThrottle,
     /// Limits the log messages about connections that are closed because of their PROXY header.
     pub(crate) proxy_headers_rejected: LogThrottle,
+    /// Limits the log messages about exits that do not work as proxies.
+    pub(crate) exits_failed: LogThrottle,
     /// Limits the log messages about routes to folders that this peer does not have.
     pub(crate) folders_missing: LogThrottle,
     /// Limits the log messages about static files that this process may not read.
@@ -98,10 +102,12 @@ impl Worker {
             idle: RefCell::default(),
             codecs: CodecLimiter::default(),
             rng: RefCell::new(Rng::new()),
+            names: NameResolver::from_system_files(),
             drain: Notify::new(),
             connects_failed: LogThrottle::default(),
             accepts_failed: LogThrottle::default(),
             proxy_headers_rejected: LogThrottle::default(),
+            exits_failed: LogThrottle::default(),
             folders_missing: LogThrottle::default(),
             files_forbidden: LogThrottle::default(),
             phase: Cell::new(phase),

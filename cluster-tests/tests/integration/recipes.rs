@@ -11,6 +11,8 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use cluster_tests::dns::NameServer;
 use cluster_tests::docker::Engine;
 use cluster_tests::example::{Example, Running};
@@ -102,6 +104,7 @@ fn example_000_replaces_a_failed_exit_within_its_country() {
     let Some(engine) = Engine::here() else { return };
     let servers = ["us5063", "us5070", "jp210", "jp211"].map(TestNode::start);
     let mut example = Example::of("vpn-exits.toml")
+        .put("users = \"*\"", "")
         .put(
             "image = \"vpn-exit:1\"",
             &format!(
@@ -115,8 +118,17 @@ fn example_000_replaces_a_failed_exit_within_its_country() {
         example = example.node(&format!("{}.example:443", server.name()), server.address());
     }
     let Running { peer, machine: _machine } = example.start();
-    let exit = |country: &str| get_once(peer.listener(country), "/").map(|response| response.text().trim().to_owned());
-    let has_exit = |country: &str| exit(country).is_some_and(|name| name.starts_with(&format!("{country}-")));
+    // A test node responds to CONNECT with its name, which arrives as the first bytes of the tunnel.
+    let exit = |country: &str| {
+        let mut client = RawClient::connect(peer.listener("exits"));
+        let login = STANDARD.encode(format!("ada-region-{country}:any"));
+        client.send(format!("CONNECT website.test:443 HTTP/1.1\r\nProxy-Authorization: Basic {login}\r\n\r\n")).ok()?;
+        client.head().ok().filter(|head| head.status() == Ok(200))?;
+        let name = std::iter::from_fn(|| client.bytes(1).ok()?.pop()).take_while(|byte| *byte != b'\n');
+        String::from_utf8(name.collect()).ok()
+    };
+    let is_in = |country: &str, name: &str| peer.json(&format!("/api/v1/nodes/{name}"))["region"] == country;
+    let has_exit = |country: &str| exit(country).is_some_and(|name| is_in(country, &name));
     wait_for("an exit in each country", Duration::from_secs(60), || (has_exit("us") && has_exit("jp")).then_some(()));
 
     let has_settled = || peer.json("/api/v1/failover")["plans"].as_array().is_some_and(Vec::is_empty);
@@ -127,7 +139,7 @@ fn example_000_replaces_a_failed_exit_within_its_country() {
     // Until then, requests for this country fail and never use exits of the other one.
     let (mut failed, mut others) = (0, Vec::new());
     let poll = || match exit("us") {
-        Some(name) if name.starts_with("us-") => Some(()),
+        Some(name) if is_in("us", &name) => Some(()),
         Some(name) => {
             others.push(name);
             None

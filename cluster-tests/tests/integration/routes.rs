@@ -174,7 +174,7 @@ then = { redirect = { to = \"https://{host}{target}\", status = 301 } }
 #[test]
 fn an_unauthorized_request_gets_the_response_of_the_authorization_server() {
     let (web, auth) = (TestNode::start("web"), TestNode::start("auth"));
-    let denial = "HTTP/1.1 401 Unauthorized\r\nWWW-Authenticate: Basic realm=\"a\"\r\nVary: Cookie\r\nX-Internal: \
+    let denial = "HTTP/1.1 401 Unauthorized\r\nWWW-Authenticate: Basic realm=\"a\"\r\nVary: Cookie\r\nX-Reason: \
         1\r\nContent-Length: 4\r\n\r\nwho?";
     let peer = start(&web, vec![pool("auth", [auth.address()])], AUTH_ROUTE);
     let mut client = RawClient::connect(peer.listener("web"));
@@ -183,7 +183,7 @@ fn an_unauthorized_request_gets_the_response_of_the_authorization_server() {
     assert_eq!((response.status, response.text().as_str()), (401, "who?"));
     assert_eq!(response.field("www-authenticate"), Some("Basic realm=\"a\""));
     assert_eq!(response.field("vary"), Some("Cookie"), "caches must not give the response to other clients");
-    assert_eq!(response.field("x-internal"), None);
+    assert_eq!(response.field("x-reason"), Some("1"));
 
     let redirect = "HTTP/1.1 302 Found\r\nLocation: https://login.example/\r\nSet-Cookie: a=1\r\nSet-Cookie: \
         b=2\r\nContent-Length: 0\r\n\r\n";

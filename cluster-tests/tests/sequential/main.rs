@@ -31,6 +31,7 @@ mod failing_nodes;
 mod failover;
 mod failover_docker;
 mod floating_addresses;
+mod forward_proxy;
 mod grpc;
 mod history;
 mod kill_loop;

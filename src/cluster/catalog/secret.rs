@@ -7,7 +7,8 @@ use super::resource::ResourceKind;
 use crate::settings::NOT_SHOWN;
 
 /// Keys of a pool that may contain a secret, each with the name of its table. The table may also be a list of tables.
-const SECRET: [(&str, &str); 3] = [("health", "send"), ("health", "password"), ("speed_test", "password")];
+const SECRET: [(&str, &str); 4] =
+    [("exit", "password"), ("health", "send"), ("health", "password"), ("speed_test", "password")];
 
 /// Returns true if a key of a pool may contain a secret. The key has the form that differences use:
 /// `health.password`, `health[2].password`.
@@ -59,6 +60,7 @@ mod tests {
             ("health.password", true),
             ("health[2].password", true),
             ("speed_test.password", true),
+            ("exit.password", true),
             ("health.user", false),
             ("healthy.password", false),
             ("strategy", false),

@@ -19,6 +19,7 @@ mod membership;
 mod metrics;
 mod observation_pages;
 mod part;
+mod peer_facts;
 mod peer_info;
 mod peer_read_state;
 mod public_addresses;

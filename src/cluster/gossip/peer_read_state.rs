@@ -1,18 +1,18 @@
 //! The changes in the published state of one peer, as events.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 use std::time::Instant;
 
 use chitchat::{ChitchatId, NodeState, VersionedValue};
 
 use super::connection_counts::ConnectionCount;
 use super::exact_values::Figures;
+use super::peer_facts::PeerFacts;
 use super::reader::{GossipUpdate, SpeedPage};
 use super::value_pages::ReceivedPages;
-use super::{keys, load, observation_pages, public_addresses, reported_containers, request_rates, speed_test_pages};
+use super::{keys, load, observation_pages, reported_containers, request_rates, speed_test_pages};
 use crate::model::bounds::GOSSIP_KEYS_PER_PEER_MAX;
-use crate::model::{NodeHealthReport, NodeKey, PeerId, RequestRates, Revision};
+use crate::model::{NodeHealthReport, NodeKey, PeerId, RequestRates};
 use crate::view::Event;
 
 /// The published state of one peer, as it was last read.
@@ -31,21 +31,7 @@ pub(super) struct PeerReadState {
     reported_load: Option<Vec<(NodeKey, u32)>>,
     connections: ReceivedPages<ConnectionCount>,
     figures: ReceivedPages<Figures>,
-    api: Option<String>,
-    software: Option<String>,
-    knows_logins: bool,
-    public_addresses: Vec<IpAddr>,
-    catalog: Option<Revision>,
-}
-
-/// Published facts about a peer, for display.
-#[derive(Debug, Default)]
-pub(super) struct PeerFacts<'r> {
-    pub(super) api: Option<&'r str>,
-    pub(super) software: Option<&'r str>,
-    pub(super) ignores_logins: bool,
-    pub(super) public_addresses: &'r [IpAddr],
-    pub(super) catalog: Option<Revision>,
+    pub(super) facts: PeerFacts,
 }
 
 impl PeerReadState {
@@ -60,22 +46,7 @@ impl PeerReadState {
             reported_load: None,
             connections: ReceivedPages::default(),
             figures: ReceivedPages::default(),
-            api: None,
-            software: None,
-            knows_logins: false,
-            public_addresses: Vec::new(),
-            catalog: None,
-        }
-    }
-
-    /// Returns the published facts about the peer.
-    pub(super) fn facts(&self) -> PeerFacts<'_> {
-        PeerFacts {
-            api: self.api.as_deref(),
-            software: self.software.as_deref(),
-            ignores_logins: self.software.is_some() && !self.knows_logins,
-            public_addresses: &self.public_addresses,
-            catalog: self.catalog,
+            facts: PeerFacts::default(),
         }
     }
 
@@ -164,25 +135,10 @@ impl PeerReadState {
                 let demand = if deleted { Some(RequestRates::default()) } else { request_rates::decode(text) };
                 demand.map(|demand| events.push(Event::Demand { observer: peer.clone(), at, demand })).is_some()
             }
-            keys::API => {
-                self.api = displayable_text(text);
-                true
-            }
-            keys::CATALOG => {
-                let revision = text.parse().ok().and_then(Revision::new);
-                self.catalog = revision.or(self.catalog);
-                revision.is_some()
-            }
-            keys::SOFTWARE => {
-                self.software = displayable_text(text);
-                true
-            }
-            keys::LOGINS => {
-                self.knows_logins = true;
-                true
-            }
-            keys::PUBLIC => self.read_public_addresses(text),
             _ => {
+                if let Some(is_valid) = self.facts.read(key, text) {
+                    return is_valid;
+                }
                 if let Some(page) = keys::parse_connections_key(key) {
                     return self.connections.read_page(page, text, value.version);
                 }
@@ -197,13 +153,6 @@ impl PeerReadState {
                 results.map(|nodes| speeds.push(SpeedPage { observer: peer.clone(), page, nodes })).is_some()
             }
         }
-    }
-
-    /// Reads the addresses at which clients reach the peer; none if the key was deleted. Returns false if they are
-    /// invalid.
-    fn read_public_addresses(&mut self, text: &str) -> bool {
-        let addresses = if text.is_empty() { Some(Vec::new()) } else { public_addresses::decode(text) };
-        addresses.map(|addresses| self.public_addresses = addresses).is_some()
     }
 
     /// Decodes a page of observations, and replaces rounded values with exact ones.
@@ -236,12 +185,6 @@ impl PeerReadState {
 /// Returns the text of a value; empty if it was deleted.
 fn text_of(value: &VersionedValue) -> &str {
     if value.is_deleted() { "" } else { &value.value }
-}
-
-/// Returns a short text for display; `None` if it is empty, too long or has special characters.
-fn displayable_text(text: &str) -> Option<String> {
-    let plain = !text.is_empty() && text.len() <= 128 && text.bytes().all(|b| b == b' ' || b.is_ascii_graphic());
-    plain.then(|| text.to_owned())
 }
 
 #[cfg(test)]

@@ -16,8 +16,9 @@ use chitchat::{ChitchatId, NodeState};
 
 use super::keys;
 use super::membership::Sighting;
+use super::peer_facts::PeerFacts;
 use super::peer_info::ElectionReport;
-use super::peer_read_state::{PeerFacts, PeerReadState};
+use super::peer_read_state::PeerReadState;
 use crate::link::PeerLink;
 use crate::model::bounds::PEERS_MAX;
 use crate::model::{ClusterId, NodeKey, NodeSpeed, PeerId};
@@ -95,8 +96,8 @@ impl GossipReader {
     }
 
     /// Returns the published facts about a peer.
-    pub(super) fn peer_facts(&self, peer: &PeerId) -> PeerFacts<'_> {
-        self.peers.get(peer).map_or_else(PeerFacts::default, PeerReadState::facts)
+    pub(super) fn peer_facts(&self, peer: &PeerId) -> PeerFacts {
+        self.peers.get(peer).map(|state| state.facts.clone()).unwrap_or_default()
     }
 
     /// Resets the reader for a new chitchat, which has no state. Returns events that invalidate everything that was

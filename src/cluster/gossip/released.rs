@@ -195,7 +195,7 @@ fn gossip_keys_and_messages_stay_compatible_with_released_versions() {
         let peer = peer.clone();
         move |reader: &GossipReader| {
             let facts = reader.peer_facts(&peer);
-            (facts.api.map(str::to_owned), facts.software.map(str::to_owned), facts.catalog)
+            (facts.api, facts.software, facts.catalog)
         }
     };
     let (api, software, catalog) = (facts.clone(), facts.clone(), facts);
@@ -241,7 +241,7 @@ fn gossip_keys_and_messages_stay_compatible_with_released_versions() {
         sample(&state, "restarting", true, |_, round| Some(round.sightings[0].restarting)),
         Sample::computed("cluster", state.get("cluster").unwrap_or_default()),
         sample(&state, "public", PUBLIC_ADDRESSES.to_vec(), move |reader, _| {
-            Some(reader.peer_facts(&peer).public_addresses.to_vec())
+            Some(reader.peer_facts(&peer).public_addresses)
         }),
         container_list(&state, "stale", sample_containers().gone),
         container_list(&state, "located", sample_containers().located),

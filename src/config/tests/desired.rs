@@ -137,7 +137,7 @@ fn the_sample_file_gives_a_valid_document() {
     let examples: String =
         text[start..].lines().map(|line| format!("{}\n", line.trim_start_matches(['#', ' ']))).collect();
     let loaded = of_text(&format!("{}{examples}", &text[..start])).unwrap_or_else(|error| panic!("{error}"));
-    assert_eq!(desired(&loaded)["route"].as_array().map(Vec::len), Some(9));
+    assert_eq!(desired(&loaded)["route"].as_array().map(Vec::len), Some(10));
     // The sample shows these parts before the text that is used here.
     let expected = [
         "no [[files]] with the name \"site\"",
@@ -145,6 +145,7 @@ fn the_sample_file_gives_a_valid_document() {
         "no [[webhook]] or [[command]] with the name \"pager\"",
         "no [[oidc]] with the name \"company\"",
         "no [[jwt]] with the name \"api\"",
+        "no [[listener]] with the name \"exits\"",
         "this file has no [geoip]",
         "pool \"web\" has no node in region \"eu-west\"",
         "it needs a server name, but none of its listeners has TLS",

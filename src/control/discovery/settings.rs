@@ -34,6 +34,9 @@ section! {
 }
 
 impl SourceSettings {
+    /// Maximum number of sources.
+    pub const COUNT_MAX: usize = crate::model::bounds::SOURCES_MAX;
+
     /// Reads a `[[discover]]`.
     pub fn read(s: &mut SectionReader<'_>) -> Option<Self> {
         let SourceKeys { from, docker, exec } = SourceKeys::read(s)?;

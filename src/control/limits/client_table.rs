@@ -1,7 +1,7 @@
 //! The bans and lists of clients that a peer knows. Of two entries for the same range or name, the later one counts, so
 //! peers need no leader to agree. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -34,6 +34,8 @@ pub struct ClientList {
     pub(super) name: ListName,
     pub(super) read_ms: u64,
     pub(super) ranges: Arc<[Cidr]>,
+    #[serde(default)]
+    pub(super) domains: Arc<BTreeSet<String>>,
 }
 
 /// A part of the table, as peers exchange and save it.
@@ -139,6 +141,7 @@ impl ClientTable {
         ClientLists {
             banned: self.bans().map(|ban| ban.client).filter(|client| !protected.overlaps(*client)).collect(),
             lists: self.lists.iter().map(|(name, (.., ranges))| (name.clone(), Arc::clone(ranges))).collect(),
+            domains: self.lists.iter().map(|(name, (list, ..))| (name.clone(), Arc::clone(&list.domains))).collect(),
         }
     }
 }
@@ -176,7 +179,7 @@ mod tests {
     fn the_file_keeps_its_format() {
         let text = concat!(
             r#"[{"bans":[{"since_ms":1,"is_removed":false,"until_ms":100,"client":"2001:db8::/64","reason":"test"}]},"#,
-            r#"{"list":{"name":"office","read_ms":5,"ranges":["10.0.0.0/8","192.0.2.1"]}}]"#,
+            r#"{"list":{"name":"office","read_ms":5,"ranges":["10.0.0.0/8","192.0.2.1"],"domains":["a.test"]}}]"#,
         );
         let mut table = ClientTable::default();
         serde_json::from_str::<Vec<ClientUpdate>>(text).unwrap().into_iter().for_each(|of| table.add(of, false));

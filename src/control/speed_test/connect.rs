@@ -1,29 +1,25 @@
 //! Connections of speed tests, directly or through a node that is a proxy. The time to connect is the latency.
 //!
-//! No crate has the results that these tests need: `tokio-socks` logs in and connects in one step, so that the time to
-//! connect is unknown, and `hyper-util` hides the status and the headers with which an HTTP proxy refuses a tunnel.
-//!
 //! Some HTTP proxies allow CONNECT only to port 443. For an `http://` URL, such a proxy gets a request without CONNECT,
 //! with the IP address of the target also in `Host`. The measured latency is then about twice as high.
 
 use std::fmt;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout_at;
 use tokio_rustls::TlsConnector;
 
 use crate::http_client::BoxedStream;
+use crate::http_client::tunnel::{
+    TunnelRefusal, authenticate_socks5, basic_credentials, connect_socks5, open_http_tunnel, socks,
+};
 use crate::model::ProxyLogin;
-use crate::model::bounds::{HEAD_BYTES_MAX, HEAD_FIELDS_MAX};
 use crate::sys;
 use crate::tls::ClientHandshakeError;
 
@@ -86,15 +82,6 @@ impl TestConnection {
     }
 }
 
-/// The response of an HTTP proxy that refuses a tunnel.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) struct TunnelRefusal {
-    pub status: u16,
-    /// Value of the `Server` header. It tells responses of the proxy from those of the server behind it, which mostly
-    /// have another value.
-    pub server: Option<Vec<u8>>,
-}
-
 impl ConnectionPath {
     /// Opens a connection to this address before the deadline, directly or through the proxy.
     pub(super) async fn open_connection(
@@ -115,22 +102,19 @@ impl ConnectionPath {
                 match with_deadline(
                     deadline,
                     TestConnectError::Target,
-                    open_http_tunnel(&mut stream, target, proxy.login.as_ref()),
+                    time_http_tunnel(&mut stream, target, proxy.login.as_ref()),
                 )
                 .await?
                 {
-                    TunnelResult::Stands(latency) => Ok(TestConnection { stream, latency, refused: None }),
-                    TunnelResult::Refused(TunnelRefusal { status: 407, .. }) => {
+                    Ok(latency) => Ok(TestConnection { stream, latency, refused: None }),
+                    Err(TunnelRefusal { status: 407, .. }) => {
                         Err(TestConnectError::Node("the proxy rejects the user or the password (407)".to_owned()))
                     }
-                    // Many proxies allow tunnels only to port 443, and forward requests to other ports.
-                    TunnelResult::Refused(refusal @ TunnelRefusal { status: 403 | 405 | 501, .. })
-                        if target.port() != 443 =>
-                    {
+                    Err(refusal) if refusal.may_forward_requests() && target.port() != 443 => {
                         let stream = proxy.connect(deadline).await?;
                         Ok(TestConnection { stream, latency: Duration::ZERO, refused: Some(refusal) })
                     }
-                    TunnelResult::Refused(TunnelRefusal { status, .. }) => {
+                    Err(TunnelRefusal { status, .. }) => {
                         Err(TestConnectError::Target(format!("the proxy responds with {status}")))
                     }
                 }
@@ -140,7 +124,7 @@ impl ConnectionPath {
                 with_deadline(deadline, TestConnectError::Node, authenticate_socks5(&mut stream, proxy.login.as_ref()))
                     .await?;
                 let latency =
-                    with_deadline(deadline, TestConnectError::Target, connect_socks5(&mut stream, target)).await?;
+                    with_deadline(deadline, TestConnectError::Target, time_socks5_connect(&mut stream, target)).await?;
                 Ok(TestConnection { stream, latency, refused: None })
             }
         }
@@ -185,142 +169,39 @@ pub(super) async fn with_deadline<T>(
     }
 }
 
-fn protocol_error(message: impl Into<String>) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, message.into())
-}
-
-fn basic_credentials(login: &ProxyLogin) -> String {
-    let pair = [login.user.as_bytes(), b":", &login.password].concat();
-    format!("Basic {}", BASE64.encode(pair))
-}
-
-enum TunnelResult {
-    Stands(Duration),
-    Refused(TunnelRefusal),
-}
-
-/// Opens a tunnel with a CONNECT request to an HTTP proxy (RFC 9110 section 9.3.6).
-async fn open_http_tunnel(
+/// Opens a tunnel through an HTTP proxy, and returns the time that this took.
+async fn time_http_tunnel(
     stream: &mut BoxedStream,
     target: SocketAddr,
     login: Option<&ProxyLogin>,
-) -> io::Result<TunnelResult> {
-    let login = login.map(|login| format!("Proxy-Authorization: {}\r\n", basic_credentials(login))).unwrap_or_default();
-    let head = format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n{login}\r\n");
+) -> io::Result<Result<Duration, TunnelRefusal>> {
     let began = sys::now();
-    stream.write_all(head.as_bytes()).await?;
-    stream.flush().await?;
-    let mut read = Vec::new();
-    let mut latency = None;
-    loop {
-        if stream.read_buf(&mut read).await? == 0 {
-            return Err(protocol_error("the proxy closed the connection"));
+    match open_http_tunnel(stream, &target.into(), login).await? {
+        // The client starts the exchange.
+        Ok(first_bytes) if !first_bytes.is_empty() => {
+            Err(io::Error::other("the target sent data before it got a request"))
         }
-        let latency = *latency.get_or_insert_with(|| sys::now().saturating_duration_since(began));
-        let mut fields = [httparse::EMPTY_HEADER; HEAD_FIELDS_MAX];
-        let mut answer = httparse::Response::new(&mut fields);
-        let parsed =
-            answer.parse(&read).map_err(|error| protocol_error(format!("invalid response of the proxy: {error}")))?;
-        let status = answer.code.unwrap_or_default();
-        match parsed {
-            httparse::Status::Partial if read.len() <= HEAD_BYTES_MAX => {}
-            httparse::Status::Partial => return Err(protocol_error("the response headers of the proxy are too long")),
-            // A server that sends data first is unexpected here, because the client starts the exchange.
-            httparse::Status::Complete(length) if (200..300).contains(&status) && length == read.len() => {
-                return Ok(TunnelResult::Stands(latency));
-            }
-            httparse::Status::Complete(_) if (200..300).contains(&status) => {
-                return Err(protocol_error("the target sent data before it got a request"));
-            }
-            httparse::Status::Complete(_) => {
-                let server = answer.headers.iter().find(|field| field.name.eq_ignore_ascii_case("server"));
-                let server = server.map(|field| field.value.to_vec());
-                return Ok(TunnelResult::Refused(TunnelRefusal { status, server }));
-            }
-        }
+        opened => Ok(opened.map(|_| sys::now().saturating_duration_since(began))),
     }
 }
 
-/// Authenticates with a SOCKS5 proxy (RFC 1928 section 3, RFC 1929).
-async fn authenticate_socks5(stream: &mut BoxedStream, login: Option<&ProxyLogin>) -> io::Result<()> {
-    const NOBODY: u8 = 0;
-    const PASSWORD: u8 = 2;
-    let methods: &[u8] = if login.is_some() { &[5, 2, NOBODY, PASSWORD] } else { &[5, 1, NOBODY] };
-    stream.write_all(methods).await?;
-    stream.flush().await?;
-    let mut chosen = [0; 2];
-    stream.read_exact(&mut chosen).await?;
-    match (chosen, login) {
-        ([5, NOBODY], _) => Ok(()),
-        ([5, PASSWORD], Some(ProxyLogin { user, password })) => {
-            let (Ok(user_length), Ok(password_length)) = (u8::try_from(user.len()), u8::try_from(password.len()))
-            else {
-                return Err(protocol_error(
-                    "the user or the password is longer than 255 bytes, the maximum for SOCKS5",
-                ));
-            };
-            let request = [&[1, user_length], user.as_bytes(), &[password_length], password].concat();
-            stream.write_all(&request).await?;
-            stream.flush().await?;
-            let mut status = [0; 2];
-            stream.read_exact(&mut status).await?;
-            if status[1] == 0 { Ok(()) } else { Err(protocol_error("the proxy rejects the user or the password")) }
-        }
-        ([5, _], None) => Err(protocol_error("the proxy requires a user and a password")),
-        ([5, _], Some(_)) => Err(protocol_error("the proxy does not support login with user and password")),
-        _ => Err(protocol_error("it is not a SOCKS5 proxy")),
-    }
-}
-
-/// Connects to the target through a SOCKS5 proxy, and returns the time that this took (RFC 1928 sections 4 to 6).
-async fn connect_socks5(stream: &mut BoxedStream, target: SocketAddr) -> io::Result<Duration> {
-    const IPV4: u8 = 1;
-    const NAME: u8 = 3;
-    const IPV6: u8 = 4;
-    let mut request = vec![5, 1, 0];
-    match target.ip() {
-        IpAddr::V4(ip) => {
-            request.push(IPV4);
-            request.extend_from_slice(&ip.octets());
-        }
-        IpAddr::V6(ip) => {
-            request.push(IPV6);
-            request.extend_from_slice(&ip.octets());
-        }
-    }
-    request.extend_from_slice(&target.port().to_be_bytes());
+/// Connects to the target through a SOCKS5 proxy, and returns the time that this took.
+async fn time_socks5_connect(stream: &mut BoxedStream, target: SocketAddr) -> io::Result<Duration> {
     let began = sys::now();
-    stream.write_all(&request).await?;
-    stream.flush().await?;
-    let mut head = [0; 4];
-    stream.read_exact(&mut head).await?;
-    let latency = sys::now().saturating_duration_since(began);
-    let [5, reply, _, kind] = head else { return Err(protocol_error("invalid response of the proxy")) };
-    if reply != 0 {
-        let why = match reply {
-            2 => "the proxy does not allow this connection",
-            3 => "the proxy cannot reach the network",
-            4 => "the proxy cannot reach the host",
-            5 => "connection refused",
-            6 => "the proxy got no response from the host in time",
-            _ => "the proxy failed to connect",
-        };
-        return Err(protocol_error(why));
-    }
-    // The rest is the address from which the proxy connects. It is read and ignored.
-    let length = match kind {
-        IPV4 => 4,
-        IPV6 => 16,
-        NAME => usize::from(stream.read_u8().await?),
-        _ => return Err(protocol_error("invalid response of the proxy")),
-    };
-    let mut rest = vec![0; length + 2];
-    stream.read_exact(&mut rest).await?;
-    Ok(latency)
+    Err(io::Error::other(match connect_socks5(stream, &target.into()).await? {
+        socks::SUCCEEDED => return Ok(sys::now().saturating_duration_since(began)),
+        socks::NOT_ALLOWED => "the proxy does not allow this connection",
+        socks::NETWORK_UNREACHABLE => "the proxy cannot reach the network",
+        socks::HOST_UNREACHABLE => "the proxy cannot reach the host",
+        socks::REFUSED => "connection refused",
+        socks::TIMED_OUT => "the proxy got no response from the host in time",
+        _ => "the proxy failed to connect",
+    }))
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
     use super::*;

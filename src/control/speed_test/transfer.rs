@@ -18,11 +18,10 @@ use hyper::header::{
 use hyper::{Method, Request, Response, StatusCode};
 use tokio::time::timeout_at;
 
-use super::connect::{
-    ConnectionPath, TestConnectError, TestConnection, TlsParameters, TunnelRefusal, connect_tls, with_deadline,
-};
+use super::connect::{ConnectionPath, TestConnectError, TestConnection, TlsParameters, connect_tls, with_deadline};
 use super::progress::{ProgressSender, SpeedTestStage};
 use super::statistics::{SpeedMeter, compute_mbps};
+use crate::http_client::tunnel::TunnelRefusal;
 use crate::http_client::{self, HttpConnection};
 use crate::model::NodeAddress;
 use crate::model::bounds::HEAD_BYTES_MAX;

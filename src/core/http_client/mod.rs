@@ -5,6 +5,7 @@
 //! and no request is repeated.
 
 mod download;
+pub mod tunnel;
 mod url;
 
 use std::convert::Infallible;
@@ -61,13 +62,22 @@ pub struct HostConnectError {
 /// Connects to the first address of a host that accepts a connection. An address without a response does not keep the
 /// others from being tried.
 pub async fn connect(host: &Host, port: u16, names: &NameResolver) -> Result<TcpStream, HostConnectError> {
-    let addresses = match host {
-        Host::Ip(ip) => vec![*ip],
+    connect_to_any(resolve(host, names).await?, port).await
+}
+
+/// Returns the addresses of a host.
+pub async fn resolve(host: &Host, names: &NameResolver) -> Result<Vec<IpAddr>, HostConnectError> {
+    match host {
+        Host::Ip(ip) => Ok(vec![*ip]),
         Host::Name(name) => {
             let resolved = names.resolve(name).await;
-            resolved.map_err(|error| HostConnectError { ip: None, reason: error.to_string() })?.addresses
+            Ok(resolved.map_err(|error| HostConnectError { ip: None, reason: error.to_string() })?.addresses)
         }
-    };
+    }
+}
+
+/// Connects to the first of these addresses that accepts a connection, like [`connect`].
+pub async fn connect_to_any(addresses: Vec<IpAddr>, port: u16) -> Result<TcpStream, HostConnectError> {
     let mut failed = HostConnectError { ip: None, reason: "the host name has no IP address".to_owned() };
     let mut waiting = addresses.into_iter();
     let mut connecting = JoinSet::new();

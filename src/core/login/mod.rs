@@ -10,6 +10,7 @@ mod htpasswd;
 mod identity;
 mod oidc;
 mod password_checker;
+mod proxy_user_name;
 mod settings;
 mod token;
 mod users;
@@ -26,6 +27,7 @@ pub use credential::{Credential, CredentialError, PasswordHash, TokenHash, new_t
 pub use identity::{Claims, Identity, is_named_in};
 pub use oidc::{CodeVerifier, OidcProvider};
 pub use password_checker::{LoginAttempt, PasswordChecker, PasswordError, TooManyFailuresError, parse_basic};
+pub use proxy_user_name::ProxyUserName;
 pub use settings::{JwtSettings, OidcSettings, ProviderSettings};
 pub use token::{TokenError, TokenIssuer};
 pub use users::{UserError, UserKind, UserLine, UserTable};

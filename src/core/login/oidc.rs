@@ -148,7 +148,9 @@ impl OidcProvider {
                 }
                 Ok(_) => return Err("the userinfo endpoint describes another user".to_owned()),
                 Err(error) if claims.values(&shared.user_claim).is_empty() => return Err(error),
-                Err(error) => tracing::warn!(oidc = %self.settings.name, error, "A login has only the claims of its ID token"),
+                Err(error) => {
+                    tracing::warn!(oidc = %self.settings.name, error, "A login has only the claims of its ID token");
+                }
             }
         }
         Ok(claims.to_identity(shared))

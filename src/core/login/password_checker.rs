@@ -217,7 +217,8 @@ impl PasswordChecker {
 
     async fn wait_for_turn(&self, client: LimitKey<'static>) -> Option<OwnedSemaphorePermit> {
         let CheckerState { limiter, of_first_failure, after_failure, turns, .. } = &*self.0;
-        let has_failed = || limiter.left(CounterScope::Attempts(""), of_first_failure, client, sys::now()).requests == 0;
+        let has_failed =
+            || limiter.left(CounterScope::Attempts(""), of_first_failure, client, sys::now()).requests == 0;
         if !has_failed() {
             let turn = Arc::clone(turns).acquire_owned().await.ok();
             // The client may have sent many passwords at once.

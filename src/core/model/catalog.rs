@@ -77,9 +77,9 @@ section! {
         /// Failover of regions: when traffic is kept away from a failed region, and how it returns.
         shift_policy: RegionFailoverPolicy = table(RegionFailoverPolicy::read).named("failover"),
         /// Conditions for requests, and what happens to those that match. The first matching route that says where
-        /// requests go (`pool`, `node`, `redirect`, `answer`, `refuse` or `files`) decides; matching routes before it
-        /// add their other settings, such as headers and limits. Requests for which no route decides go to the pool of
-        /// their listener.
+        /// requests go (`pool`, `node`, `redirect`, `answer`, `refuse`, `files` or `direct`) decides; matching routes
+        /// before it add their other settings, such as headers and limits. Requests for which no route decides go to
+        /// the pool of their listener.
         routes: Vec<Route> = long_list(Route::read).named("route"),
         /// The authority from which the cluster orders its certificates. By writing this section, you accept the terms
         /// of service of the authority. Without it, no authority is contacted.

@@ -3,6 +3,7 @@
 
 mod acme;
 mod address;
+mod address_kind;
 mod alert;
 mod alert_policy;
 pub mod bounds;
@@ -14,6 +15,7 @@ mod drill;
 mod electors;
 mod event;
 mod evidence;
+mod exit;
 mod failover;
 mod foreign_text;
 mod geography;
@@ -57,6 +59,7 @@ mod verdict_change;
 
 pub use acme::{AcmeAuthority, ChallengeKind, SiteName, SiteNameError, WantedCertificate};
 pub use address::{AddressError, Host, LISTEN_ADDRESS, NodeAddress, port_for_hint};
+pub use address_kind::{AddressKind, unwrap_embedded_ipv4};
 pub use alert::{Alert, AlertCondition, AlertLevel, AlertSubject, Remedy};
 pub use alert_policy::{AlertLimits, AlertPolicy};
 pub use catalog::{Catalog, CatalogError, CatalogParts};
@@ -67,6 +70,7 @@ pub use drill::{Drill, DrillCounts, DrillEvent, DrillOutcome, ScheduledDrill};
 pub use electors::{Electors, ElectorsError, ElectorsHash, ElectorsWarning};
 pub use event::{Event, EventKind, PeerEvent, PlanEvent, ShiftEvent, ShiftKind};
 pub use evidence::TrafficFailure;
+pub use exit::{ExitProtocol, ExitSettings, ProxyLogin};
 pub use failover::{FailoverDriver, FailoverMode, FailoverPolicy};
 pub use foreign_text::sanitize_line;
 pub use geography::{Continent, Country, GeoCodeError, GeoLocation};
@@ -93,8 +97,8 @@ pub use proxy_protocol::{ConnectionInfo, ProxyHeader, ProxyHeaderError, ProxyVer
 pub use region::{Capacity, Region, RegionStrategy, RegionWeight, RequestRates};
 pub use replication::{PostgresRole, ReplicationState};
 pub use route::{
-    Actions, ClientPattern, Conditions, ConnectionLimit, ExternalAuth, Fallback, FieldChanges, FieldName, FieldValue,
-    FinalAction, FixedResponse, Forward, ForwardTarget, HostPattern, IdentityFields, Ipv6Prefix,
+    Actions, ClientPattern, Conditions, ConnectionLimit, DomainPattern, ExternalAuth, Fallback, FieldChanges,
+    FieldName, FieldValue, FinalAction, FixedResponse, Forward, ForwardTarget, HostPattern, IdentityFields, Ipv6Prefix,
     LIMITED_STATUS_DEFAULT, LimitError, LimitKeySource, LimitPolicy, Login, Method, Mirror, NamedMatcher, PathPattern,
     PatternError, Percent, Rate, RateLimit, RatePeriod, Redirect, RegionChoice, Rewrite, Route, Scheme, ShareBasis,
     StaticFiles, Template, TemplateError, TemplateSegment, TemplateVariable, TextPattern, TrafficShare,
@@ -108,7 +112,7 @@ pub use slot::{ClusterId, EntryHeader, EntryId, Revision, ValueHash, ValueHashEr
 pub use speed_test::{
     EndpointResult, LatencyResult, NodeSpeed, SpeedTestPath, SpeedTestResult, SpeedTestSize, SpeedTestSubject,
 };
-pub use speed_testing::{ProxyLogin, SpeedTarget, SpeedTargetError, SpeedTestPeers, SpeedTestSettings};
+pub use speed_testing::{SpeedTarget, SpeedTargetError, SpeedTestPeers, SpeedTestSettings};
 pub use sticky::{SameSite, Sticky, StickyCookie, StickySettings};
 pub use strategy::{HashKey, Strategy, StrategyError};
 pub use term::Term;

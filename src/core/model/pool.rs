@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::alert_policy::AlertPolicy;
 use super::check::Checks;
 use super::check_kind::CheckKind;
+use super::exit::ExitSettings;
 use super::failover::FailoverPolicy;
 use super::node::{Node, RunState};
 use super::proxy_protocol::ProxyVersion;
@@ -157,6 +158,9 @@ section! {
         /// Closes TCP connections and WebSockets to a node as soon as it is down, so that their clients connect to
         /// another one. Otherwise, they are closed when the machine of the node has not responded for 30 s.
         cut_when_down: bool = Bool.default(false),
+        /// The nodes as exits, for listeners with `protocol = "proxy"`. Without this section, they are HTTP proxies
+        /// without a login.
+        exit: ExitSettings = optional_table(ExitSettings::read).map(Option::unwrap_or_default),
         /// Moves nodes to other servers. Without this section, no node is moved automatically.
         failover: Option<FailoverPolicy> = optional_table(FailoverPolicy::read),
         /// Starts and stops nodes, in each region separately. Without this section, no node is started or stopped.

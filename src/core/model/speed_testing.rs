@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use super::address::{AddressError, Host, NodeAddress};
 use super::bounds::{SPEED_ENDPOINTS_MAX, SPEED_TARGET_BYTES_MAX};
+use super::exit::{ProxyLogin, read_login};
 use super::speed_test::{SpeedTestPath, SpeedTestSize};
 use crate::settings::{
-    Choice, DurationRange, ListOf, Never, SectionReader, SettingType, Text, ValueError, check_printable, defaults,
-    duration, inline, parse_secret, parse_text, quote, section,
+    Choice, DurationRange, ListOf, Never, SectionReader, SettingType, Text, ValueError, defaults, duration, inline,
+    parse_text, quote, section,
 };
 
 /// The target of a speed test: a URL, or a path on the node itself.
@@ -140,20 +141,6 @@ const ENDPOINT: Text<SpeedTarget> = Text::new(
     quote,
 );
 
-/// Setting type for the name of a user. SOCKS5 limits it to 255 bytes (RFC 1929), like the password.
-const USER: Text<Arc<str>> = Text::new(
-    "a string of 1 to 255 bytes without a colon",
-    |text| {
-        if text.contains(':') {
-            Err(ValueError::new("it contains a colon"))
-        } else {
-            Ok(check_printable(text, 1, 255)?.into())
-        }
-    },
-    quote,
-);
-const PASSWORD: Text<Arc<[u8]>> = Text::secret("a string of 1 to 255 bytes", |text| parse_secret(text, 1, 255));
-
 section! {
     /// Settings for the speed tests of a pool's nodes.
     #[derive(Clone, Debug, PartialEq)]
@@ -196,27 +183,6 @@ impl Default for SpeedTestSettings {
     }
 }
 
-section! {
-    /// The keys for the login at a node that is a proxy.
-    struct LoginKeys {
-        /// User name for the proxy.
-        user: Option<Arc<str>> = USER.optional("none"),
-        /// Password for the proxy.
-        password: Option<Arc<[u8]>> = PASSWORD.optional("none"),
-    }
-}
-
-fn read_login(s: &mut SectionReader<'_>) -> Option<Option<ProxyLogin>> {
-    match LoginKeys::read(s)? {
-        LoginKeys { user: None, password: Some(_) } => {
-            s.reject("password", "a password needs a user name", "add user = \"...\"")
-        }
-        LoginKeys { user, password } => {
-            Some(user.map(|user| ProxyLogin { user, password: password.unwrap_or_default() }))
-        }
-    }
-}
-
 impl SpeedTestSettings {
     fn check(&self, s: &mut SectionReader<'_>) {
         let is_direct = self.way == SpeedTestPath::Direct;
@@ -237,22 +203,6 @@ impl SpeedTestSettings {
         if self.way == SpeedTestPath::Container && self.login.is_some() {
             s.error("user", "way = \"container\" uses no proxy, so there is no login", "remove it");
         }
-    }
-}
-
-/// A login for a proxy.
-#[derive(Clone, Eq, PartialEq)]
-pub struct ProxyLogin {
-    /// User name for the login at the proxy.
-    pub user: Arc<str>,
-    /// Password for the login at the proxy.
-    pub password: Arc<[u8]>,
-}
-
-/// Formats the login without its password.
-impl fmt::Debug for ProxyLogin {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ProxyLogin").field("user", &self.user).finish_non_exhaustive()
     }
 }
 

@@ -11,12 +11,12 @@ use std::sync::Arc;
 use memchr::memmem;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::facts::{RequestFacts, RequestTarget, has_client};
+use super::facts::{RequestFacts, RequestTarget, has_client, has_domain};
 use super::glob;
 use super::query::{decode_form_value, find_cookie, parameter_values};
 use crate::model::{
-    ClientPattern, Conditions, FieldName, HostPattern, ListenerName, Method, NamedMatcher, PathPattern, RegionName,
-    Scheme, ShareBasis, TextPattern, TimeWindow, TrafficShare,
+    ClientPattern, Conditions, DomainPattern, FieldName, HostPattern, ListenerName, Method, NamedMatcher, PathPattern,
+    RegionName, Scheme, ShareBasis, TextPattern, TimeWindow, TrafficShare,
 };
 use crate::sys::Rng;
 
@@ -51,6 +51,9 @@ enum ConditionCheck {
     UserAgent(ListRange),
     Client(ListRange),
     Region(ListRange),
+    Domain(ListRange),
+    Port(ListRange),
+    ExitRegion(ListRange),
     Time(ListRange),
     /// At least one of these groups of checks holds.
     Any(ListRange),
@@ -77,6 +80,8 @@ pub(super) struct ConditionChecks {
     user_agents: Box<[Arc<str>]>,
     clients: Box<[ClientPattern]>,
     regions: Box<[RegionName]>,
+    domains: Box<[DomainPattern]>,
+    ports: Box<[u16]>,
     times: Box<[TimeWindow]>,
     /// Shares, each with the seed of its route, so that different routes select different clients.
     shares: Box<[(TrafficShare, u64)]>,
@@ -96,6 +101,8 @@ pub(super) struct ChecksBuilder {
     user_agents: InternedLists<Arc<str>>,
     clients: InternedLists<ClientPattern>,
     regions: InternedLists<RegionName>,
+    domains: InternedLists<DomainPattern>,
+    ports: InternedLists<u16>,
     times: InternedLists<TimeWindow>,
     shares: Vec<(TrafficShare, u64)>,
 }
@@ -152,6 +159,9 @@ impl ChecksBuilder {
             user_agents,
             clients,
             regions,
+            domains,
+            ports,
+            exit_regions,
             times,
             share,
             any,
@@ -174,6 +184,9 @@ impl ChecksBuilder {
             self.user_agents.intern_unless_indexed(user_agents, false).map(ConditionCheck::UserAgent),
             self.clients.intern_unless_indexed(clients, false).map(ConditionCheck::Client),
             self.regions.intern_unless_indexed(regions, false).map(ConditionCheck::Region),
+            self.domains.intern_unless_indexed(domains, false).map(ConditionCheck::Domain),
+            self.ports.intern_unless_indexed(ports, false).map(ConditionCheck::Port),
+            self.regions.intern_unless_indexed(exit_regions, false).map(ConditionCheck::ExitRegion),
             self.times.intern_unless_indexed(times, false).map(ConditionCheck::Time),
             // Claims come late, because a signature has to be verified for them.
             self.names.intern_unless_indexed(claims, false).map(ConditionCheck::Claim),
@@ -205,6 +218,8 @@ impl ChecksBuilder {
             user_agents: self.user_agents.all.into(),
             clients: self.clients.all.into(),
             regions: self.regions.all.into(),
+            domains: self.domains.all.into(),
+            ports: self.ports.all.into(),
             times: self.times.all.into(),
             shares: self.shares.into(),
         }
@@ -266,6 +281,14 @@ impl ConditionChecks {
             ConditionCheck::Client(list) => has_client(list_items(&self.clients, list), facts),
             ConditionCheck::Region(list) => {
                 facts.region().is_some_and(|region| list_items(&self.regions, list).contains(region))
+            }
+            ConditionCheck::Domain(list) => has_domain(list_items(&self.domains, list), facts),
+            ConditionCheck::Port(list) => {
+                facts.destination().is_some_and(|to| list_items(&self.ports, list).contains(&to.address.port))
+            }
+            ConditionCheck::ExitRegion(list) => {
+                let region = facts.destination().and_then(|to| to.exit_region.as_ref());
+                region.is_some_and(|region| list_items(&self.regions, list).contains(region))
             }
             ConditionCheck::Time(list) => {
                 let now = facts.now();

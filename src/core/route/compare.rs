@@ -50,6 +50,9 @@ impl Comparison {
             user_agents,
             clients,
             regions,
+            domains,
+            ports,
+            exit_regions,
             times,
             share,
             any,
@@ -73,6 +76,9 @@ impl Comparison {
             && always_holds(&|of| are_within(&of.user_agents, user_agents, is_user_agent_within))
             && always_holds(&|of| are_within(&of.clients, clients, is_range_within))
             && always_holds(&|of| are_within(&of.regions, regions, |a, b| a == b))
+            && always_holds(&|of| are_within(&of.domains, domains, |a, b| a == b))
+            && always_holds(&|of| are_within(&of.ports, ports, |a, b| a == b))
+            && always_holds(&|of| are_within(&of.exit_regions, exit_regions, |a, b| a == b))
             && always_holds(&|of| are_within(&of.times, times, is_time_within))
             && (any.is_empty() || always_holds(&|of| any.iter().any(|alternative| self.covers(alternative, of))))
             && not.iter().all(|excluded| self.excludes(excluded, narrower))

@@ -27,6 +27,7 @@ impl MatchFrequency {
             always_if(listeners.is_empty() || listeners.contains(facts.listener())),
             always_if(scheme.is_none_or(|scheme| scheme == facts.scheme())),
             always_if(clients.is_empty() || has_client(clients, facts)),
+            always_if(!when.needs_destination()),
             in_region,
             if times.is_empty() && share.is_none() && server_names.is_empty() { Self::Always } else { Self::Sometimes },
             of_groups(any).unwrap_or(Self::Always),

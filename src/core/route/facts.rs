@@ -4,7 +4,8 @@ use std::net::IpAddr;
 
 use jiff::Timestamp;
 
-use crate::model::{ClientPattern, ListName, ListenerName, RegionName, Scheme};
+use super::glob::matches_pattern;
+use crate::model::{ClientPattern, DomainPattern, ListName, ListenerName, NodeAddress, RegionName, Scheme};
 
 /// Properties of a request, or of a connection that is not HTTP, as routes see them.
 pub trait RequestFacts {
@@ -24,6 +25,14 @@ pub trait RequestFacts {
     fn client(&self) -> IpAddr;
     /// Returns whether the client is in the list with this name.
     fn is_listed(&self, _list: &ListName) -> bool {
+        false
+    }
+    /// Returns what the client of a proxy listener asks for; `None` at other listeners.
+    fn destination(&self) -> Option<&Destination> {
+        None
+    }
+    /// Returns whether the host of the destination is in the list with this name.
+    fn is_destination_listed(&self, _list: &ListName) -> bool {
         false
     }
     /// Returns whether the claim with this name in a verified token has a value for which `is_it` returns true.
@@ -46,6 +55,24 @@ pub(super) fn has_client<F: RequestFacts + ?Sized>(patterns: &[ClientPattern], f
     patterns.iter().any(|pattern| match pattern {
         ClientPattern::Range(range) => range.contains(client),
         ClientPattern::List(name) => facts.is_listed(name),
+    })
+}
+
+/// The host that the client of a proxy listener wants to reach, and the region from which.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Destination {
+    /// The host, without a final dot, and the port.
+    pub address: NodeAddress,
+    /// The region of the exit, if the client names one.
+    pub exit_region: Option<RegionName>,
+}
+
+/// Returns whether one of the patterns matches the destination of a connection.
+pub(super) fn has_domain<F: RequestFacts + ?Sized>(patterns: &[DomainPattern], facts: &F) -> bool {
+    let Some(host) = facts.destination().map(|to| to.address.host.to_string()) else { return false };
+    patterns.iter().any(|pattern| match pattern {
+        DomainPattern::Name(name) => matches_pattern(name.as_str().as_bytes(), host.as_bytes(), true),
+        DomainPattern::List(name) => facts.is_destination_listed(name),
     })
 }
 

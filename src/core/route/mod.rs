@@ -22,7 +22,7 @@ mod table;
 mod trie;
 
 pub use facts::host_of;
-pub use facts::{RequestFacts, RequestTarget, Undecrypted};
+pub use facts::{Destination, RequestFacts, RequestTarget, Undecrypted};
 pub use glob::matches_pattern;
 pub use ranges::{ClientLists, ClientRanges};
 pub use render::render;

@@ -1,11 +1,11 @@
 //! Finds the address of a client in the ranges of regions, of a list or of bans. If several ranges contain the address,
 //! the narrowest one counts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use crate::model::{Cidr, ListName, Region};
+use crate::model::{Cidr, Host, ListName, Region};
 
 /// Address ranges, split so that they do not overlap, sorted by their first address.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -79,12 +79,25 @@ pub struct ClientLists {
     pub banned: ClientRanges,
     /// The lists by their names.
     pub lists: BTreeMap<ListName, Arc<ClientRanges>>,
+    /// The domains in these lists, in lower case.
+    pub domains: BTreeMap<ListName, Arc<BTreeSet<String>>>,
 }
 
 impl ClientLists {
     /// Returns whether a client is in a list. One that this peer does not have is empty.
     pub fn contains(&self, list: &ListName, client: IpAddr) -> bool {
         self.lists.get(list).is_some_and(|list| list.contains(client))
+    }
+
+    /// Returns whether a list has the address of a host, its name, or a domain above that.
+    pub fn contains_host(&self, list: &ListName, host: &Host) -> bool {
+        match host {
+            Host::Ip(ip) => self.contains(list, *ip),
+            Host::Name(name) => {
+                let mut names = std::iter::successors(Some(&**name), |name| Some(name.split_once('.')?.1));
+                self.domains.get(list).is_some_and(|domains| names.any(|name| domains.contains(name)))
+            }
+        }
     }
 }
 

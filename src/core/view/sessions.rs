@@ -7,6 +7,7 @@ use super::node_view::NodeView;
 use super::pick::{Affinity, AttemptedNodes, PickRequest, PickedNode, UnavailableError};
 use super::regions::Regions;
 use super::snapshot::{PoolView, View};
+use crate::balance::hash::hash_bytes;
 use crate::model::{ListenerRole, NodeId, RegionChoice, RegionName, RegionStrategy};
 
 impl View {
@@ -86,6 +87,30 @@ struct SessionNode<'v> {
 }
 
 impl PoolView {
+    /// Returns the exit for a session of a proxy listener, which is the same at every peer: of the nodes that can take
+    /// it now, the one with the highest hash (rendezvous hashing). Unlike the tables of `sticky`, this needs no setting
+    /// of the pool, and a new node takes no more than its part of the sessions.
+    pub fn exit_for_session(
+        &self,
+        session: u64,
+        (choice, regions): (Option<&RegionChoice>, &Regions),
+        attempted: &AttemptedNodes,
+    ) -> Affinity {
+        let is_usable = |(at, node): &(usize, &Arc<NodeView>)| {
+            self.find_usable_session_node(*at, choice, regions, attempted).is_some()
+                && node.keeps_sessions_by_hash()
+                && node.is_usable()
+                && !node.is_full()
+        };
+        let rank = |node: &&Arc<NodeView>| {
+            let region = node.node.region.as_ref().unwrap_or(regions.own());
+            let preference = choice.and_then(|choice| choice.prefer.iter().rev().position(|name| name == region));
+            (preference, !node.node.backup, hash_bytes(&[session, node.instance_hash()].map(u64::to_be_bytes).concat()))
+        };
+        let usable = self.instances.with_positions().filter(is_usable).map(|(_, node)| node);
+        usable.max_by_key(rank).map_or(Affinity::Free, |node| Affinity::Node(node.key))
+    }
+
     /// Acquires a connection permit at the node that a session by hash belongs to, within the capacity of its region.
     ///
     /// A session that is in its regular region stays there whatever the capacity is. A session that is elsewhere

@@ -95,6 +95,7 @@ pub(super) fn explain_request(
                 }
                 Some(RouteAction::Files(_)) => ExplainedAction::Answer(405),
                 Some(RouteAction::Refuse(status)) => ExplainedAction::Refuse(status),
+                Some(RouteAction::Direct(_)) => ExplainedAction::Refuse(403),
                 None => ExplainedAction::Refuse(503),
             };
             let field = |name: &FieldName| single_value(&request.fields, name);

@@ -69,7 +69,7 @@ impl Arrival {
         let (timeout, timeouts) = match (&settings.tls, &settings.protocol) {
             (Some(tls), _) => (tls.handshake_timeout, &listener.failures.timeouts_handshake),
             (None, Protocol::Http(http)) => (http.head_timeout, &listener.failures.timeouts_head),
-            (None, Protocol::Tcp(_)) => (TCP_TIMEOUT, &listener.failures.timeouts_handshake),
+            (None, Protocol::Tcp(_) | Protocol::Proxy(_)) => (TCP_TIMEOUT, &listener.failures.timeouts_handshake),
         };
         let deadline = sys::now() + timeout;
         let mut timer = DeadlineTimer::new(deadline);

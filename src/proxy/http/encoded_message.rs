@@ -54,7 +54,7 @@ impl EncodedMessage {
 
 /// Writes bytes as slowly as the other side reads them. Returns false if it has disconnected or reads nothing for
 /// [`WRITE_TIMEOUT`].
-async fn write_while_read(io: &mut (impl AsyncWrite + Unpin), mut out: &[u8]) -> bool {
+pub(crate) async fn write_while_read(io: &mut (impl AsyncWrite + Unpin), mut out: &[u8]) -> bool {
     while !out.is_empty() {
         match timeout(WRITE_TIMEOUT, io.write(out)).await {
             Ok(Ok(count @ 1..)) => out = &out[count..],

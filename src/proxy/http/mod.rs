@@ -4,7 +4,7 @@
 //! The path of a request:
 //!
 //! 1. `h1/` or `h2/` reads its head into the common model in `message.rs`.
-//! 2. `handle_request.rs` has the list of its steps. Each step lets the request go on, or returns its reply.
+//! 2. `handle_request.rs` runs the steps in `request_steps.rs`. Each one lets the request go on, or returns its reply.
 //! 3. The last step is `fallback.rs`. With `upstream.rs` it picks nodes until one responds or `retry.rs` permits no
 //!    more attempts. `send.rs` sends the request (`upload.rs`) and waits for the head of the response.
 //!    `silent_nodes.rs` detects nodes that respond to no request, and `hedging.rs` keeps the request open there while
@@ -28,7 +28,7 @@ mod body_memory;
 mod body_reader;
 pub(crate) mod client_connection;
 pub(crate) mod compress;
-mod encoded_message;
+pub(crate) mod encoded_message;
 pub(crate) mod error_pages;
 pub(crate) mod exchange;
 pub(crate) mod external_auth;
@@ -53,6 +53,7 @@ mod own_connections;
 mod pick_inputs;
 pub(crate) mod rate_limit;
 mod reply;
+mod request_steps;
 pub(crate) mod response;
 mod response_head;
 pub(crate) mod retry;

@@ -39,8 +39,8 @@ section! {
         /// TLS for connections from clients. Without this section, they do not use TLS.
         tls: Option<ListenerTls> =
             optional_table(|s| ListenerTls::read(s, protocol.as_ref().map_or(&[], Protocol::alpn_names))),
-        /// The access log: one line for each request, or for each connection of a `tcp` listener. Without this section,
-        /// nothing is logged.
+        /// The access log: one line for each request, or for each connection of a `tcp` or `proxy` listener. Without
+        /// this section, nothing is logged.
         access_log: Option<access_log::Settings> = optional_table(access_log::Settings::read),
     }
     check: Self::check
@@ -51,6 +51,14 @@ impl ListenerSettings {
         if self.proxy_protocol && self.trusted_proxies.is_empty() {
             let hint = "add trusted_proxies = [\"10.0.0.0/8\"], with the addresses of your load balancers";
             s.error("proxy_protocol", "only trusted proxies may send a PROXY header, and there are none", hint);
+        }
+        if let Protocol::Proxy(proxy) = &self.protocol
+            && proxy.users.is_empty()
+            && proxy.clients.is_empty()
+            && (self.proxy_protocol || !self.address.ip().to_canonical().is_loopback())
+        {
+            let hint = "add users = \"*\" or clients = [\"10.0.0.0/8\"], or listen on 127.0.0.1";
+            s.error("listen", "everybody who reaches this address could use the proxy", hint);
         }
     }
 
@@ -74,17 +82,18 @@ impl ListenerSettings {
     pub fn role(&self) -> Option<ListenerRole> {
         match &self.protocol {
             Protocol::Tcp(tcp) => tcp.role,
-            Protocol::Http(_) => None,
+            Protocol::Http(_) | Protocol::Proxy(_) => None,
         }
     }
 
-    /// Returns the name of the listener's protocol: `http`, `https`, `tcp` or `tls`.
+    /// Returns the name of the listener's protocol: `http`, `https`, `tcp`, `tls` or `proxy`.
     pub fn protocol_shown(&self) -> &'static str {
         match (&self.protocol, &self.tls) {
             (Protocol::Http(_), None) => "http",
             (Protocol::Http(_), Some(_)) => "https",
             (Protocol::Tcp(_), None) => "tcp",
             (Protocol::Tcp(_), Some(_)) => "tls",
+            (Protocol::Proxy(_), _) => "proxy",
         }
     }
 }

@@ -1,42 +1,54 @@
 //! The protocol of a listener, and the keys that each protocol has.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_core::settings::{
-    BYTES, Bool, Choice, Field, OneOf, SectionReader, SettingType, Text, ValueError, defaults, duration, inline,
-    is_one_of, optional_table, quote, section,
+    BYTES, Bool, Choice, Field, OneOf, OneOrMore, SectionReader, SettingType, Text, ValueError, defaults, duration,
+    inline, is_one_of, optional_table, quote, section,
 };
 
 use super::folder::StaticFolder;
-use crate::model::{FieldName, ListenerRole, SecurityHeaders};
+use crate::model::bounds::LOGIN_NAMES_MAX;
+use crate::model::{Cidr, FieldName, ListenerRole, SecurityHeaders, TextPattern};
 use crate::{Compression, ErrorPages};
 
 /// The protocol of a listener.
 #[derive(Clone, Debug, PartialEq)]
-#[expect(clippy::large_enum_variant, reason = "there is one a listener, and each request reads it")]
 pub enum Protocol {
     /// HTTP/1.1, and HTTP/2 if it is enabled.
     Http(HttpSettings),
     /// Raw TCP.
     Tcp(TcpSettings),
+    /// A forward proxy: HTTP CONNECT, plain proxy requests and SOCKS5.
+    Proxy(ForwardProxySettings),
 }
 
 section! {
     /// The key `protocol` of a listener, and the keys of each protocol.
     struct ProtocolKeys {
-        /// `http` for HTTP requests, `tcp` for other protocols, whose data is forwarded as it is.
-        protocol: &'static str = OneOf(&["http", "tcp"]).default("http"),
+        /// `http` for HTTP requests, `tcp` for other protocols, whose data is forwarded as it is. `proxy` is an HTTP
+        /// and SOCKS5 proxy, whose nodes are exits: see docs/manual/vpn-exits.md.
+        protocol: &'static str = OneOf(&["http", "tcp", "proxy"]).default("http"),
         http: HttpSettings =
             inline(HttpSettings::read).only_with("protocol = \"http\"", is_one_of(protocol, &["http"])),
-        tcp: TcpSettings = inline(TcpSettings::read).only_with("protocol = \"tcp\"", is_one_of(protocol, &["tcp"])),
+        tcp: TcpSettings = inline(TcpSettings::read)
+            .only_with("protocol = \"tcp\" or \"proxy\"", is_one_of(protocol, &["tcp", "proxy"])),
+        proxy: ForwardProxySettings = inline(|s| ForwardProxySettings::read(s, tcp.as_ref()))
+            .only_with("protocol = \"proxy\"", is_one_of(protocol, &["proxy"])),
     }
 }
 
 impl Protocol {
     pub(super) fn read(s: &mut SectionReader<'_>) -> Option<Self> {
-        let ProtocolKeys { protocol, http, tcp } = ProtocolKeys::read(s)?;
-        Some(if protocol == "http" { Self::Http(http) } else { Self::Tcp(tcp) })
+        let ProtocolKeys { protocol, http, tcp, proxy } = ProtocolKeys::read(s)?;
+        match protocol {
+            "http" => Some(Self::Http(http)),
+            "tcp" => Some(Self::Tcp(tcp)),
+            _ if tcp.role.is_some() => s.reject("role", "a proxy has no PostgreSQL role", "remove it"),
+            _ => Some(Self::Proxy(proxy)),
+        }
     }
 
     /// Returns the protocols that a listener offers in the TLS handshake (ALPN).
@@ -44,7 +56,7 @@ impl Protocol {
         match self {
             Self::Http(http) if http.http2 => &["h2", "http/1.1", "http/1.0"],
             Self::Http(_) => &["http/1.1", "http/1.0"],
-            Self::Tcp(_) => &[],
+            Self::Tcp(_) | Self::Proxy(_) => &[],
         }
     }
 }
@@ -132,5 +144,30 @@ section! {
 impl Default for TcpSettings {
     fn default() -> Self {
         defaults(Self::read)
+    }
+}
+
+const USER: Text<TextPattern> = Text::parsed("user names; * matches any characters: \"ada\", \"*\"");
+
+section! {
+    /// Settings of a proxy listener.
+    #[derive(Clone, Debug, PartialEq)]
+    pub struct ForwardProxySettings(tcp: Option<&TcpSettings>) {
+        /// Users who may use the proxy, with the password from `evenkeel users set NAME --proxy`. Beyond loopback, this
+        /// or `clients` is required. With both, both apply.
+        users: Vec<TextPattern> = OneOrMore(USER, LOGIN_NAMES_MAX).optional("no login").map(Option::unwrap_or_default),
+        /// Addresses of the clients that may use the proxy. Other connections are closed at once.
+        clients: Vec<Cidr> = OneOrMore(Cidr::SETTING, 1_024).optional("any").map(Option::unwrap_or_default),
+        /// Time in which the destination has to be reached, with all attempts.
+        tunnel_timeout: Duration = duration("10ms", "10m").default("20s"),
+        /// Time for which a connection may be idle in both directions.
+        idle_timeout: Duration = Field::fixed(tcp.map_or(Duration::ZERO, |tcp| tcp.idle_timeout)),
+    }
+}
+
+impl ForwardProxySettings {
+    /// Returns true if `clients` lets this address use the proxy.
+    pub(crate) fn admits(&self, client: IpAddr) -> bool {
+        self.clients.is_empty() || self.clients.iter().any(|range| range.contains(client))
     }
 }

@@ -3,9 +3,11 @@
 use std::net::SocketAddr;
 use std::time::Instant;
 
-use crate::access_log::{AccessLogRecord, ExchangeEnd, ExchangeNote, TlsVersionName};
+use crate::access_log::{AccessLogRecord, ExchangeEnd, ExchangeNote, LoggedRequest, TlsVersionName};
 use crate::http::access_log_record::tls_version;
+use crate::http::fields::Fields;
 use crate::listen::OpenListener;
+use crate::model::NodeAddress;
 use crate::relay::RelayedBytes;
 use crate::stream::Stream;
 use crate::sys;
@@ -13,18 +15,20 @@ use crate::view::PickedNode;
 use crate::worker::Worker;
 
 /// The access log entry of one connection. Dropping it writes the line, whatever ended the connection.
-pub(super) struct ConnectionLogGuard<'a> {
+pub(crate) struct ConnectionLogGuard<'a> {
     worker: &'a Worker,
     listener: &'a OpenListener,
     client: SocketAddr,
     began: Instant,
     tls: Option<TlsVersionName>,
     note: Option<Box<ExchangeNote>>,
+    /// The host and port that the client of a proxy listener wants to reach.
+    destination: Option<String>,
 }
 
 impl<'a> ConnectionLogGuard<'a> {
     /// Creates the access log entry of a connection that began at this time.
-    pub(super) fn new(
+    pub(crate) fn new(
         worker: &'a Worker,
         listener: &'a OpenListener,
         stream: &Stream,
@@ -32,18 +36,30 @@ impl<'a> ConnectionLogGuard<'a> {
         began: Instant,
     ) -> Self {
         let note = listener.log.as_ref().map(|_| Box::new(ExchangeNote::for_tcp_connection()));
-        Self { worker, listener, client, began, tls: tls_version(stream), note }
+        Self { worker, listener, client, began, tls: tls_version(stream), note, destination: None }
     }
 
     /// Records the node to which the client is connected.
-    pub(super) fn record_node(&mut self, picked: &PickedNode) {
+    pub(crate) fn record_node(&mut self, picked: &PickedNode) {
         if let Some(note) = &mut self.note {
             note.record_attempt(picked, 0);
         }
     }
 
+    /// Records the destination of a client of a proxy listener.
+    pub(crate) fn record_destination(&mut self, NodeAddress { host, port, .. }: &NodeAddress) {
+        self.destination = self.note.is_some().then(|| format!("{host}:{port}"));
+    }
+
+    /// Records the error with which a proxy listener responds.
+    pub(crate) fn record_error(&mut self, status: u16, reason: &'static str) {
+        if let Some(note) = &mut self.note {
+            note.record_local_reply(status, reason, 0);
+        }
+    }
+
     /// Records the reason why the connection ended, and the number of relayed bytes.
-    pub(super) fn record_end(&mut self, relayed: &RelayedBytes<'_>, end: ExchangeEnd) {
+    pub(crate) fn record_end(&mut self, relayed: &RelayedBytes<'_>, end: ExchangeEnd) {
         if let Some(note) = &mut self.note {
             (note.bytes_in, note.bytes_out, note.end) = (relayed.bytes_from_client(), relayed.bytes_to_client(), end);
         }
@@ -52,10 +68,20 @@ impl<'a> ConnectionLogGuard<'a> {
 
 impl Drop for ConnectionLogGuard<'_> {
     fn drop(&mut self) {
-        let Self { worker, listener, client, began, tls, note } = self;
+        let Self { worker, listener, client, began, tls, note, destination } = self;
         let (Some(log), Some(note)) = (&listener.log, note) else { return };
         let duration = sys::now().saturating_duration_since(*began);
         let wall = sys::wall_timestamp();
+        let fields = &Fields::default();
+        // Whatever the protocol of the client, its tunnel is logged as a CONNECT request.
+        let request = destination.as_deref().map(str::as_bytes);
+        let request = request.map(|to| LoggedRequest {
+            method: b"CONNECT",
+            authority: to,
+            target: to,
+            fields,
+            protocol: "proxy",
+        });
         let record = AccessLogRecord {
             began: wall.checked_sub(duration).unwrap_or(wall),
             duration,
@@ -64,7 +90,7 @@ impl Drop for ConnectionLogGuard<'_> {
             listener: &listener.settings().name,
             route: None,
             scheme: if tls.is_some() { "tls" } else { "tcp" },
-            request: None,
+            request,
             response: None,
             tls: *tls,
             note,

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use crate::geo::GeoCell;
 use crate::listen::OpenListener;
 use crate::model::{ListName, ListenerName, PoolName, RegionName, Scheme};
-use crate::route::{ClientLists, RequestFacts, RequestTarget, RouteDecision, Undecrypted};
+use crate::route::{ClientLists, Destination, RequestFacts, RequestTarget, RouteDecision, Undecrypted};
 use crate::settings::Protocol;
 use crate::sys::{self, Rng};
 use crate::upstream_target::RouteAction;
@@ -21,6 +21,7 @@ struct ConnectionFacts<'a> {
     server_name: Option<&'a [u8]>,
     is_decrypted: bool,
     region: Option<RegionName>,
+    destination: Option<&'a Destination>,
 }
 
 /// Returns the routes that apply to a connection of this client with this server name. `is_decrypted` matters only
@@ -36,19 +37,21 @@ pub(crate) fn match_routes(
         return RouteDecision::default();
     }
     let region = client_region(view, geo, client).unwrap_or_else(|| view.regions().own().clone());
-    view.routes()
-        .find(
-            &ConnectionFacts {
-                listener,
-                lists: view.client_lists(),
-                client,
-                server_name,
-                is_decrypted,
-                region: Some(region),
-            },
-            rng,
-        )
-        .decision()
+    let facts = ConnectionFacts::new(view, listener, client, Some(region));
+    view.routes().find(&ConnectionFacts { server_name, is_decrypted, ..facts }, rng).decision()
+}
+
+/// Returns the routes that apply to a client of a proxy listener with this destination.
+pub(crate) fn match_proxy_routes(
+    view: &View,
+    listener: &OpenListener,
+    (client, destination): (IpAddr, &Destination),
+    geo: &GeoCell,
+    rng: &mut Rng,
+) -> RouteDecision {
+    let region = client_region(view, geo, client).unwrap_or_else(|| view.regions().own().clone());
+    let facts = ConnectionFacts::new(view, listener, client, Some(region));
+    view.routes().find(&ConnectionFacts { destination: Some(destination), ..facts }, rng).decision()
 }
 
 /// Returns the routes that apply to a TLS connection, if they pass it through without decrypting it.
@@ -76,14 +79,7 @@ pub(super) fn find_possible_pools(
     // Each peer assigns clients without a region to its own.
     let region = client_region(view, geo, client);
     let mut pools = Vec::new();
-    for entry in view.routes().find_possible_final_routes(&ConnectionFacts {
-        listener,
-        lists: view.client_lists(),
-        client,
-        server_name: None,
-        is_decrypted: true,
-        region,
-    }) {
+    for entry in view.routes().find_possible_final_routes(&ConnectionFacts::new(view, listener, client, region)) {
         let end = entry.as_ref().and_then(|entry| entry.route.then.end.as_ref());
         if let Some(RouteAction::Forward(target)) =
             RouteAction::from_route_end(end, listener.current_pool_name(view), view)
@@ -108,6 +104,13 @@ pub(crate) fn client_region(view: &View, geo: &GeoCell, client: IpAddr) -> Optio
 /// GeoIP file of this peer.
 pub(crate) fn find_address_region<'r>(regions: &'r Regions, geo: &GeoCell, client: IpAddr) -> Option<&'r RegionName> {
     regions.region_of_address(client, |client| geo.locate(client))
+}
+
+impl<'a> ConnectionFacts<'a> {
+    fn new(view: &'a View, listener: &'a OpenListener, client: IpAddr, region: Option<RegionName>) -> Self {
+        let lists = view.client_lists();
+        Self { listener, lists, client, server_name: None, is_decrypted: true, region, destination: None }
+    }
 }
 
 impl RequestFacts for ConnectionFacts<'_> {
@@ -135,6 +138,14 @@ impl RequestFacts for ConnectionFacts<'_> {
 
     fn is_listed(&self, list: &ListName) -> bool {
         self.lists.contains(list, self.client)
+    }
+
+    fn destination(&self) -> Option<&Destination> {
+        self.destination
+    }
+
+    fn is_destination_listed(&self, list: &ListName) -> bool {
+        self.destination.is_some_and(|to| self.lists.contains_host(list, &to.address.host))
     }
 
     fn region(&self) -> Option<&RegionName> {

@@ -54,27 +54,11 @@ async fn connect_to_pool(
     let mut attempts = Attempts::default();
     let mut picked = pick_or_wait(worker, listener, pick_request, attempts.nodes(), || false).await.ok()?;
     loop {
-        let (node, pool) = (picked.node(), &picked.pool().pool);
-        increment(&node.live.counts.connections);
-        let tls =
-            if is_passthrough { Ok(None) } else { UpstreamTls::for_relay(worker, pool, &node.node, pick_request.role) };
-        let header = pool.proxy_protocol.map(|version| version.header(Some(info)));
-        let connected = match tls {
-            Ok(tls) => {
-                let connecting =
-                    connect(node, pool.connect_timeout, (tls.as_ref(), header.as_deref()), &worker.scratch);
-                connect_or_fail_early(worker, &picked, false, (pick_request, &attempts), connecting).await
-            }
-            Err(error) => Err(error),
-        };
-        let error = match connected {
-            Ok(connection) => return Some((picked, connection)),
-            // The check of a silent node sends an HTTP request, which other servers may ignore. The health check of the
-            // pool decides instead.
-            Err(ConnectError::Late(after)) => ConnectError::Timeout(after),
-            Err(error) => error,
-        };
-        report_connect_failure(worker, listener, &picked, &error);
+        let error =
+            match connect_to_node(worker, listener, &picked, (pick_request, &attempts), (info, is_passthrough)).await {
+                Ok(connection) => return Some((picked, connection)),
+                Err(error) => error,
+            };
         let failure = AttemptError::from(&error);
         if !attempts.record_failure_and_check_retry(&picked, failure, pick_request, sys::now()) {
             return None;
@@ -86,4 +70,35 @@ async fn connect_to_pool(
             return None;
         }
     }
+}
+
+/// Opens a connection to a picked node, and reports a failure. `alternatives`: see [`connect_or_fail_early`].
+pub(crate) async fn connect_to_node(
+    worker: &Worker,
+    listener: &OpenListener,
+    picked: &PickedNode,
+    alternatives @ (pick_request, _): (&PickRequest<'_>, &Attempts),
+    (info, is_passthrough): (&ConnectionInfo, bool),
+) -> Result<NodeConnection, ConnectError> {
+    let (node, pool) = (picked.node(), &picked.pool().pool);
+    increment(&node.live.counts.connections);
+    let tls =
+        if is_passthrough { Ok(None) } else { UpstreamTls::for_relay(worker, pool, &node.node, pick_request.role) };
+    let header = pool.proxy_protocol.map(|version| version.header(Some(info)));
+    let connected = match tls {
+        Ok(tls) => {
+            let connecting = connect(node, pool.connect_timeout, (tls.as_ref(), header.as_deref()), &worker.scratch);
+            connect_or_fail_early(worker, picked, false, alternatives, connecting).await
+        }
+        Err(error) => Err(error),
+    };
+    let error = match connected {
+        Ok(connection) => return Ok(connection),
+        // The check of a silent node sends an HTTP request, which other servers may ignore. The health check of the
+        // pool decides instead.
+        Err(ConnectError::Late(after)) => ConnectError::Timeout(after),
+        Err(error) => error,
+    };
+    report_connect_failure(worker, listener, picked, &error);
+    Err(error)
 }

@@ -26,7 +26,7 @@ use crate::request_limits::{ProcessConnectionPermit, acquire_client_permit};
 use crate::settings::{Protocol, TcpSettings};
 use crate::stream::{BufferedStream, Stream};
 use crate::sys;
-use crate::{http, tcp};
+use crate::{forward_proxy, http, tcp};
 
 /// Pause of an accept loop after an error, such as a lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -212,6 +212,8 @@ fn serve_connection(worker: &Rc<Worker>, listener: &Arc<OpenListener>, stream: T
                 http::h1::connection::serve(worker, listener, settings, arrival.client, &arrival.info).await;
             }
             Protocol::Tcp(settings) => tcp::serve(worker, listener, settings, arrival).await,
+            // Boxed, so that other connections do not need its memory.
+            Protocol::Proxy(settings) => Box::pin(forward_proxy::serve(worker, listener, settings, arrival)).await,
         }
     });
     if let Some(local) = local.filter(|_| worker.shared.moved_addresses.is_some()) {

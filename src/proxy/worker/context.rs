@@ -34,6 +34,8 @@ pub struct WorkerContext {
     pub cookie_keys: CookieKeysCell,
     /// The users of sites and proxies, and the providers for logins.
     pub logins: Arc<Logins>,
+    /// Returns true for an address of a peer of the cluster.
+    pub is_peer: Arc<dyn Fn(IpAddr) -> bool + Send + Sync>,
     /// The locations of IP addresses.
     pub geo: GeoCell,
     /// The trace exporter; `None`: requests are not traced.

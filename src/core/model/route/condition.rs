@@ -4,14 +4,14 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use super::regex::{REGEX_HINT, looks_like_regex};
+use super::regex::error_if_regex;
 use crate::model::bounds::{CONDITIONS_DEPTH_MAX, ROUTE_VALUES_MAX, TEXT_PATTERN_BYTES_MAX};
 use crate::model::{
     Cidr, FieldName, HostPattern, ListName, ListenerName, Method, PathPattern, RegionName, TextPattern, TimeWindow,
 };
 use crate::settings::{
-    Bool, Choice, Decimal, Field, OneOrMore, SectionReader, SettingType, Text, ValueError, check_length, one_or_more,
-    optional_table, parse_text, quote, section,
+    Bool, Choice, Decimal, Field, OneOrMore, SectionReader, SettingType, Text, ValueError, check_length, integer,
+    one_or_more, optional_table, parse_text, quote, section,
 };
 
 const HOST: Text<HostPattern> = Text::parsed(
@@ -24,18 +24,12 @@ const SERVER_NAME: Text<HostPattern> = Text::new(
 );
 const PATH: Text<PathPattern> = Text::new(
     "paths that begin with /; * matches any characters: \"/health\", \"/api/*\", \"/*/status\"",
-    |text| {
-        parse_text(text).map_err(|error| {
-            if looks_like_regex(text) {
-                ValueError::new("it is a regular expression").with_hint(REGEX_HINT)
-            } else {
-                error
-            }
-        })
-    },
+    |text| parse_text(text).map_err(|error| error_if_regex(text).unwrap_or(error)),
     quote,
 );
 const CLIENT: Text<ClientPattern> = Text::parsed("IP addresses, ranges or lists: \"10.0.0.0/8\", \"@banned\"");
+const DOMAIN: Text<DomainPattern> =
+    Text::parsed("host names or lists; * matches any characters: \"example.com\", \"*.example.com\", \"@direct\"");
 const METHOD: Text<Method> = Text::parsed("methods in upper case, \"GET\"");
 const SCHEME: Choice<Scheme> = Choice::new(&[("http", Scheme::Http), ("https", Scheme::Https)]);
 pub(super) const TEXT: Text<TextPattern> = Text::parsed("strings; * matches any characters: \"gold\", \"v2*\"");
@@ -97,6 +91,15 @@ section! {
         clients: Vec<ClientPattern> = any_of(CLIENT).named("client"),
         /// Region of the client.
         regions: Vec<RegionName> = any_of(RegionName::SETTING).named("region"),
+        /// Host that the client of a proxy listener wants to reach, as it names it, or `"@name"` for those in a
+        /// `[[list]]`.
+        domains: Vec<DomainPattern> = any_of(DOMAIN).named("domain"),
+        /// Port that the client of a proxy listener wants to reach.
+        ports: Vec<u16> =
+            OneOrMore(integer(1, 65_535), ROUTE_VALUES_MAX).optional("any")
+                .map(Option::unwrap_or_default).named("port"),
+        /// Region that the client of a proxy listener asks for in its user name.
+        exit_regions: Vec<RegionName> = any_of(RegionName::SETTING).named("exit_region"),
         /// Time of the request.
         times: Vec<TimeWindow> = one_or_more(ROUTE_VALUES_MAX, TimeWindow::read).named("time"),
         /// A percentage of all clients or requests.
@@ -142,18 +145,27 @@ impl Conditions {
         !self.server_names.is_empty() || self.any.iter().chain(&self.not).any(Self::needs_server_name)
     }
 
+    /// Returns whether the outermost conditions compare something that only the clients of proxy listeners have.
+    pub fn needs_destination(&self) -> bool {
+        !(self.domains.is_empty() && self.ports.is_empty() && self.exit_regions.is_empty())
+    }
+
     /// Returns whether a claim of a token is compared.
     pub fn needs_claims(&self) -> bool {
         !self.claims.is_empty() || self.any.iter().chain(&self.not).any(Self::needs_claims)
     }
 
-    /// Returns the names of the lists of clients in the conditions.
+    /// Returns the names of the lists in the conditions.
     pub fn lists(&self) -> Vec<&ListName> {
         let own = self.clients.iter().filter_map(|client| match client {
             ClientPattern::List(name) => Some(name),
             ClientPattern::Range(_) => None,
         });
-        own.chain(self.any.iter().chain(&self.not).flat_map(Self::lists)).collect()
+        let of_domains = self.domains.iter().filter_map(|domain| match domain {
+            DomainPattern::List(name) => Some(name),
+            DomainPattern::Name(_) => None,
+        });
+        own.chain(of_domains).chain(self.any.iter().chain(&self.not).flat_map(Self::lists)).collect()
     }
 
     /// Returns whether chance decides, so that the same client may match now and not a moment later.
@@ -187,6 +199,35 @@ impl fmt::Display for ClientPattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Range(range) => range.fmt(f),
+            Self::List(name) => write!(f, "@{name}"),
+        }
+    }
+}
+
+/// The destinations that a condition matches.
+#[derive(Clone, Debug, Eq, Hash, PartialEq)]
+pub enum DomainPattern {
+    /// The hosts that match a pattern.
+    Name(HostPattern),
+    /// The domains and addresses in a list, which changes without the catalog.
+    List(ListName),
+}
+
+impl FromStr for DomainPattern {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text.strip_prefix('@') {
+            Some(name) => name.parse().map(Self::List).map_err(|error| error.to_string()),
+            None => text.parse().map(Self::Name).map_err(|error| error.to_string()),
+        }
+    }
+}
+
+impl fmt::Display for DomainPattern {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Name(pattern) => pattern.fmt(f),
             Self::List(name) => write!(f, "@{name}"),
         }
     }

@@ -2,7 +2,7 @@
 
 use super::local_response::{FixedResponse, Redirect, StaticFiles};
 use crate::model::bounds::{REGIONS_MAX, ROUTE_VALUES_MAX};
-use crate::model::{NodeId, PoolName, RegionName, StatusRange};
+use crate::model::{Cidr, NodeId, PoolName, RegionName, StatusRange};
 use crate::settings::{Bool, OneOrMore, SectionReader, SettingType, integer, optional_table, section};
 
 /// The final action of a route, which decides where the request goes.
@@ -18,6 +18,8 @@ pub enum FinalAction {
     Files(StaticFiles),
     /// Rejects the request with a status of 400 to 599. Connections that are not HTTP are reset.
     Refuse(u16),
+    /// Connects the client of a proxy listener to its destination without an exit: to public addresses, and to these.
+    Direct(Vec<Cidr>),
 }
 
 /// The destination of requests that are sent to a node.
@@ -85,27 +87,46 @@ section! {
         refuse: Option<u16> = integer(400, 599).optional("none"),
         /// Responds with files from a folder.
         files: Option<StaticFiles> = optional_table(StaticFiles::read),
+        /// Connects the client of a proxy listener to its destination from this peer, without an exit. Only public
+        /// addresses can be reached, and no peer. Other listeners reject the request.
+        direct: bool = Bool.default(false),
+        /// Further addresses that `direct` may reach.
+        allow: Option<Vec<Cidr>> =
+            OneOrMore(Cidr::SETTING, ROUTE_VALUES_MAX).optional("none").only_with("direct = true", direct),
     }
 }
 
 impl FinalAction {
     /// The keys of which a route can have only one.
-    pub const KEYS: [&str; 6] = ["pool", "node", "redirect", "answer", "refuse", "files"];
+    pub const KEYS: [&str; 7] = ["pool", "node", "redirect", "answer", "refuse", "files", "direct"];
 
     /// Reads the final action of a route, which need not have one.
     pub(super) fn read(s: &mut SectionReader<'_>) -> Option<Option<Self>> {
         let keys = DestinationKeys::read(s);
         if let [first, second, ..] = Self::KEYS.into_iter().filter(|key| s.is_set(key)).collect::<Vec<_>>()[..] {
-            let hint = "a route can have only one of pool, node, redirect, answer, refuse and files";
+            let hint = "a route can have only one of pool, node, redirect, answer, refuse, files and direct";
             return s.reject(second, format!("it cannot be combined with {first}"), hint);
         }
-        let DestinationKeys { pool, node, region, strict, fallback, passthrough, redirect, answer, refuse, files } =
-            keys?;
+        let DestinationKeys {
+            pool,
+            node,
+            region,
+            strict,
+            fallback,
+            passthrough,
+            redirect,
+            answer,
+            refuse,
+            files,
+            direct,
+            allow,
+        } = keys?;
         let to = pool.map(ForwardTarget::Pool).or(node.map(|node| ForwardTarget::Node { node, strict }));
         let regions = region.map(|prefer| RegionChoice { prefer, strict });
         let forward = to.map(|to| Self::Forward(Forward { to, regions, fallback, passthrough }));
         let local = redirect.map(Self::Redirect).or(answer.map(Self::Answer)).or(files.map(Self::Files));
-        Some(forward.or(local).or(refuse.map(Self::Refuse)))
+        let direct = direct.then(|| Self::Direct(allow.unwrap_or_default()));
+        Some(forward.or(local).or(refuse.map(Self::Refuse)).or(direct))
     }
 }
 

@@ -13,7 +13,9 @@ mod subrequest;
 mod template;
 
 pub use action::{Actions, Rewrite};
-pub use condition::{ClientPattern, Conditions, NamedMatcher, Percent, Scheme, ShareBasis, TrafficShare};
+pub use condition::{
+    ClientPattern, Conditions, DomainPattern, NamedMatcher, Percent, Scheme, ShareBasis, TrafficShare,
+};
 pub use destination::{Fallback, FinalAction, Forward, ForwardTarget, RegionChoice};
 pub use field_changes::{FieldChanges, FieldValue};
 pub use limit::{

@@ -2,9 +2,15 @@
 
 use super::condition::Conditions;
 use crate::model::{PathPattern, TextPattern};
+use crate::settings::ValueError;
 
 /// Hint for a regular expression in place of a pattern.
 pub(super) const REGEX_HINT: &str = "only * matches any characters, as in \"/api/*\"; write a list for alternatives";
+
+/// Returns the error for an invalid path that is probably a regular expression.
+pub(super) fn error_if_regex(text: &str) -> Option<ValueError> {
+    looks_like_regex(text).then(|| ValueError::new("it is a regular expression").with_hint(REGEX_HINT))
+}
 
 /// Returns true if a text is probably a regular expression for paths, or a path of nginx with `^~`. Other paths can
 /// contain some of the same characters: `/a+b`, `/file.html`, `/pages/[id].js`.

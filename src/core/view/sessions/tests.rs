@@ -71,7 +71,7 @@ fn served(view: &View, stick: Affinity) -> Result<String, UnavailableError> {
 
 /// Returns the nodes of 200 sessions.
 fn session_nodes(view: &View) -> Vec<String> {
-    let hash = |number: u64| crate::balance::hash::hash_bytes(&number.to_be_bytes());
+    let hash = |number: u64| hash_bytes(&number.to_be_bytes());
     (0..200).map(|number| served(view, Affinity::Key(hash(number))).unwrap()).collect()
 }
 

@@ -213,7 +213,8 @@ fn parse_target(target: &[u8], over_tls: bool, head: &mut RequestHead) -> Result
         return Err(RequestError::bad_request("malformed request target"));
     }
     match head.method {
-        // This is not a forward proxy. TRACE would show the client which fields the node gets.
+        // Proxy listeners rely on the fields of a CONNECT request being read by now. TRACE would show the client which
+        // fields the node gets.
         Method::Connect => return Err(RequestError::new(405, "CONNECT is not allowed")),
         Method::Trace => return Err(RequestError::new(405, "TRACE is not allowed")),
         _ => {}

@@ -77,7 +77,8 @@ pub(super) async fn authenticate(context: &ConnectionContext<'_>, exchange: &mut
     }
     let fields = &mut exchange.request.fields;
     remove_own_cookies(fields);
-    let is_of_user = |(name, _): (String, _)| context.worker.shared.logins.password_hash(UserKind::Site, &name).is_some();
+    let is_of_user =
+        |(name, _): (String, _)| context.worker.shared.logins.password_hash(UserKind::Site, &name).is_some();
     if passed.iter().any(|(login, _)| login.oidc.is_none())
         && fields.first_value(b"authorization").and_then(parse_basic).is_some_and(is_of_user)
     {

@@ -96,7 +96,8 @@ pub(super) async fn finish_login(visit: &Visit<'_>) -> Reply {
         Ok(cookie) => replies::redirect(&visit.url_of(&pending.return_path), &[cookie, delete_cookie(&cookie_name)]),
         Err(error) => {
             passwords.record_failure(client, LoginAttempt::Token);
-            tracing::warn!(oidc = %pending.provider, from = %visit.client, error, "A login at an OpenID provider failed");
+            tracing::warn!(oidc = %pending.provider, from = %visit.client, error,
+                "A login at an OpenID provider failed");
             let advice = "Try again. If it fails again, the log of the load balancer says why.";
             replies::failure(if code.is_some() { 502 } else { 403 }, "The login has failed", advice)
         }

@@ -49,7 +49,11 @@ pub(super) async fn identify(visit: &Visit<'_>, login: &Login) -> Result<Identit
         }
     };
     Err(Box::new(if visit.is_page_load() {
-        let state = FormState { return_path: visit.return_path().to_owned(), session: login.session, since_ms: sys::wall_now_ms() };
+        let state = FormState {
+            return_path: visit.return_path().to_owned(),
+            session: login.session,
+            since_ms: sys::wall_now_ms(),
+        };
         show_form(401, &visit.sign("form", &state, ""), "")
     } else {
         // For a request of a page, the browser would show a dialog of its own.
@@ -110,7 +114,8 @@ fn is_from_same_site(visit: &Visit<'_>) -> bool {
 /// Returns the page with the form. `state` has a valid signature, so it has no character that needs escaping.
 fn show_form(status: u16, state: &str, alert: &str) -> Reply {
     let html = format!(
-        "{alert}<form method=\"post\" action=\"{OWN_PATHS}login\"><input type=\"hidden\" name=\"state\" value=\"{state}\">\
+        "{alert}<form method=\"post\" action=\"{OWN_PATHS}login\">\
+         <input type=\"hidden\" name=\"state\" value=\"{state}\">\
          <label>User name<input name=\"user\" autocomplete=\"username\" autocapitalize=\"none\" required autofocus>\
          </label><label>Password<input name=\"password\" type=\"password\" autocomplete=\"current-password\" required>\
          </label><button>Log in</button></form>"

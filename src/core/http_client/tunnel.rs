@@ -1,0 +1,159 @@
+//! Opens tunnels through HTTP and SOCKS5 proxies, for speed tests and for the clients of proxy listeners.
+//!
+//! No crate has the results that these need: `tokio-socks` logs in and connects in one step, so that the time to
+//! connect is unknown, and `hyper-util` hides the status and the headers with which an HTTP proxy refuses a tunnel.
+
+use std::io;
+use std::net::IpAddr;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+
+use crate::model::bounds::{HEAD_BYTES_MAX, HEAD_FIELDS_MAX};
+use crate::model::{Host, NodeAddress, ProxyLogin};
+
+/// The numbers of SOCKS5 (RFC 1928): methods of login, types of addresses, and replies.
+#[expect(missing_docs, reason = "the RFC defines them")]
+pub mod socks {
+    pub const NOBODY: u8 = 0;
+    pub const PASSWORD: u8 = 2;
+    pub const NO_METHOD: u8 = 0xff;
+
+    pub const IPV4: u8 = 1;
+    pub const NAME: u8 = 3;
+    pub const IPV6: u8 = 4;
+
+    pub const SUCCEEDED: u8 = 0;
+    pub const FAILURE: u8 = 1;
+    pub const NOT_ALLOWED: u8 = 2;
+    pub const NETWORK_UNREACHABLE: u8 = 3;
+    pub const HOST_UNREACHABLE: u8 = 4;
+    pub const REFUSED: u8 = 5;
+    pub const TIMED_OUT: u8 = 6;
+    pub const UNKNOWN_COMMAND: u8 = 7;
+    pub const UNKNOWN_ADDRESS_TYPE: u8 = 8;
+}
+
+/// The response of an HTTP proxy that refuses a tunnel.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct TunnelRefusal {
+    /// Status of the response.
+    pub status: u16,
+    /// Value of the `Server` header. It tells responses of the proxy from those of the server behind it, which mostly
+    /// have another value.
+    pub server: Option<Vec<u8>>,
+}
+
+impl TunnelRefusal {
+    /// Returns true if the proxy may still forward requests: many allow tunnels only to port 443.
+    pub fn may_forward_requests(&self) -> bool {
+        matches!(self.status, 403 | 405 | 501)
+    }
+}
+
+fn protocol_error(message: impl Into<String>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message.into())
+}
+
+/// Returns the value of `Proxy-Authorization` for a login.
+pub fn basic_credentials(login: &ProxyLogin) -> String {
+    let pair = [login.user.as_bytes(), b":", &login.password].concat();
+    format!("Basic {}", BASE64.encode(pair))
+}
+
+/// Opens a tunnel with a CONNECT request (RFC 9110 section 9.3.6). Returns the bytes of the target that have arrived
+/// together with the response.
+pub async fn open_http_tunnel(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    NodeAddress { host, port, .. }: &NodeAddress,
+    login: Option<&ProxyLogin>,
+) -> io::Result<Result<Vec<u8>, TunnelRefusal>> {
+    let login = login.map(|login| format!("Proxy-Authorization: {}\r\n", basic_credentials(login))).unwrap_or_default();
+    let head = format!("CONNECT {host}:{port} HTTP/1.1\r\nHost: {host}:{port}\r\n{login}\r\n");
+    stream.write_all(head.as_bytes()).await?;
+    stream.flush().await?;
+    let mut read = Vec::with_capacity(256);
+    loop {
+        if stream.read_buf(&mut read).await? == 0 {
+            return Err(protocol_error("the proxy closed the connection"));
+        }
+        let mut fields = [httparse::EMPTY_HEADER; HEAD_FIELDS_MAX];
+        let mut answer = httparse::Response::new(&mut fields);
+        let parsed =
+            answer.parse(&read).map_err(|error| protocol_error(format!("invalid response of the proxy: {error}")))?;
+        let status = answer.code.unwrap_or_default();
+        match parsed {
+            httparse::Status::Partial if read.len() <= HEAD_BYTES_MAX => {}
+            httparse::Status::Partial => return Err(protocol_error("the response headers of the proxy are too long")),
+            httparse::Status::Complete(length) if (200..300).contains(&status) => {
+                return Ok(Ok(read[length..].to_vec()));
+            }
+            httparse::Status::Complete(_) => {
+                let server = answer.headers.iter().find(|field| field.name.eq_ignore_ascii_case("server"));
+                return Ok(Err(TunnelRefusal { status, server: server.map(|field| field.value.to_vec()) }));
+            }
+        }
+    }
+}
+
+/// Authenticates with a SOCKS5 proxy (RFC 1928 section 3, RFC 1929).
+pub async fn authenticate_socks5(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    login: Option<&ProxyLogin>,
+) -> io::Result<()> {
+    use socks::{NOBODY, PASSWORD};
+    let methods: &[u8] = if login.is_some() { &[5, 2, NOBODY, PASSWORD] } else { &[5, 1, NOBODY] };
+    stream.write_all(methods).await?;
+    stream.flush().await?;
+    let mut chosen = [0; 2];
+    stream.read_exact(&mut chosen).await?;
+    match (chosen, login) {
+        ([5, NOBODY], _) => Ok(()),
+        ([5, PASSWORD], Some(ProxyLogin { user, password })) => {
+            let (Ok(user_length), Ok(password_length)) = (u8::try_from(user.len()), u8::try_from(password.len()))
+            else {
+                return Err(protocol_error(
+                    "the user or the password is longer than 255 bytes, the maximum for SOCKS5",
+                ));
+            };
+            let request = [&[1, user_length], user.as_bytes(), &[password_length], password].concat();
+            stream.write_all(&request).await?;
+            stream.flush().await?;
+            let mut status = [0; 2];
+            stream.read_exact(&mut status).await?;
+            if status[1] == 0 { Ok(()) } else { Err(protocol_error("the proxy rejects the user or the password")) }
+        }
+        ([5, _], None) => Err(protocol_error("the proxy requires a user and a password")),
+        ([5, _], Some(_)) => Err(protocol_error("the proxy does not support login with user and password")),
+        _ => Err(protocol_error("it is not a SOCKS5 proxy")),
+    }
+}
+
+/// Asks a SOCKS5 proxy to connect to the target, and returns its reply (RFC 1928 sections 4 to 6).
+pub async fn connect_socks5(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    target: &NodeAddress,
+) -> io::Result<u8> {
+    let address = match &target.host {
+        Host::Ip(IpAddr::V4(ip)) => [&[socks::IPV4][..], &ip.octets()].concat(),
+        Host::Ip(IpAddr::V6(ip)) => [&[socks::IPV6][..], &ip.octets()].concat(),
+        Host::Name(name) => {
+            [&[socks::NAME, u8::try_from(name.len()).map_err(io::Error::other)?], name.as_bytes()].concat()
+        }
+    };
+    stream.write_all(&[&[5, 1, 0][..], &address, &target.port.to_be_bytes()].concat()).await?;
+    stream.flush().await?;
+    let mut head = [0; 4];
+    stream.read_exact(&mut head).await?;
+    // The rest is the address from which the proxy connects. It is read and ignored.
+    let length = match head {
+        [5, reply, ..] if reply != socks::SUCCEEDED => return Ok(reply),
+        [5, _, _, socks::IPV4] => 4,
+        [5, _, _, socks::IPV6] => 16,
+        [5, _, _, socks::NAME] => usize::from(stream.read_u8().await?),
+        _ => return Err(protocol_error("invalid response of the proxy")),
+    };
+    stream.read_exact(&mut vec![0; length + 2]).await?;
+    Ok(socks::SUCCEEDED)
+}

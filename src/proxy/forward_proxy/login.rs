@@ -1,0 +1,54 @@
+//! The login of a client, whose user name chooses the exit.
+
+use std::net::IpAddr;
+
+use zeroize::Zeroizing;
+
+use super::error::ProxyError;
+use crate::balance::hash::hash_bytes;
+use crate::login::{ProxyUserName, UserKind, is_named_in};
+use crate::model::RegionName;
+use crate::settings::ForwardProxySettings;
+use crate::worker::Worker;
+
+/// The user name and the password of a client, if it has sent them.
+pub(super) type ClientLogin = Option<(String, Zeroizing<String>)>;
+
+/// The exit that a user name asks for.
+#[derive(Debug, Default)]
+pub(super) struct ExitChoice {
+    pub(super) region: Option<RegionName>,
+    pub(super) session: Option<u64>,
+}
+
+impl ExitChoice {
+    fn from_name(ProxyUserName { user, region, session }: ProxyUserName<'_>) -> Result<Self, ProxyError> {
+        let region = region.map(|region| region.to_ascii_lowercase().parse()).transpose();
+        // All releases have to compute the same hash.
+        let session = session.map(|session| hash_bytes(format!("{user}:{session}").as_bytes()));
+        Ok(Self { region: region.map_err(|_| ProxyError::BAD_USER_NAME)?, session })
+    }
+}
+
+/// Checks the login of a client, and returns the exit that its user name asks for.
+pub(super) async fn authenticate(
+    worker: &Worker,
+    settings: &ForwardProxySettings,
+    client: IpAddr,
+    login: ClientLogin,
+) -> Result<ExitChoice, ProxyError> {
+    let Some((name, password)) = login else {
+        return if settings.users.is_empty() { Ok(ExitChoice::default()) } else { Err(ProxyError::NO_LOGIN) };
+    };
+    let name = ProxyUserName::parse(&name);
+    if !settings.users.is_empty() {
+        worker.shared.logins.check_password((UserKind::Proxy, name.user), password, client).await?;
+        if !is_named_in(name.user, &settings.users) {
+            return Err(ProxyError::NO_ACCESS);
+        }
+    } else if name.user.contains('-') {
+        // Without a list of users, a typing error as in `ada-regoin-us` would lead to any country.
+        return Err(ProxyError::BAD_USER_NAME);
+    }
+    ExitChoice::from_name(name)
+}

@@ -1,0 +1,142 @@
+//! Proxy listeners: one port for HTTP CONNECT, plain proxy requests and SOCKS5, whose nodes are exits.
+//!
+//! ```text
+//! request.rs (http.rs, socks.rs) --> login.rs --> routes, limits --> exits.rs or direct.rs --> relay or plain.rs
+//! ```
+//!
+//! The client gets its response only when the destination is reached, so that any number of exits can be tried before.
+//! `error.rs` has the responses for both protocols if it is not.
+
+mod direct;
+mod error;
+mod exits;
+mod http;
+mod login;
+mod outbound;
+mod plain;
+mod request;
+mod socks;
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use crate::access_log::ExchangeEnd;
+use crate::client_disconnect::run_until_disconnect;
+use crate::deadline_timer::DeadlineTimer;
+use crate::first_bytes::Arrival;
+use crate::listen::OpenListener;
+use crate::listener_counters::increment;
+use crate::model::ConnectionInfo;
+use crate::rate_limit::ConcurrencyPermit;
+use crate::relay::{RelayLimits, RelayedBytes, relay};
+use crate::request_limits::check_limits;
+use crate::settings::ForwardProxySettings;
+use crate::stream::AbortOnClose;
+use crate::sys;
+use crate::tcp::access_log_record::ConnectionLogGuard;
+use crate::tcp::count_relay_end;
+use crate::tcp::routing::match_proxy_routes;
+use crate::upstream_target::RouteAction;
+use crate::worker::Worker;
+use error::ProxyError;
+use exits::ExitSearch;
+pub(crate) use http::parse_destination;
+use login::authenticate;
+use outbound::Outbound;
+use request::{ProxyClient, ProxyRequest};
+
+/// Time in which a client has to send its request, with its login.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Serves one connection of a client from start to end.
+pub(crate) async fn serve(
+    worker: &Worker,
+    listener: &OpenListener,
+    settings: &ForwardProxySettings,
+    Arrival { client: stream, info, .. }: Arrival,
+) {
+    let (began, ip, relayed) = (sys::now(), info.client.ip(), RelayedBytes::new(listener));
+    let mut log_guard = ConnectionLogGuard::new(worker, listener, &stream.io, info.client, began);
+    if worker.is_banned(ip) || !settings.admits(ip) {
+        increment(&listener.counts.connections_refused);
+        log_guard.record_end(&relayed, ExchangeEnd::Refused);
+        return stream.io.abort_on_close();
+    }
+    let mut client = ProxyClient::new(stream, DeadlineTimer::new(began), &worker.buffers);
+    let opening = async {
+        let reading = client.read_request(async |login| authenticate(worker, settings, ip, login).await);
+        let request = timeout(REQUEST_TIMEOUT, reading).await.unwrap_or(Err(ProxyError::GONE))?;
+        log_guard.record_destination(&request.destination.address);
+        let reaching = reach_destination(worker, (listener, settings), &info, &request);
+        let reached = run_until_disconnect(&mut client.stream, &mut client.timer, &worker.buffers, reaching).await;
+        let (outbound, permits) = reached.unwrap_or(Err(ProxyError::GONE))?;
+        Ok::<_, ProxyError>((request.plain, outbound, permits))
+    };
+    let failure = match opening.await {
+        Ok((plain, Outbound { mut stream, first_bytes, picked, is_tunnel }, _permits)) => {
+            if let Some(picked) = &picked {
+                log_guard.record_node(picked);
+                picked.count_request();
+            }
+            let node = picked.as_ref().map(|picked| &picked.node().live);
+            let over = || worker.take_closing_reason(node?, None);
+            let limits = RelayLimits { idle: settings.idle_timeout, over: &over, withholds: None };
+            let node = node.map(AsRef::as_ref);
+            let (up, down) = (|bytes| relayed.count_up(node, bytes), |bytes| relayed.count_down(node, bytes));
+            let ended = match plain {
+                Some(request) => {
+                    let exit = picked.as_ref().filter(|_| !is_tunnel).map(|picked| &picked.pool().pool.exit);
+                    plain::forward(&mut client, &mut stream, (&request, exit), &limits, (&up, &down)).await
+                }
+                None if client.confirm_tunnel(&first_bytes).await => {
+                    let ProxyClient { stream: from, timer, .. } = &mut client;
+                    Ok(relay(from, &mut stream, timer, limits, &worker.buffers, &up, &down).await)
+                }
+                None => Err(ProxyError::GONE),
+            };
+            ended.map(|ended| {
+                log_guard.record_end(&relayed, ended.into());
+                count_relay_end(listener, node, ended);
+            })
+        }
+        Err(error) => Err(error),
+    };
+    if let Err(error) = failure {
+        log_guard.record_end(&relayed, error.exchange_end());
+        if error.exchange_end() == ExchangeEnd::Refused {
+            increment(&listener.counts.connections_refused);
+        }
+        if error != ProxyError::GONE {
+            log_guard.record_error(error.status, error.reason);
+            client.send_error(error).await;
+        }
+    }
+}
+
+/// Applies the routes and their limits to a request, and connects to its destination.
+async fn reach_destination(
+    worker: &Worker,
+    (listener, settings): (&OpenListener, &ForwardProxySettings),
+    info: &ConnectionInfo,
+    request: &ProxyRequest,
+) -> Result<(Outbound, Vec<ConcurrencyPermit>), ProxyError> {
+    let (of, now) = ((info.client.ip(), &request.destination), sys::now());
+    let decision = worker
+        .with_view(|view| match_proxy_routes(view, listener, of, &worker.shared.geo, &mut worker.rng.borrow_mut()));
+    let permits = check_limits(&worker.shared.limiter, &decision, of.0, |_| None, now);
+    let permits = permits.map_err(|limit| ProxyError::forbidden(limit.status, "too many requests"))?;
+    let end = decision.end.as_ref().and_then(|entry| entry.route.then.end.as_ref());
+    let action = worker.with_view(|view| RouteAction::from_route_end(end, listener.current_pool_name(view), view));
+    let reaching = async {
+        match action.ok_or(ProxyError::NO_EXIT)? {
+            RouteAction::Forward(target) => ExitSearch { worker, listener, info, request }.open(&target).await,
+            RouteAction::Direct(allowed) => direct::connect(worker, &request.destination.address, allowed).await,
+            RouteAction::Refuse(status) => Err(ProxyError::forbidden(status, "blocked by a routing rule")),
+            RouteAction::Redirect(_) | RouteAction::Answer(_) | RouteAction::Files(_) => {
+                Err(ProxyError::forbidden(403, "blocked by a routing rule"))
+            }
+        }
+    };
+    Ok((timeout(settings.tunnel_timeout, reaching).await.unwrap_or(Err(ProxyError::TIMEOUT))?, permits))
+}

@@ -1,0 +1,146 @@
+//! Forwards one plain proxy request, such as `GET http://example.com/`, and its response. Then the connection ends.
+//!
+//! The bytes are not relayed as they are: the next request of the client would reach the website with its password.
+
+use std::future::poll_fn;
+use std::task::{Context, Poll, ready};
+
+use super::error::ProxyError;
+use super::request::{ProxyClient, close_after_response};
+use crate::buffer::BufferPool;
+use crate::client_disconnect::{ClientPresence, HALF_CLOSED_TIMEOUT};
+use crate::copy::{Pump, PumpError};
+use crate::http::body::{Decoder, Encoder};
+use crate::http::fields::KnownField;
+use crate::http::forward::{ResponsePlan, write_interim_head, write_response_head};
+use crate::http::h1::error::Tolerance;
+use crate::http::h1::response::ResponseReader;
+use crate::http::head_writer::HeadWriter;
+use crate::http::message::{Length, RequestHead, ResponseHead};
+use crate::http_client::tunnel::basic_credentials;
+use crate::model::{ExitSettings, Scheme};
+use crate::relay::{RelayEnd, RelayLimits};
+use crate::stream::{AbortOnClose, BufferedStream, Stream};
+use crate::sys;
+
+/// Sends a request and returns its response. `exit`: the HTTP proxy that gets the request, if there is no tunnel. The
+/// functions are called with the number of bytes from the client and to it. After an error, the client has no response
+/// yet.
+pub(super) async fn forward(
+    ProxyClient { stream: client, timer, buffers, .. }: &mut ProxyClient<'_>,
+    server: &mut BufferedStream<Stream>,
+    (request, exit): (&RequestHead, Option<&ExitSettings>),
+    limits: &RelayLimits<'_>,
+    (count_up, count_down): (&dyn Fn(u64), &dyn Fn(u64)),
+) -> Result<RelayEnd, ProxyError> {
+    let mut upload = Pump::until_close();
+    upload.restart(Decoder::for_request(request, None), Encoder::new(request.length, false), |out| {
+        write_request_head(request, exit, HeadWriter::new(false, out));
+    });
+    let (mut download, mut is_sent, mut state) = (Download::new(), false, None);
+    let ended = poll_fn(|cx| {
+        if let Some(end) = (limits.over)() {
+            return Poll::Ready(end);
+        }
+        if !is_sent {
+            match upload.poll(cx, client, &mut server.io, buffers, 0) {
+                // A server may respond without reading the whole request.
+                Poll::Ready(Ok(()) | Err(PumpError::Write(_))) => is_sent = true,
+                Poll::Ready(Err(_)) => return Poll::Ready(RelayEnd::Broken),
+                Poll::Pending => {}
+            }
+        }
+        let presence = if is_sent { client.poll_presence_by_reading(cx, buffers) } else { ClientPresence::Here };
+        match download.poll(cx, (server, &mut client.io), request, buffers) {
+            Poll::Ready(end) => return Poll::Ready(end),
+            Poll::Pending if presence == ClientPresence::Gone => return Poll::Ready(RelayEnd::Broken),
+            Poll::Pending => {}
+        }
+        let now = Some((upload.progress() + download.pump.progress(), presence));
+        if std::mem::replace(&mut state, now) != now {
+            timer.set_deadline(
+                sys::now() + if presence == ClientPresence::Here { limits.idle } else { HALF_CLOSED_TIMEOUT },
+            );
+        }
+        timer.poll(cx).map(|()| RelayEnd::Idle)
+    })
+    .await;
+    count_up(upload.bytes_written());
+    count_down(download.pump.bytes_written());
+    match ended {
+        RelayEnd::Closed => close_after_response(&mut client.io).await,
+        _ if !download.is_final => return Err(ProxyError::NO_RESPONSE),
+        _ => client.io.abort_on_close(),
+    }
+    Ok(ended)
+}
+
+/// Writes the head of a request without the fields for the proxy. None is added that would reveal the client.
+fn write_request_head(request: &RequestHead, exit: Option<&ExitSettings>, mut out: HeadWriter<'_>) {
+    let url = exit.map(|_| [b"http://", &request.authority[..], &request.target].concat());
+    out.request_line(
+        request.method.as_bytes(),
+        Scheme::Http,
+        &request.authority,
+        url.as_ref().unwrap_or(&request.target),
+    );
+    for field in request.fields.iter().filter(|field| !field.dropped && !field.known.is_hop_by_hop()) {
+        if !matches!(field.known, KnownField::Host | KnownField::Disguised) {
+            out.field(field.name, field.value);
+        }
+    }
+    if request.length == Length::Chunked {
+        out.field(b"Transfer-Encoding", b"chunked");
+    }
+    if let Some(login) = exit.and_then(|exit| exit.login.as_ref()) {
+        out.field(b"Proxy-Authorization", basic_credentials(login).as_bytes());
+    }
+    out.field(b"Connection", b"close");
+    out.end();
+}
+
+/// The responses to a request, on their way to the client.
+struct Download {
+    reader: ResponseReader,
+    pump: Pump,
+    /// True once the head of the final response has arrived.
+    is_final: bool,
+}
+
+impl Download {
+    fn new() -> Self {
+        let pump = Pump::new(Decoder::Ended, Encoder::Plain);
+        Self { reader: ResponseReader::new(Tolerance::Lenient), pump, is_final: false }
+    }
+
+    fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        (server, client): (&mut BufferedStream<Stream>, &mut Stream),
+        request: &RequestHead,
+        buffers: &BufferPool,
+    ) -> Poll<RelayEnd> {
+        loop {
+            match ready!(self.pump.poll(cx, server, client, buffers, 0)) {
+                Ok(()) if self.is_final => return Poll::Ready(RelayEnd::Closed),
+                Ok(()) => {}
+                Err(_) => return Poll::Ready(RelayEnd::Broken),
+            }
+            let mut head = ResponseHead::default();
+            match self.reader.read_head(server.input.filled(), request, &mut head) {
+                // The client would take the 407 of an exit for one of its own proxy.
+                Ok(Some(length)) if !matches!(head.status, 101 | 407) => server.input.consume(length),
+                Ok(None) if matches!(ready!(server.poll_fill(cx, buffers)), Ok(1..)) => continue,
+                _ => return Poll::Ready(RelayEnd::Broken),
+            }
+            self.is_final = head.status >= 200;
+            if self.is_final {
+                let (plan, date) = (ResponsePlan::new(request, &head, false), httpdate::fmt_http_date(sys::wall_now()));
+                let write = |out: &mut Vec<u8>| write_response_head(request, &head, plan, (&date, None), out);
+                self.pump.restart(Decoder::for_response(head.length, Tolerance::Lenient), plan.encoder, write);
+            } else if !request.is_http10 {
+                self.pump.restart(Decoder::Ended, Encoder::Plain, |out| write_interim_head(request, &head, out));
+            }
+        }
+    }
+}
