@@ -10,7 +10,7 @@ use std::hint::black_box;
 use std::net::{IpAddr, Ipv6Addr};
 use std::num::NonZeroU32;
 use std::sync::{Arc, Barrier};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use evenkeel::model::{ConnectionLimit, Ipv6Prefix, LimitKeySource, LimitPolicy, RateLimit};
 use evenkeel::sys::now;
@@ -52,6 +52,30 @@ fn main() {
             drop(black_box(limiter.enter(ROUTE, &connections, client(turn, clients))));
         });
     }
+    print_cost_of_reports(&shared);
+}
+
+/// Prints the time in which one peer takes a report of 10,000 clients and another one counts it, if both know a
+/// million.
+fn print_cost_of_reports(limit: &RateLimit) {
+    const REPORTS: u32 = 50;
+    let began = now();
+    let peers = [(); 2].map(|()| Limiter::new(RandomState::new(), began));
+    for limiter in &peers {
+        limiter.set_peers(3);
+        (0..1_000_000).for_each(|turn| _ = limiter.pass(ROUTE, limit, client(turn, 1_000_000), began));
+    }
+    let mut spent = Duration::ZERO;
+    for report in 0..REPORTS {
+        let at = began + Duration::from_millis(200) * report;
+        (0..40_000).for_each(|turn| _ = peers[0].pass(ROUTE, limit, client(turn % 10_000, 1_000_000), at));
+        let taking = now();
+        for counts in peers[0].take_recent_use().rates {
+            peers[1].charge(&counts, Duration::from_secs(10), at);
+        }
+        spent += taking.elapsed();
+    }
+    println!("a report of 10000 clients, taken and counted: {:?}", spent / REPORTS);
 }
 
 fn client(turn: u32, clients: u32) -> LimitKey<'static> {
