@@ -158,7 +158,7 @@ fn guessing_is_blocked_at_all_peers_and_delays_nobody_else() {
         let flooded = thread::scope(|scope| {
             scope.spawn(|| {
                 let (began, mut waiting) = (sys::now(), std::collections::VecDeque::new());
-                for guess in (0..4_000).take_while(|_| !is_done.load(Relaxed)) {
+                for guess in (0..12_000).take_while(|_| !is_done.load(Relaxed)) {
                     pause_until(began + Duration::from_millis(5) * guess);
                     let fields = from(&format!("198.51.100.{}", guess % 200), &format!("user{guess}"), "guess");
                     let mut connection = RawClient::connect(web);
@@ -170,12 +170,11 @@ fn guessing_is_blocked_at_all_peers_and_delays_nobody_else() {
                 }
             });
             let flooded = measure_latency(&site);
-            // Once each address has failed, others come first.
-            pause(Duration::from_secs(4));
-            let (began, status) = (sys::now(), site.get(0, "/private/a", &from("203.0.113.3", "bob", PASSWORD)).status);
+            // Once each address has failed, others come first. That takes 200 hashes.
+            let responses = std::iter::repeat_with(|| site.get(0, "/private/a", &from("203.0.113.3", "bob", PASSWORD)));
+            let status = responses.take(15).map(|response| response.status).find(|status| *status != 503);
             is_done.store(true, Relaxed);
-            report::line(&format!("a login during the flood took {:?}", began.elapsed()));
-            assert_eq!(status, 200);
+            assert_eq!(status, Some(200), "a login during the flood");
             flooded
         });
         report::line(&format!("median and 99th percentile: {quiet:?}, with 200 wrong passwords a second {flooded:?}"));
