@@ -270,7 +270,7 @@ fn all_peers_use_the_lists_that_the_leader_reads() {
         wait_for([200, 403, 403]);
         write("203.0.113.7\n<html>\n");
         let problems = || peers.iter().map(|peer| peer.json("/api/v1/problems").to_string()).collect::<String>();
-        wait_until("the problem", || problems().contains("cannot read list own: line 2 is neither"));
+        wait_until("the problem", || problems().contains("cannot read list own: line 2 is no address"));
         wait_for([200, 403, 403]);
     });
 }
