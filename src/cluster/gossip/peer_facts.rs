@@ -1,4 +1,4 @@
-//! What a peer publishes about itself.
+//! The facts that a peer publishes about itself.
 
 use std::net::IpAddr;
 
