@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_core::sys;
+use evenkeel_core::tls::read_certificates;
 use rcgen::{BasicConstraints, Certificate, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName};
@@ -117,14 +118,7 @@ impl Authority {
 
     /// Returns settings for a client that trusts only this authority and connects to `name`.
     pub fn client(&self, name: &str) -> TlsClient {
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let config = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .expect("the provider speaks TLS 1.3")
-            .with_root_certificates(self.roots())
-            .with_no_client_auth();
-        let name = ServerName::try_from(name.to_owned()).expect("the name is a valid host name");
-        TlsClient { config: Arc::new(config), name }
+        TlsClient::trusting(&self.pem(), name)
     }
 
     /// Creates a TLS server configuration with a certificate for `names`.
@@ -168,5 +162,20 @@ impl Default for Authority {
 impl std::fmt::Debug for Authority {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Authority")
+    }
+}
+
+impl TlsClient {
+    /// Returns settings for a client that trusts only this root certificate in PEM, and connects to `name`.
+    pub fn trusting(root: &str, name: &str) -> Self {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(read_certificates(root.as_bytes()).expect("the root is PEM"));
+        let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
+            .with_safe_default_protocol_versions()
+            .expect("the provider speaks TLS 1.3")
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        let name = ServerName::try_from(name.to_owned()).expect("the name is a valid host name");
+        Self { config: Arc::new(config), name }
     }
 }

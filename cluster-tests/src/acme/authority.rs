@@ -2,10 +2,7 @@
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
-use std::sync::Arc;
 
-use evenkeel_core::tls::read_certificates;
-use rustls::{ClientConfig, RootCertStore};
 use serde_json::json;
 
 use super::proxy::PROXY_PORT;
@@ -40,8 +37,8 @@ impl ServerKind {
 /// A running ACME server.
 pub struct AcmeServer {
     kind: ServerKind,
-    /// The root of the certificates that it issues.
-    roots: Arc<RootCertStore>,
+    /// The root of the certificates that it issues, in PEM.
+    pub root: String,
     _process: Process,
 }
 
@@ -84,9 +81,7 @@ impl AcmeServer {
                 _ => Some(RawClient::try_connect_tls(PEBBLE_MANAGEMENT, &client).ok()?.get("/roots/0").body),
             }
         });
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(read_certificates(&root).expect("the root is PEM"));
-        Self { kind, roots: Arc::new(roots), _process: process }
+        Self { kind, root: String::from_utf8(root).expect("the root is PEM"), _process: process }
     }
 
     /// Returns the URL of its directory at the proxy.
@@ -97,11 +92,6 @@ impl AcmeServer {
 
     /// Returns a new client for this name, which trusts only this server's certificates.
     pub fn client(&self, name: &str) -> TlsClient {
-        let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
-            .with_safe_default_protocol_versions()
-            .expect("the provider speaks TLS 1.3")
-            .with_root_certificates(Arc::clone(&self.roots))
-            .with_no_client_auth();
-        TlsClient { config: Arc::new(config), name: name.to_owned().try_into().expect("a valid name") }
+        TlsClient::trusting(&self.root, name)
     }
 }

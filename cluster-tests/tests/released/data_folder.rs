@@ -5,7 +5,7 @@
 //! peers, and `data_folder.json` has the responses of their API about its content. The peers use the public key of
 //! loopback clusters. Their clocks were set to the year 2100, because a peer removes history that is older than a year.
 //!
-//! A new release is recorded with its own binary and with libfaketime:
+//! A new release is recorded with its own binary, with libfaketime, and with what the tests of certificates need:
 //!
 //! ```sh
 //! EVENKEEL_TEST_BINARY=target/debug/evenkeel RELEASE=$(git rev-parse --short HEAD) \
@@ -29,6 +29,8 @@ use cluster_tests::{binary, environment, need, ports};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
+use super::shared_state;
+
 const PEERS: [&str; 3] = ["p1", "p2", "p3"];
 /// Query for the day of the recorded history.
 const DAY: &str = "since=2100-01-01T00:00:00Z&until=2100-01-02T00:00:00Z";
@@ -43,11 +45,12 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn start(folders: &Path, variables: &[(&str, String)]) -> Self {
+    /// Starts the peers. `sections` are added to their settings.
+    fn start(folders: &Path, sections: &str, variables: &[(&str, String)]) -> Self {
         let addresses = PEERS.map(|_| ports::free());
         let spawn = |at: usize| {
             let folder = tempfile::tempdir().expect("a temporary folder");
-            let file = write_settings(folder.path(), &settings(at, &addresses, &folders.join(PEERS[at])));
+            let file = write_settings(folder.path(), &(settings(at, &addresses, &folders.join(PEERS[at])) + sections));
             let spawn = Spawn::new(format!("evenkeel {}", PEERS[at]), &binary::evenkeel(), Signal::KILL);
             let spawn = spawn.arg("run").arg("--config").arg(file);
             variables.iter().fold(spawn, |spawn, (name, value)| spawn.env(name, value)).start(folder)
@@ -203,9 +206,12 @@ fn a_cluster_continues_with_the_data_folders_of_every_release() {
 }
 
 fn expect_cluster_continues(folders: &Path, recorded: &Value) {
-    let cluster = Cluster::start(folders, &[]);
+    // The first releases had no such state.
+    let shared = recorded.get("shared");
+    let cluster = Cluster::start(folders, shared.map_or("", |_| shared_state::LISTENER), &[]);
     cluster.wait_for_leader();
     for peer in &cluster.peers {
+        shared.into_iter().for_each(|shared| shared_state::expect_kept(peer, shared));
         wait_until("the committed catalog", || {
             peer.json("/api/v1/catalog")["revision"].as_u64() >= recorded["revision"].as_u64()
         });
@@ -270,7 +276,8 @@ fn record_the_data_folders() {
         node.wait_log("the control address", WAIT_TIMEOUT, |log| log.contains("control ").then_some(()));
         node
     });
-    let mut cluster = Cluster::start(folders.path(), &clock);
+    let (catalog, root) = shared_state::order_certificate(&PEERS.map(|peer| folders.path().join(peer)));
+    let mut cluster = Cluster::start(folders.path(), &format!("{}{catalog}", shared_state::LISTENER), &clock);
     cluster.wait_for_leader();
     let revision = |peer: &Peer| peer.json("/api/v1/catalog")["revision"].as_u64();
     wait_until("a first catalog", || cluster.peers.iter().all(|peer| revision(peer).is_some()));
@@ -291,9 +298,11 @@ fn record_the_data_folders() {
     for kind in ["alert_raised", "verdict_changed", "plan_ended", "catalog_changed"] {
         wait_for(kind, 3 * WAIT_TIMEOUT, || is_reported(kind).then_some(()));
     }
+    let cookie = shared_state::create(&cluster.peers[0], &root, |method, path, body| cluster.write(method, path, body));
     // Waits until the samples include the last requests and all peers have them.
     pause(Duration::from_secs(6));
     let mut recorded = content(&cluster.peers[0]);
+    recorded["shared"] = shared_state::record(&cluster.peers[0], &root, &cookie);
     let samples = recorded["samples"].as_array_mut().expect("a list of samples");
     let last_ms = samples.last().and_then(|last| last["at_ms"].as_u64()).expect("samples");
     samples.retain(|sample| sample["at_ms"].as_u64() < Some(last_ms - 3_000));

@@ -11,7 +11,7 @@ use cluster_tests::settings::Settings;
 use serde_json::{Map, Value, json};
 
 /// Sample values: every flag accepts one of them, or one of the values that its help lists.
-const SAMPLES: [&str; 7] = ["1", "5s", "web", "127.0.0.1:1", "/nowhere", "x: y", "1MB"];
+const SAMPLES: [&str; 8] = ["1", "5s", "web", "127.0.0.1:1", "127.0.0.1", "/nowhere", "x: y", "1MB"];
 
 #[test]
 fn released_commands_and_flags_are_accepted() {
@@ -56,7 +56,7 @@ impl Help {
             let mut rest = entry[names.len()..].to_owned();
             let is_entry = match section {
                 "Commands:" | "Arguments:" => indent == 2,
-                _ => indent <= 6 && names.starts_with('-'),
+                _ => indent <= 6 && names.starts_with('-') && !names.starts_with("-- "),
             };
             if !is_entry {
                 continue;

@@ -77,7 +77,7 @@ address = "@node-2@"
 
 /// Commands that change nothing. `@file@` is a catalog that differs from that of the cluster, and `@revision@` is one
 /// of its revisions.
-const READING_COMMANDS: [&str; 29] = [
+const READING_COMMANDS: [&str; 33] = [
     "status",
     "top",
     "pools",
@@ -107,10 +107,14 @@ const READING_COMMANDS: [&str; 29] = [
     "catalog history @revision@",
     "apply @file@ --dry-run",
     "context",
+    "bans",
+    "users",
+    "certificates",
+    "addresses",
 ];
 
 /// Commands that change something, in this order. Each has the number of finished plans after it.
-const CHANGING_COMMANDS: [(&str, usize); 17] = [
+const CHANGING_COMMANDS: [(&str, usize); 20] = [
     ("catalog rollback 1 --yes", 0),
     ("drain web-2", 0),
     ("undrain web-2", 0),
@@ -128,6 +132,9 @@ const CHANGING_COMMANDS: [(&str, usize); 17] = [
     ("electors remove p2", 2),
     ("electors add p2", 2),
     ("catalog rollback 1 --yes --dry-run", 2),
+    ("bans add 192.0.2.1", 2),
+    ("bans remove 192.0.2.1", 2),
+    ("bans add 192.0.2.2 --for 1h --reason scans", 2),
 ];
 
 /// Region that the writes below create and delete. The other region keeps the pool that contains both.

@@ -12,3 +12,4 @@ mod openapi;
 mod released_program;
 mod rolling_upgrade;
 mod settings;
+mod shared_state;

@@ -173,6 +173,8 @@ impl Fixture {
             ("url", "http://127.0.0.1:9/".to_owned()),
             ("hash", fixture.password_hash.clone()),
             ("sha256", fixture.token_sha256.clone()),
+            ("list", "192.0.2.0/24\n".to_owned()),
+            ("registry", "{\"auths\": {}}".to_owned()),
             ("routing.key", "0123456789abcdef0123456789abcdef".to_owned()),
             ("template.json", "{\"text\": \"{{summary}}\"}".to_owned()),
         ] {

@@ -10,6 +10,8 @@
 mod exchange;
 mod files;
 mod table;
+#[cfg(test)]
+mod released;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

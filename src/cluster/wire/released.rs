@@ -157,6 +157,11 @@ fn queries() -> Vec<Sample> {
         ("notice", Query::Notice(json(r#"{"g":7}"#))),
         ("measure", Query::Measure(json(r#"{"h":8}"#))),
         ("rebalance", Query::Rebalance(json(r#"{"i":9}"#))),
+        ("forward", Query::Forward(vec![0, 5, 7])),
+        ("secrets", Query::Secrets(json(r#"{"k":11}"#))),
+        ("addresses", Query::Addresses(json(r#"{"l":12}"#))),
+        ("discovery", Query::Discovery(json(r#"{"m":13}"#))),
+        ("limits", Query::Limits(vec![1, 0, 0])),
     ];
     let drain =
         DrainStatus { begun: revision(0x12), passed_ms: 0x34, left: DrainProgress { in_flight: 0x56, cut: 0x78 } };

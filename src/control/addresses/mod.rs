@@ -19,6 +19,8 @@ mod netlink;
 mod obstacle;
 mod part;
 mod settings;
+#[cfg(test)]
+mod released;
 
 pub use claim::{AddressReport, Claim, Holding, MoveCause};
 pub use handle::{AddressHandle, AddressRequest, AddressResponse};

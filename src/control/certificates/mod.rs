@@ -24,6 +24,8 @@ mod part;
 mod schedule;
 mod store;
 mod ticket_keys;
+#[cfg(test)]
+mod released;
 
 pub use check::{CheckFinding, check_name};
 pub use handle::{CertificateHandle, ListenerFacts, OrderedCertificate};

@@ -20,6 +20,8 @@ mod merge;
 mod part;
 mod registered;
 mod settings;
+#[cfg(test)]
+mod released;
 
 pub use handle::{DISCOVERED, DiscoveryHandle, DiscoveryRequest};
 pub use instance::{Listing, Reports, Source};

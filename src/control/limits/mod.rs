@@ -16,6 +16,8 @@ mod ledger;
 mod list_source;
 mod part;
 mod places;
+#[cfg(test)]
+mod released;
 
 pub use client_table::{Ban, ClientUpdate};
 pub use handle::{BanError, CLIENTS, LimitsHandle, LimitsRequest, ProtectedRanges};
