@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use crate::catalog::{AppliedCatalog, Discovered};
 use crate::election::{CommittedValue, ElectionStatus};
-use crate::gossip::{ContainerReport, ElectionReport, PeerRow, PeerSpeeds, ReportedContainers, lost_peers};
+use crate::gossip::{ContainerReport, ElectionReport, PeerLevels, PeerRow, PeerSpeeds, ReportedContainers, lost_peers};
 use crate::model::{Catalog, Electors, Member, Members, Node, NodeKey, NodeSpeed, PeerId};
 use crate::sys;
 
@@ -22,6 +22,8 @@ pub struct State {
     pub members: Arc<Members>,
     /// All other known peers, including dead ones. A new heartbeat alone wakes no part.
     pub peers: Arc<Vec<PeerRow>>,
+    /// The levels of the catalog that the other peers understand.
+    pub levels: Arc<PeerLevels>,
     /// The first electors of a new cluster, once they are known.
     pub founders: Option<Electors>,
     /// Text for users that says what is missing for the list of the first electors.
@@ -119,6 +121,7 @@ impl StateCell {
         Self(watch::Sender::new(Arc::new(State {
             members: Arc::new(Members::alone(own)),
             peers: Arc::default(),
+            levels: Arc::default(),
             founders: None,
             founding: None,
             election: Arc::new(ElectionStatus::new(sys::now())),

@@ -7,7 +7,7 @@ use super::descriptions::descriptions;
 use super::overrides::variables_of;
 use super::sources::SettingsFlags;
 use crate::model::{NAME_ALLOWED, NAME_CHARACTERS};
-use crate::settings::{KeyDescription, SectionDescription};
+use crate::settings::{CatalogLevel, KeyDescription, SectionDescription};
 
 const HEAD: &str = include_str!("reference_head.md");
 
@@ -34,6 +34,9 @@ fn format_description(section: &str, key: &KeyDescription) -> String {
     let mut text = key.doc.to_owned();
     if let Some(condition) = key.only_with {
         text += &format!(" Only with {}.", format_cell(condition));
+    }
+    if let Some(level) = key.level.filter(|level| *level > CatalogLevel::LOGINS) {
+        text += &format!(" All peers need version {}.", level.version());
     }
     if let Some((flag, _)) = SettingsFlags::default().get(section, key.name) {
         text += &format!(" Flag: `{flag}`.");

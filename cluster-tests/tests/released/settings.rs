@@ -15,6 +15,8 @@ use cluster_tests::peer::{Peer, evenkeel, write_settings};
 use cluster_tests::released::{self, Recorded};
 use cluster_tests::settings::Settings;
 use evenkeel::config::{self, Environment, Loaded, Origin, Refused, Sources};
+use evenkeel_core::model::CatalogParts;
+use evenkeel_core::settings::{CatalogLevel, describe};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -74,6 +76,16 @@ fn released_settings_keep_their_values_defaults_and_variables() {
     }
     let broken = all.iter().map(|Recorded { release, data }| (release.clone(), fixture.differences(&tables(data))));
     released::assert_kept(FILE, broken);
+}
+
+#[test]
+fn each_new_key_of_the_catalog_declares_its_level() {
+    let released: Vec<Table> = released::recorded(FILE).iter().flat_map(|of| tables(&of.data)).collect();
+    let sections = describe(CatalogParts::read);
+    let keys = sections.iter().flat_map(|of| of.keys.iter().map(|key| (format!("{}.{}", of.name, key.name), key)));
+    let new = missing_keys(&released);
+    let undeclared = keys.filter(|(name, key)| new.contains(name) && key.level <= Some(CatalogLevel::LOGINS));
+    assert_eq!(undeclared.map(|(name, _)| name).collect::<Vec<_>>(), [""; 0], "these keys need `Field::since`");
 }
 
 fn tables(data: &Value) -> Vec<Table> {

@@ -1,51 +1,91 @@
-//! Rejects changes that are unsafe while peers of an earlier release are in the cluster. Pure.
+//! Rejects changes that add a key which a peer of an earlier version would misread. Pure.
+
+use std::sync::Arc;
 
 use super::replicated_value::CatalogBody;
 use super::write::CatalogWriteError;
-use crate::model::Route;
+use crate::gossip::PeerLevels;
+use crate::model::{Electors, PeerId};
+use crate::settings::CatalogLevel;
+use crate::state::State;
 
-/// Rejects a new or changed route that depends on who the user is, if there are `outdated` peers. They ignore such a
-/// route, and the next one may lead to the same application. Other changes stay possible.
-pub(super) fn reject_new_logins(
-    before: &CatalogBody,
-    after: &CatalogBody,
-    outdated: &[String],
-) -> Result<(), CatalogWriteError> {
-    if outdated.is_empty() || before.desired.get("route") == after.desired.get("route") {
-        return Ok(());
+/// The peers that have to understand a change.
+#[derive(Debug)]
+pub(super) struct Readers {
+    levels: Arc<PeerLevels>,
+    /// Electors that have been down since before this process started, for example during an upgrade.
+    unseen: Vec<PeerId>,
+}
+
+impl Readers {
+    pub(super) fn from_state(state: &State) -> Self {
+        let electors = state.election.electors.iter().flat_map(Electors::iter);
+        let unseen = electors.filter(|id| **id != state.members.own().id && !state.levels.knows(id));
+        Self { levels: Arc::clone(&state.levels), unseen: unseen.cloned().collect() }
     }
-    let [before, after] = [before, after].map(|body| body.resolve().map(|read| read.catalog).unwrap_or_default());
-    let is_new = |route: &&Route| route.needs_identity() && !before.routes().contains(route);
-    let Some(route) = after.routes().iter().find(is_new) else { return Ok(()) };
-    let message = format!(
-        "route {} needs a login, but peers of an earlier release would ignore it and let everybody pass: {}; upgrade \
-         or stop them first",
-        route.name,
-        outdated.join(", ")
-    );
-    Err(CatalogWriteError::Conflict { message })
+
+    /// Rejects a change that adds a key or value which one of the peers would misread.
+    pub(super) fn check(&self, before: &CatalogBody, after: &CatalogBody) -> Result<(), CatalogWriteError> {
+        if self.below(CatalogLevel::OWN).is_empty() || before.desired == after.desired {
+            return Ok(());
+        }
+        let [before, after] = [before, after].map(|body| body.resolve().map(|read| read.catalog).unwrap_or_default());
+        let added = after.key_levels().iter().filter(|(key, level)| before.key_levels().get(*key) < Some(level));
+        let mut misread = added.map(|(key, level)| (key, level.version(), self.below(*level)));
+        let Some((key, version, peers)) = misread.find(|(.., peers)| !peers.is_empty()) else { return Ok(()) };
+        let message = format!(
+            "{key} needs version {version}, and these peers would misread it: {}; upgrade them or shut them down \
+             first, and remove an elector that is gone with `evenkeel electors remove`",
+            peers.join(", ")
+        );
+        Err(CatalogWriteError::Conflict { message })
+    }
+
+    /// Names the peers below a level. An unseen elector is taken for the last build of version 0.1.
+    fn below(&self, level: CatalogLevel) -> Vec<String> {
+        let unseen = self.unseen.iter().filter(|_| level > CatalogLevel::LOGINS);
+        let unseen = unseen.map(|id| format!("{id} (it is down, and its version is not known)"));
+        self.levels.below(level).map(PeerId::to_string).chain(unseen).collect()
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::json::parse_object;
     use super::*;
+    use crate::gossip::PeerRow;
+    use crate::sys;
 
-    #[test]
-    fn only_new_logins_are_rejected_and_only_with_outdated_peers() {
+    const PLAIN: &str = r#""then":{"refuse":403}"#;
+    const LOGIN: &str = r#""then":{"login":{"users":"ada"}}"#;
+
+    /// Returns the message with which the change of a route is rejected, if `old-1` has this level.
+    fn rejection(level: CatalogLevel, unseen: &[&str], before: &str, after: &str) -> Option<String> {
         let body = |route: &str| {
             let desired = parse_object(format!(r#"{{"route":[{{"name":"a",{route}}}]}}"#).as_bytes()).unwrap();
-            CatalogBody { desired, ..CatalogBody::default() }
+            let body = CatalogBody { desired, ..CatalogBody::default() };
+            body.resolve().unwrap();
+            body
         };
-        let (plain, login) = (r#""then":{"refuse":403}"#, r#""then":{"login":{"users":"ada"}}"#);
+        let row = PeerRow::new("old-1".parse().unwrap(), "192.0.2.1:7940".parse().unwrap(), sys::now());
+        let levels = Arc::new(PeerLevels::default().updated(&[PeerRow { level: Some(level), ..row }], None));
+        let readers = Readers { levels, unseen: unseen.iter().map(|id| id.parse().unwrap()).collect() };
+        readers.check(&body(before), &body(after)).err().map(|error| error.to_string())
+    }
+
+    #[test]
+    fn only_a_change_that_adds_a_misread_key_is_rejected() {
         let claim = r#""when":{"not":{"claim":{"name":"admin"}}},"then":{"refuse":403}"#;
-        let outdated = ["old-1".to_owned()];
-        for (before, after, is_rejected) in
-            [(plain, login, true), (plain, claim, true), (login, login, false), (login, plain, false)]
-        {
-            let result = reject_new_logins(&body(before), &body(after), &outdated);
-            assert_eq!(result.is_err_and(|error| error.to_string().contains("old-1")), is_rejected, "{before} {after}");
-            assert!(reject_new_logins(&body(before), &body(after), &[]).is_ok());
+        for (before, after, key) in [
+            (PLAIN, LOGIN, Some("route \"a\" then.login needs")),
+            (PLAIN, claim, Some("route \"a\" when.not.claim needs")),
+            (LOGIN, &LOGIN.replace("ada", "bob"), None),
+            (LOGIN, PLAIN, None),
+        ] {
+            let message = rejection(CatalogLevel::FIRST, &[], before, after);
+            assert_eq!(message.is_some(), key.is_some(), "{before} {after}");
+            assert!(message.iter().zip(key).all(|(text, key)| text.contains(key) && text.contains(": old-1;")));
+            assert_eq!(rejection(CatalogLevel::LOGINS, &["gone-1"], before, after), None);
         }
     }
 }

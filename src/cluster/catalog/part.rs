@@ -14,6 +14,7 @@ use propose::{ProposalOutcome, ProposedValue, new_receipt, propose_first_catalog
 
 use super::applied::{CatalogSource, RejectedCatalog};
 use super::json::JsonObject;
+use super::outdated_peers::Readers;
 use super::read::{CommittedCatalog, LoadedCatalog, read_committed};
 use super::replicated_value::CatalogBody;
 use super::versions::VersionStore;
@@ -22,7 +23,6 @@ use crate::context::PeerContext;
 use crate::election::{
     ClusterValue, CommittedValue, ElectionRequest, ElectionStatus, ElectionStore, EnqueueResult, Leadership, WriteQueue,
 };
-use crate::gossip::peers_that_ignore_logins;
 use crate::model::{EntryHeader, Term};
 use crate::part::{Part, Step};
 
@@ -263,7 +263,7 @@ impl CatalogPart {
         }
         let Some(write) = self.writes.undecided().cloned() else { return };
         self.progress = WriteProgress::Making;
-        let others = (Arc::clone(&step.state.discovered), peers_that_ignore_logins(&step.state.peers));
+        let others = (Arc::clone(&step.state.discovered), Readers::from_state(&step.state));
         let proposing = propose_write(newest, write, others, elector);
         step.spawn(async move { CatalogEvent::Made { term, made: proposing.await } });
     }

@@ -21,6 +21,7 @@ mod observation_pages;
 mod part;
 mod peer_facts;
 mod peer_info;
+mod peer_levels;
 mod peer_read_state;
 mod public_addresses;
 mod publisher;
@@ -40,9 +41,8 @@ mod value_pages;
 
 pub use metrics::{GossipCounters, GossipCounts};
 pub use part::{GossipSetup, gossip_child};
-pub use peer_info::{
-    ABSENCE_MAX, ElectionReport, PeerRow, leader_known_elsewhere, lost_peers, peers_that_ignore_logins,
-};
+pub use peer_info::{ABSENCE_MAX, ElectionReport, PeerRow, leader_known_elsewhere, lost_peers};
+pub use peer_levels::PeerLevels;
 pub use reported_containers::{ContainerReport, ReportedContainers};
 pub use settings::{GossipTiming, Seed, Settings};
 pub use speed_test_pages::PeerSpeeds;

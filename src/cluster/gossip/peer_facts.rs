@@ -4,13 +4,14 @@ use std::net::IpAddr;
 
 use super::{keys, public_addresses};
 use crate::model::Revision;
+use crate::settings::CatalogLevel;
 
 /// Published facts about a peer.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PeerFacts {
     pub(super) api: Option<String>,
     pub(super) software: Option<String>,
-    knows_logins: bool,
+    level: Option<CatalogLevel>,
     /// The addresses at which clients reach the peer.
     pub(super) public_addresses: Vec<IpAddr>,
     pub(super) catalog: Option<Revision>,
@@ -23,7 +24,7 @@ impl PeerFacts {
         match key {
             keys::API => self.api = displayable_text(text),
             keys::SOFTWARE => self.software = displayable_text(text),
-            keys::LOGINS => self.knows_logins = true,
+            keys::LEVEL => return Some(text.parse().map(|level| self.level = Some(level)).is_ok()),
             keys::CATALOG => {
                 let revision = text.parse().ok().and_then(Revision::new);
                 self.catalog = revision.or(self.catalog);
@@ -38,9 +39,9 @@ impl PeerFacts {
         Some(true)
     }
 
-    /// Returns whether the peer is known to have a version that ignores routes with a login.
-    pub(super) fn ignores_logins(&self) -> bool {
-        self.software.is_some() && !self.knows_logins
+    /// Returns the level of the catalog that the peer understands; `None` until that is known.
+    pub(super) fn level(&self) -> Option<CatalogLevel> {
+        self.software.as_ref().map(|_| self.level.unwrap_or(CatalogLevel::FIRST))
     }
 }
 
@@ -48,4 +49,24 @@ impl PeerFacts {
 fn displayable_text(text: &str) -> Option<String> {
     let plain = !text.is_empty() && text.len() <= 128 && text.bytes().all(|b| b == b' ' || b.is_ascii_graphic());
     plain.then(|| text.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_level_of_a_peer_follows_from_the_keys_that_it_publishes() {
+        let software = (keys::SOFTWARE, "evenkeel");
+        for (values, expected) in [
+            (vec![("logins", "1")], None),
+            (vec![software], Some(0)),
+            (vec![("logins", "1"), software], Some(1)),
+            (vec![software, ("logins", "7")], Some(7)),
+        ] {
+            let mut facts = PeerFacts::default();
+            values.iter().for_each(|(key, text)| assert_eq!(facts.read(key, text), Some(true)));
+            assert_eq!(facts.level(), expected.map(|level: u16| level.to_string().parse().unwrap()), "{values:?}");
+        }
+    }
 }

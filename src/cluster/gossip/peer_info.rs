@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use crate::model::{Electors, PeerId, PeerState, RegionName, Revision};
+use crate::settings::CatalogLevel;
 use crate::wire::BallotMemory;
 
 /// Time for which a peer that shut down or restarted is expected back.
@@ -26,8 +27,8 @@ pub struct PeerRow {
     pub api: Option<String>,
     /// Name and version of its software.
     pub software: Option<String>,
-    /// True if its software is known to ignore routes with a login.
-    pub ignores_logins: bool,
+    /// The level of the catalog that it understands, while gossip has that.
+    pub level: Option<CatalogLevel>,
     /// Addresses at which clients reach it; empty: DNS answers do not name it.
     pub public_addresses: Vec<IpAddr>,
     /// The catalog revision that it serves, once published.
@@ -85,7 +86,7 @@ impl PeerRow {
             address,
             api: None,
             software: None,
-            ignores_logins: false,
+            level: None,
             public_addresses: Vec::new(),
             catalog: None,
             incarnation: 1,
@@ -101,13 +102,6 @@ impl PeerRow {
 pub fn leader_known_elsewhere(rows: &[PeerRow]) -> Option<&PeerId> {
     let mut living = rows.iter().filter(|row| row.state != PeerState::Dead);
     living.find_map(|row| row.election.as_ref()?.leader.as_ref())
-}
-
-/// Returns the peers that would serve requests without their login. A peer that is down counts, unless it was shut
-/// down.
-pub fn peers_that_ignore_logins(rows: &[PeerRow]) -> Vec<String> {
-    let may_serve = |row: &PeerRow| row.state != PeerState::Dead || !row.leaving || row.restarting;
-    rows.iter().filter(|row| row.ignores_logins && may_serve(row)).map(|row| row.id.to_string()).collect()
 }
 
 /// Returns the peers that are gone without a shutdown: all dead peers, and electors that are not in `rows`. A dead peer

@@ -8,6 +8,7 @@ use std::time::Duration;
 use chitchat::{ChitchatId, ChitchatMessage, Deserializable, NodeState, Serializable};
 
 use super::exact_values::Figures;
+use super::peer_info::ElectionReport;
 use super::publisher::Publisher;
 use super::reader::{GossipReader, GossipUpdate};
 use super::reported_containers::ContainerReport;
@@ -18,9 +19,11 @@ use crate::model::{
     ClusterId, Health, NodeHealthReport, NodeKey, NodeSpeed, PeerId, PostgresRole, Preset, RegionName,
     ReplicationState, RequestRates, ResourceUsage, Revision,
 };
+use crate::settings::CatalogLevel;
 use crate::state::OwnReport;
 use crate::sys;
 use crate::view::Event;
+use crate::wire::BallotMemory;
 use evenkeel_testing::{Sample, check};
 
 const OBSERVER: &str = "fra-2";
@@ -105,7 +108,8 @@ fn sample_state() -> NodeState {
     publisher.set_demand(sample_demand());
     publisher.set_cluster_id(ClusterId([0xc1; 16]));
     publisher.set_containers(&sample_containers());
-    let report = OwnReport { is_restarting: true, is_leaving: true, ..OwnReport::default() };
+    let election = ElectionReport::parse("complete ams-1");
+    let report = OwnReport { election, is_restarting: true, is_leaving: true, ..OwnReport::default() };
     publisher.set_status(Some(Revision::new(42).unwrap()), &report);
     let mut state = NodeState::for_test();
     static_values(&settings).into_iter().for_each(|(key, value)| state.set(key, value));
@@ -206,6 +210,19 @@ fn gossip_keys_and_messages_stay_compatible_with_released_versions() {
         // The value includes the version.
         sample(&state, "software", "evenkeel 0.1.0".to_owned(), move |reader, _| software(reader).1)
             .allow_other_encodings(),
+        sample(
+            &state,
+            "election",
+            ElectionReport { memory: BallotMemory::Whole, leader: "ams-1".parse().ok() },
+            |_, round| round.sightings[0].election.clone(),
+        ),
+        // The value is the level of the version.
+        sample(&state, "logins", CatalogLevel::LOGINS, |reader, _| {
+            let mut facts = reader.peer_facts(&OBSERVER.parse().unwrap());
+            facts.software = Some(String::new());
+            facts.level()
+        })
+        .allow_other_encodings(),
         sample(&state, "leaving", true, |_, round| Some(round.sightings[0].leaving)),
         sample(&state, "sweep", (), |_, round| {
             find_event(round, |event| matches!(event, Event::Swept { .. }).then_some(()))

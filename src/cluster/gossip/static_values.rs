@@ -2,14 +2,16 @@
 
 use super::settings::Settings;
 use super::{keys, public_addresses};
+use crate::settings::CatalogLevel;
 
 /// Returns the keys and values that are published from the start and never change.
 pub(super) fn static_values(settings: &Settings) -> Vec<(String, String)> {
+    let level = CatalogLevel::OWN.to_string();
     let texts = [
         (keys::REGION, settings.region.as_str()),
         (keys::API, settings.api.as_str()),
-        // Keys arrive in this order, so a peer that knows the next one can tell whether this one is missing.
-        (keys::LOGINS, "1"),
+        // Keys arrive in this order, so a peer that knows the software can tell whether this one is missing.
+        (keys::LEVEL, level.as_str()),
         (keys::SOFTWARE, concat!("evenkeel ", env!("CARGO_PKG_VERSION"))),
     ];
     let texts = texts.into_iter().map(|(key, value)| (key, value.to_owned()));

@@ -9,9 +9,9 @@
 
 mod exchange;
 mod files;
-mod table;
 #[cfg(test)]
 mod released;
+mod table;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

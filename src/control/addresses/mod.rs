@@ -18,9 +18,9 @@ mod machine;
 mod netlink;
 mod obstacle;
 mod part;
-mod settings;
 #[cfg(test)]
 mod released;
+mod settings;
 
 pub use claim::{AddressReport, Claim, Holding, MoveCause};
 pub use handle::{AddressHandle, AddressRequest, AddressResponse};

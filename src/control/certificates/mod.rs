@@ -21,11 +21,11 @@ mod handle;
 mod install;
 mod order;
 mod part;
+#[cfg(test)]
+mod released;
 mod schedule;
 mod store;
 mod ticket_keys;
-#[cfg(test)]
-mod released;
 
 pub use check::{CheckFinding, check_name};
 pub use handle::{CertificateHandle, ListenerFacts, OrderedCertificate};

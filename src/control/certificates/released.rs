@@ -7,6 +7,10 @@ use crate::tls::Challenge;
 
 #[test]
 fn released_entries_of_certificates_keep_their_keys() {
-    let json: [(&str, Rewrite); 3] = [("status", rewrite::<CertificateStatus>), ("binding", rewrite::<AccountBinding>), ("challenges", rewrite::<Vec<Challenge>>)];
+    let json: [(&str, Rewrite); 3] = [
+        ("status", rewrite::<CertificateStatus>),
+        ("binding", rewrite::<AccountBinding>),
+        ("challenges", rewrite::<Vec<Challenge>>),
+    ];
     check(concat!(env!("CARGO_MANIFEST_DIR"), "/certificates/released"), &[], &json);
 }

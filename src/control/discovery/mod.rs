@@ -19,9 +19,9 @@ mod lease;
 mod merge;
 mod part;
 mod registered;
-mod settings;
 #[cfg(test)]
 mod released;
+mod settings;
 
 pub use handle::{DISCOVERED, DiscoveryHandle, DiscoveryRequest};
 pub use instance::{Listing, Reports, Source};

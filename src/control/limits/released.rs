@@ -25,5 +25,9 @@ fn request(name: &str, json: &str) -> Sample {
 #[test]
 fn released_messages_about_limits_keep_their_layout() {
     let json: [(&str, Rewrite); 1] = [("saved", rewrite::<ClientUpdate>)];
-    check(concat!(env!("CARGO_MANIFEST_DIR"), "/limits/released"), &[request("use", USE), request("bans", BANS), request("list", LIST)], &json);
+    check(
+        concat!(env!("CARGO_MANIFEST_DIR"), "/limits/released"),
+        &[request("use", USE), request("bans", BANS), request("list", LIST)],
+        &json,
+    );
 }

@@ -7,25 +7,33 @@ use super::names::join_names;
 use super::now::Now;
 use super::problem::{Problem, ProblemCode};
 use crate::catalog::{AppliedCatalog, describe_few_electors, electors_without_votes};
-use crate::gossip::peers_that_ignore_logins;
-use crate::model::{PeerId, PeerState, Route};
+use crate::model::{PeerId, PeerState};
 use crate::state::State;
 
 /// Finds the problems of the other peers, of the electors, and of the catalog of this peer.
 pub fn peer_problems(state: &State, now: Now) -> Vec<Problem> {
     let problems = [missing_peers(state, now), lost_votes(state), few_electors(state), catalog_behind(&state.applied)];
-    problems.into_iter().flatten().chain(ignored_logins(state)).collect()
+    problems.into_iter().flatten().chain(outdated_peers(state)).collect()
 }
 
-/// Finds peers of an earlier release that have joined a cluster with logins.
-fn ignored_logins(state: &State) -> Option<Problem> {
-    let peers = peers_that_ignore_logins(&state.peers);
-    (!peers.is_empty() && state.applied.catalog.routes().iter().any(Route::needs_identity)).then(|| {
-        let names = join_names(&peers, peers.len());
-        let message =
-            format!("Peers of an earlier release ignore the routes with a login, and let everybody pass: {names}.");
-        Problem { of: peers, ..Problem::new(ProblemCode::LoginsIgnored, message, "Upgrade or stop them.") }
-    })
+/// Finds peers of an earlier version that have joined a cluster whose catalog they misread.
+fn outdated_peers(state: &State) -> Option<Problem> {
+    let (catalog, levels) = (&state.applied.catalog, &state.levels);
+    let mut misread = catalog.key_levels().iter().filter(|(_, level)| levels.below(**level).next().is_some());
+    let first = misread.clone().next()?;
+    // A peer ignores the whole route if it does not know one of its keys.
+    let logins = catalog.routes().iter().filter(|route| route.needs_identity());
+    let logins: Vec<String> = logins.map(|route| format!("route \"{}\" ", route.name)).collect();
+    let of_login = misread.find(|(key, _)| logins.iter().any(|route| key.starts_with(route)));
+    let (code, effect) = match of_login {
+        Some(_) => (ProblemCode::LoginsIgnored, ", so they may let everybody pass its login"),
+        None => (ProblemCode::PeersOutdated, ""),
+    };
+    let (key, level) = of_login.unwrap_or(first);
+    let peers: Vec<String> = levels.below(*level).map(PeerId::to_string).collect();
+    let message = format!("Peers of an earlier version misread {key}{effect}: {}.", join_names(&peers, peers.len()));
+    let advice = format!("Upgrade them to version {}, or shut them down.", level.version());
+    Some(Problem { of: peers, ..Problem::new(code, message, advice) })
 }
 
 /// Finds the peers that should be running and are not: unreachable peers, and also electors that shut down cleanly,

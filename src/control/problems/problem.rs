@@ -55,6 +55,7 @@ pub enum ProblemCode {
     VotesLost,
     DiskFailing,
     CatalogBehind,
+    PeersOutdated,
     ChildRestarting,
     ChildGivenUp,
     NodesFull,

@@ -14,7 +14,7 @@ use super::server::Server;
 use super::shift::{RegionFailoverPolicy, Shift};
 use super::strategy::Strategy;
 use crate::model::{NodeId, PoolName, RegionName, Route, RouteName, ServerId};
-use crate::settings::{Field, SectionReader, list, long_list, optional_table, section, table};
+use crate::settings::{Field, KeyLevels, SectionReader, list, long_list, optional_table, section, table};
 
 /// The reason why pools, regions, servers and routes do not form a valid catalog.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
@@ -90,6 +90,8 @@ section! {
             list(WantedCertificate::read).at_most(ORDERED_CERTIFICATES_MAX).named("certificate"),
         /// The regions from which traffic is kept away now.
         shifts: Vec<Shift> = Field::fixed(Vec::new()),
+        /// The keys above that not every version understands.
+        key_levels: Arc<KeyLevels> = Field::new(|s, _| Some(Arc::new(std::mem::take(&mut s.reader.levels)))),
     }
     check: Self::check
 }
@@ -203,6 +205,11 @@ impl Catalog {
     /// Returns the certificates that the cluster orders.
     pub fn certificates(&self) -> &[WantedCertificate] {
         &self.0.certificates
+    }
+
+    /// Returns the keys that not every version understands.
+    pub fn key_levels(&self) -> &KeyLevels {
+        &self.0.key_levels
     }
 
     /// Returns the policy for keeping traffic away from failed regions.

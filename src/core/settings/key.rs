@@ -2,6 +2,7 @@
 
 use super::document::ValueContent;
 use super::error::ValueError;
+use super::level::CatalogLevel;
 use super::origin::ValueOrigin;
 use super::section_reader::{Condition, SectionReader};
 
@@ -117,6 +118,28 @@ impl<'f, T: 'f> Field<'f, T> {
     /// Makes the key an error unless one of the keys `others` is set.
     pub fn only_with_keys(self, text: &'static str, others: &'static [&str]) -> Self {
         Self::new(move |s, key| self.only_with(text, Some(others.iter().any(|other| s.is_set(other)))).read(s, key))
+    }
+
+    /// Declares that peers below `level` would misread this key of the catalog.
+    pub fn since(self, level: CatalogLevel) -> Self {
+        Self::new(move |s, key| {
+            let value = self.since_if(level, |_| true).read(s, key);
+            s.describe_level(key.name, level);
+            value
+        })
+    }
+
+    /// Declares that peers below `level` would misread those values of this key for which `is_new` returns true.
+    pub fn since_if(self, level: CatalogLevel, is_new: fn(&T) -> bool) -> Self {
+        Self::new(move |s, key| {
+            let value = self.read(s, key);
+            if s.is_set(key.name) && value.as_ref().is_some_and(is_new) {
+                let path = s.key_path(key.name);
+                let needed = s.reader.levels.entry(path).or_insert(level);
+                *needed = level.max(*needed);
+            }
+            value
+        })
     }
 
     /// Marks the key as the name of its element in a list. The name must be unique, and other keys can refer to it.

@@ -10,6 +10,7 @@
 mod document;
 mod error;
 mod key;
+mod level;
 mod names;
 mod nearest;
 mod origin;
@@ -27,6 +28,7 @@ mod value;
 pub use document::{DocumentTable, DocumentValue, ValueContent};
 pub use error::{DocumentError, DocumentFault, FAULTS_MAX, NOT_SHOWN, ValueError, Warning, shorten};
 pub use key::{Declaration, Field, SettingType, is_one_of, section};
+pub use level::{CatalogLevel, KeyLevels};
 pub use names::Reference;
 pub use nearest::find_nearest;
 pub use origin::ValueOrigin;

@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::document::DocumentTable;
 use super::error::{DocumentError, DocumentFault, FAULTS_MAX, Warning, escape};
+use super::level::{CatalogLevel, KeyLevels};
 use super::names::Names;
 use super::origin::ValueOrigin;
 use super::section_reader::SectionReader;
@@ -46,6 +47,8 @@ pub struct KeyDescription {
     pub default: String,
     /// The other setting without which this key has no effect.
     pub only_with: Option<&'static str>,
+    /// The level that peers need for the key; `None`: all of them understand it.
+    pub level: Option<CatalogLevel>,
     /// Explanation of the key for users.
     pub doc: &'static str,
 }
@@ -96,6 +99,8 @@ pub struct DocumentReader {
     pub files: BTreeSet<PathBuf>,
     /// Full names of the unknown keys that are no errors.
     pub kept_keys: BTreeSet<String>,
+    /// The keys that were read so far and that not every version understands.
+    pub levels: KeyLevels,
 }
 
 /// Returns the description of all sections that the function `read` reads.

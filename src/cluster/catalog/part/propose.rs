@@ -7,7 +7,7 @@ use tokio::task::spawn_blocking;
 
 use super::super::discovered::Discovered;
 use super::super::json::{Etag, JsonObject};
-use super::super::outdated_peers::reject_new_logins;
+use super::super::outdated_peers::Readers;
 use super::super::read::{CatalogContent, CommittedCatalog};
 use super::super::replicated_value::{CatalogBody, WriteEffect};
 use super::super::write::{CatalogWriteError, KeyedWrite, WriteReceipt};
@@ -56,12 +56,11 @@ pub(in crate::catalog) enum ProposalOutcome {
     NotLeading,
 }
 
-/// Creates the next version of the catalog from a write, and proposes it to the elector. `outdated`: the peers that
-/// ignore routes with a login.
+/// Creates the next version of the catalog from a write, and proposes it to the elector.
 pub(super) async fn propose_write(
     newest: CommittedCatalog,
     write: Arc<KeyedWrite>,
-    (discovered, outdated): (Arc<Discovered>, Vec<String>),
+    (discovered, readers): (Arc<Discovered>, Readers),
     elector: mpsc::Sender<ElectionRequest>,
 ) -> ProposalOutcome {
     let CatalogContent { body, etag } = match newest.content() {
@@ -86,7 +85,7 @@ pub(super) async fn propose_write(
         spawn_blocking(move || {
             let effect = body.apply_write_with(write.write(), revision.get(), &discovered)?;
             if let WriteEffect::Changed { body: next, .. } = &effect {
-                reject_new_logins(&body, next, &outdated)?;
+                readers.check(&body, next)?;
             }
             Ok(effect)
         })

@@ -83,7 +83,7 @@ impl Gossip {
                     region: peer.sighting.region.clone(),
                     state: peer.state,
                     address: peer.sighting.address,
-                    ignores_logins: facts.ignores_logins(),
+                    level: facts.level(),
                     api: facts.api,
                     software: facts.software,
                     public_addresses: facts.public_addresses,
@@ -98,6 +98,7 @@ impl Gossip {
             .collect();
         let members = living_members(self.context.own.clone(), &rows);
         self.context.state.update_and_wake_if(|state| {
+            state.levels = Arc::new(state.levels.updated(&rows, state.election.electors.as_ref()));
             state.peers = Arc::new(rows);
             let has_other_members = *state.members != members;
             if has_other_members {

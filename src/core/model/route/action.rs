@@ -10,7 +10,7 @@ use super::subrequest::{ExternalAuth, Mirror};
 use crate::model::http_check::parse_target;
 use crate::model::{NodeId, PoolName, SecurityHeaders};
 use crate::settings::{
-    BYTES, Bool, SectionReader, SettingType, Text, ValueError, inline, optional_table, quote, section,
+    BYTES, Bool, CatalogLevel, SectionReader, SettingType, Text, ValueError, inline, optional_table, quote, section,
 };
 
 /// Setting type for the path of a request, without its query.
@@ -57,7 +57,7 @@ section! {
         max_body: Option<u64> = BYTES.optional("as in the routes before, or of the pool"),
         /// Lets only users pass who have logged in: with a password, at an OpenID provider, or with a JSON Web Token.
         /// If several matching routes have a login, each applies. See docs/manual/login.md.
-        login: Option<Login> = optional_table(Login::read),
+        login: Option<Login> = optional_table(Login::read).since(CatalogLevel::LOGINS),
         /// External authorization, like `auth_request` of nginx: asks a pool before the request goes on. With a 2xx
         /// response, the request goes on. 3xx and 4xx responses are sent to the client. Any other status, or a timeout,
         /// leads to 503. The pool gets a GET request with the headers of the original request and without its body.

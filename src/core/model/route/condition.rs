@@ -10,8 +10,8 @@ use crate::model::{
     Cidr, FieldName, HostPattern, ListName, ListenerName, Method, PathPattern, RegionName, TextPattern, TimeWindow,
 };
 use crate::settings::{
-    Bool, Choice, Decimal, Field, OneOrMore, SectionReader, SettingType, Text, ValueError, check_length, integer,
-    one_or_more, optional_table, parse_text, quote, section,
+    Bool, CatalogLevel, Choice, Decimal, Field, OneOrMore, SectionReader, SettingType, Text, ValueError, check_length,
+    integer, one_or_more, optional_table, parse_text, quote, section,
 };
 
 const HOST: Text<HostPattern> = Text::parsed(
@@ -83,7 +83,7 @@ section! {
         /// Claim of the bearer token, if a `[[jwt]]` of the peer accepts that. A dot selects a nested claim. Of a list,
         /// and of the words in `scope`, one must match.
         claims: Vec<NamedMatcher<Arc<str>>> =
-            one_or_more(ROUTE_VALUES_MAX, |s| NamedMatcher::read(s, PLAIN_NAME)).named("claim"),
+            one_or_more(ROUTE_VALUES_MAX, |s| NamedMatcher::read(s, PLAIN_NAME)).named("claim").since(CatalogLevel::LOGINS),
         /// Text that `User-Agent` contains.
         user_agents: Vec<Arc<str>> = any_of(USER_AGENT).named("user_agent"),
         /// Address of the client, or `"@name"` for those in a `[[list]]`. Behind `trusted_proxies`, it is the address

@@ -7,6 +7,7 @@ use super::SectionReader;
 use crate::settings::document::{DocumentValue, ValueContent};
 use crate::settings::error::{DocumentFault, FAULTS_MAX, ValueError, is_false_space, shorten};
 use crate::settings::key::{Absent, Declaration, SettingType};
+use crate::settings::level::CatalogLevel;
 use crate::settings::origin::ValueOrigin;
 use crate::settings::other_programs::find_value_advice;
 use crate::settings::reader::{KeyDescription, Pass, Setting};
@@ -69,7 +70,18 @@ impl SectionReader<'_> {
         let default = self.inherited.map_or(default, |(_, text)| text.to_owned());
         let only_with = self.condition.map(|condition| condition.text);
         if let Some(section) = sections.iter_mut().find(|section| section.name == self.name) {
-            section.keys.push(KeyDescription { name, allowed, default, only_with, doc: doc.trim() });
+            section.keys.push(KeyDescription { name, allowed, default, only_with, level: None, doc: doc.trim() });
+        }
+    }
+
+    /// Adds the level to the description of a key, or of all keys in the section with this name.
+    pub(in crate::settings) fn describe_level(&mut self, name: &str, level: CatalogLevel) {
+        let inner = self.inner_name(name);
+        let Pass::Describe(sections) = &mut self.reader.pass else { return };
+        for section in sections {
+            let keys = section.keys.iter_mut();
+            let keys = keys.filter(|key| section.name == inner || (section.name == self.name && key.name == name));
+            keys.for_each(|key| key.level = key.level.max(Some(level)));
         }
     }
 

@@ -1,0 +1,83 @@
+//! The levels of the catalog that the other peers understand, also while they are down. Pure.
+
+use std::collections::BTreeMap;
+
+use super::peer_info::PeerRow;
+use crate::model::{Electors, PeerId, PeerState};
+use crate::settings::CatalogLevel;
+
+/// The last news of a peer.
+#[derive(Clone, Copy, Debug)]
+struct LastSeen {
+    level: CatalogLevel,
+    /// True if the peer was shut down, so that it does not return by itself.
+    is_shut_down: bool,
+}
+
+/// The levels of the peers that gossip lists, and of the electors that it has listed before.
+#[derive(Clone, Debug, Default)]
+pub struct PeerLevels(BTreeMap<PeerId, LastSeen>);
+
+impl PeerLevels {
+    /// Returns the levels after a round of gossip, which forgets the values of a dead peer, and later the peer itself.
+    #[must_use]
+    pub fn updated(&self, rows: &[PeerRow], electors: Option<&Electors>) -> Self {
+        let of_electors = electors.into_iter().flat_map(Electors::iter);
+        let of_electors = of_electors.filter_map(|id| Some((id.clone(), *self.0.get(id)?)));
+        let of_rows = rows.iter().filter_map(|row| {
+            let level = row.level.or_else(|| Some(self.0.get(&row.id)?.level))?;
+            let is_shut_down = row.state == PeerState::Dead && row.leaving && !row.restarting;
+            Some((row.id.clone(), LastSeen { level, is_shut_down }))
+        });
+        Self(of_electors.chain(of_rows).collect())
+    }
+
+    /// Returns the peers that are known to be below a level. A peer that is down counts, unless it was shut down.
+    pub fn below(&self, level: CatalogLevel) -> impl Iterator<Item = &PeerId> {
+        self.0.iter().filter(move |(_, seen)| seen.level < level && !seen.is_shut_down).map(|(id, _)| id)
+    }
+
+    /// Returns true if this process has seen the level of a peer.
+    pub fn knows(&self, peer: &PeerId) -> bool {
+        self.0.contains_key(peer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sys;
+
+    fn row(id: &str, level: Option<CatalogLevel>, state: PeerState, [leaving, restarting]: [bool; 2]) -> PeerRow {
+        let row = PeerRow::new(id.parse().unwrap(), "192.0.2.1:7940".parse().unwrap(), sys::now());
+        PeerRow { level, state, leaving, restarting, ..row }
+    }
+
+    fn outdated(levels: &PeerLevels) -> Vec<&str> {
+        levels.below(CatalogLevel::V0_2).map(PeerId::as_str).collect()
+    }
+
+    #[test]
+    fn an_old_peer_counts_until_it_is_shut_down_upgraded_or_removed() {
+        let (old, new) = (Some(CatalogLevel::LOGINS), Some(CatalogLevel::V0_2));
+        let electors = Electors::new(["crashed", "stopped", "upgraded"].map(|id| id.parse().unwrap())).unwrap();
+        let all = ["crashed", "no-elector", "restarting", "stopped", "upgraded"];
+        let levels = PeerLevels::default().updated(&all.map(|id| row(id, old, PeerState::Alive, [false; 2])), None);
+        assert_eq!(outdated(&levels), all);
+
+        let rows = [
+            row("crashed", None, PeerState::Dead, [false, false]),
+            row("no-elector", None, PeerState::Dead, [false, false]),
+            row("restarting", None, PeerState::Dead, [true, true]),
+            row("stopped", None, PeerState::Dead, [true, false]),
+            row("upgraded", new, PeerState::Alive, [false, false]),
+        ];
+        let levels = levels.updated(&rows, Some(&electors));
+        assert_eq!(outdated(&levels), ["crashed", "no-elector", "restarting"]);
+
+        let levels = levels.updated(&[], Some(&electors));
+        assert_eq!(outdated(&levels), ["crashed"]);
+        assert!(electors.iter().all(|id| levels.knows(id)));
+        assert_eq!(outdated(&levels.updated(&[], None)), [""; 0]);
+    }
+}

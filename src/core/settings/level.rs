@@ -1,0 +1,46 @@
+//! The levels of the catalog: which of its keys and values a version understands.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::num::ParseIntError;
+use std::str::FromStr;
+
+/// The keys and values of the catalog that a version understands. Each level includes the lower ones.
+///
+/// A key or value that is new in a version declares the level of that version, with [`super::Field::since`] or
+/// [`super::Field::since_if`]. The first such key after a release adds a level, and raises [`Self::OWN`].
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub struct CatalogLevel(u16);
+
+/// The keys of a catalog that not every version understands, by their full names.
+pub type KeyLevels = BTreeMap<String, CatalogLevel>;
+
+impl CatalogLevel {
+    /// The first builds of version 0.1, which know no logins.
+    pub const FIRST: Self = Self(0);
+    /// The last build of version 0.1.
+    pub const LOGINS: Self = Self(1);
+    /// Version 0.2.
+    pub const V0_2: Self = Self(2);
+    /// The level of this program.
+    pub const OWN: Self = Self::V0_2;
+
+    /// Returns the first version of which every build has this level, for messages.
+    pub fn version(self) -> &'static str {
+        if self <= Self::V0_2 { "0.2" } else { "a later one" }
+    }
+}
+
+impl fmt::Display for CatalogLevel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl FromStr for CatalogLevel {
+    type Err = ParseIntError;
+
+    fn from_str(text: &str) -> Result<Self, ParseIntError> {
+        text.parse().map(Self)
+    }
+}
