@@ -2,6 +2,7 @@
 
 use super::catalog_part::FileKind;
 use super::node_identity::is_unlocated;
+use crate::catalog::schema::PARTS;
 use crate::model::FailoverDriver;
 use crate::peer::Settings;
 use crate::settings::DocumentReader;
@@ -30,10 +31,11 @@ pub(super) fn report_broken_references(
 ) {
     let [has_pools, has_drivers, has_listeners] =
         ["pool", "driver", "listener"].map(|section| !reader.names_in(&[section]).is_empty());
+    let is_of_catalog = |section: &str| section.split('.').next().is_some_and(|top| PARTS.contains(&top));
     for reference in reader.broken_references() {
         let consequence = match (reference.targets[0], reference.section.as_str()) {
             // A peer without pools of its own serves those of the cluster, or those that somebody applies.
-            ("pool", "listener" | "dns.name") if (has_cluster || !follows_file) && !has_pools => continue,
+            ("pool", section) if !is_of_catalog(section) && (has_cluster || !follows_file) && !has_pools => continue,
             ("tls" | "command" | "driver" | "webhook" | "files" | "oidc" | "jwt", _) if kind == FileKind::Catalog => {
                 continue;
             }

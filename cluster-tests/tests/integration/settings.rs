@@ -323,3 +323,15 @@ fn a_demo_without_a_terminal_lists_no_keys() {
     assert!(demo.log().contains("curl") && !demo.log().contains("Keys"), "{}", demo.log());
     assert!(demo.log().contains("in a browser to see the dashboard"), "{}", demo.log());
 }
+
+#[test]
+fn the_settings_of_the_package_may_name_pools_that_only_the_catalog_has() {
+    let folder = tempfile::tempdir().unwrap();
+    let token = folder.path().join("token").display().to_string();
+    let package = include_str!("../../../deploy/debian/evenkeel.toml").replace("0.0.0.0:80", "127.0.0.1:0");
+    let user = evenkeel(&["token", "api", &token, "--role", "register", "--pool", "api"], &[]).out;
+    let sources = "[[command]]\nname = 'none'\ncommand = ['/bin/true']\n\
+        [[discover]]\nfrom = 'exec'\ncommand = 'none'\npool = 'jobs'\n";
+    let peer = Peer::start_file(&format!("{package}{user}{sources}"), &[("EVENKEEL_API_LISTEN", "127.0.0.1:0")]);
+    assert_eq!(RawClient::connect(peer.listener("web")).get("/").status, 503);
+}
