@@ -16,6 +16,8 @@ use crate::api::access::{PasswordHash, UserRole, new_token};
 use crate::sys;
 
 const USER: &str = "admin";
+/// The names by which clients reach the API through a tunnel.
+const LOOPBACK_NAMES: [&str; 2] = ["localhost", "127.0.0.1"];
 /// Number of years after the current one in which the certificate is valid.
 const VALID_YEARS: i32 = 10;
 
@@ -32,8 +34,8 @@ pub(super) struct DashboardSetupArgs {
     /// Folder for the files
     #[arg(value_name = "FOLDER")]
     folder: PathBuf,
-    /// Host name or IP address in the certificate; may be repeated
-    #[arg(long = "name", value_name = "NAME", default_values = ["localhost", "127.0.0.1"])]
+    /// Host name or IP address in the certificate, beside those of loopback; may be repeated
+    #[arg(long = "name", value_name = "NAME", default_values = LOOPBACK_NAMES)]
     names: Vec<String>,
 }
 
@@ -75,7 +77,8 @@ pub(super) fn dashboard_setup(args: &DashboardSetupArgs) -> Result<(), CliError>
 fn self_signed_certificate(names: &[String]) -> Result<(String, Zeroizing<String>), rcgen::Error> {
     let now = jiff::Timestamp::try_from(sys::wall_now()).unwrap_or_default();
     let year = i32::from(now.to_zoned(jiff::tz::TimeZone::UTC).year());
-    let mut parameters = CertificateParams::new(names)?;
+    let missing = LOOPBACK_NAMES.map(str::to_owned).into_iter().filter(|name| !names.contains(name));
+    let mut parameters = CertificateParams::new(names.iter().cloned().chain(missing).collect::<Vec<_>>())?;
     parameters.distinguished_name.push(DnType::CommonName, "Evenkeel");
     (parameters.not_before, parameters.not_after) =
         (date_time_ymd(year - 1, 12, 31), date_time_ymd(year + VALID_YEARS, 12, 31));

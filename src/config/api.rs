@@ -40,7 +40,7 @@ section! {
         /// user and the group that run the peer.
         listen: ListenAddress = LISTEN.default_value(ListenAddress::default()),
         /// TLS for connections from clients. Without this section, they do not use TLS.
-        tls: Option<ListenerTls> = optional_table(|s| ListenerTls::read(s, &["http/1.1", "http/1.0"])),
+        tls: Option<ListenerTls> = optional_table(|s| ListenerTls::read_with_default(s, &["http/1.1", "http/1.0"])),
         /// A person or program that may use the API. Without users, everybody who can connect to the API from this
         /// machine has full access. `/health` and `/api/openapi.json` never require a login.
         user: Vec<User> = list(read_user).at_most(API_USERS_MAX),

@@ -9,13 +9,13 @@ use std::process::{Command, Stdio};
 use std::thread;
 
 use cluster_tests::api::{Api, Request};
-use cluster_tests::binary;
 use cluster_tests::certificates::{Authority, self_signed};
 use cluster_tests::node::{Behavior, TestNode};
 use cluster_tests::peer::{CommandOutput, Peer, evenkeel};
 use cluster_tests::process::Spawn;
 use cluster_tests::settings::{Pool, Settings};
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_until};
+use cluster_tests::{binary, need};
 use rcgen::KeyPair;
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -361,4 +361,37 @@ fn the_api_listens_on_a_unix_socket_and_removes_it_on_shutdown() {
     assert!(evenkeel(&["pools", "--api", &socket], &[]).status.success());
     assert!(peer.terminate().success());
     assert!(!folder.path().join("api.sock").exists());
+}
+
+#[test]
+fn the_api_of_dashboard_setup_responds_to_every_name() {
+    let Some(curl) = need::program("curl") else { return };
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let file = |name: &str| folder.path().join(name).display().to_string();
+    let printed = evenkeel(&["dashboard-setup", &file(""), "--name", "lb-7.example.org"], &[]).out;
+    let peer =
+        Peer::start_file(&format!("[[pool]]\nname = 'web'\n{}", printed.replace("0.0.0.0:8080", "127.0.0.1:0")), &[]);
+    let trusted = ["--cacert", &file("api.pem")];
+    for (host, trust) in [
+        ("lb-7.example.org", &trusted[..]),
+        ("localhost", &trusted),
+        ("127.0.0.1", &trusted),
+        ("lb-8.example.org", &["--insecure"]),
+        ("192.0.2.10", &["--insecure"]),
+    ] {
+        let mut request = Command::new(&curl);
+        request.args([
+            "--silent",
+            "--show-error",
+            "--noproxy",
+            "*",
+            "--output",
+            "/dev/null",
+            "--write-out",
+            "%{http_code}",
+        ]);
+        request.args(["--connect-to", &format!("::{}", peer.api())]).args(trust);
+        let output = request.arg(format!("https://{host}/api/openapi.json")).output().expect("curl runs");
+        assert_eq!(String::from_utf8_lossy(&output.stdout), "200", "{host}: {output:?}");
+    }
 }

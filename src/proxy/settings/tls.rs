@@ -40,7 +40,7 @@ section! {
             .at_most(CERTIFICATES_PER_LISTENER_MAX),
         /// Default certificate, given by one of its names, for clients that request no name (SNI) or one that no
         /// certificate has. If not set, these clients are rejected (`unrecognized_name`), except those that request no
-        /// name and connect to an address that a certificate has.
+        /// name and connect to an address that a certificate has. The API gives them its first certificate instead.
         default: Option<String> = HOST.optional("none"),
         /// Minimum TLS version. TLS 1.2 is only used with forward secrecy and authenticated encryption. TLS 1.0 and 1.1
         /// are not supported (RFC 8996).
@@ -77,7 +77,18 @@ section! {
 impl ListenerTls {
     /// Reads the section with its files. `protocols` are the names for ALPN.
     pub fn read(s: &mut SectionReader<'_>, protocols: &[&str]) -> Option<Self> {
-        let TlsKeys { certificates, default, min_version, handshake_timeout, client_certificates } = TlsKeys::read(s)?;
+        Self::from_keys(TlsKeys::read(s)?, s, protocols)
+    }
+
+    /// Reads the section like [`Self::read`], for a server with one owner: clients may request any name.
+    pub fn read_with_default(s: &mut SectionReader<'_>, protocols: &[&str]) -> Option<Self> {
+        let keys = TlsKeys::read(s)?;
+        let first_name = keys.certificates.iter().flat_map(Certificate::names).next().map(ToString::to_string);
+        Self::from_keys(TlsKeys { default: keys.default.or(first_name), ..keys }, s, protocols)
+    }
+
+    fn from_keys(keys: TlsKeys, s: &mut SectionReader<'_>, protocols: &[&str]) -> Option<Self> {
+        let TlsKeys { certificates, default, min_version, handshake_timeout, client_certificates } = keys;
         if let Some(name) = default.as_ref().filter(|_| !certificates.is_empty()) {
             check_default(s, &certificates, name)?;
         }
