@@ -254,3 +254,38 @@ fn leader_and_electors_are_printed_and_unknown_electors_rejected() {
         assert!(metrics.lines().any(|printed| printed == line), "{line}: {metrics}");
     }
 }
+
+#[test]
+fn an_exported_catalog_is_named_as_json() {
+    let mut cluster = SinglePeerCluster::start();
+    let exported = r#"{
+  "route": [
+    {
+      "then": {
+        "answer": {
+          "content_type": "text/plain; charset=utf-8"
+        }
+      }
+    }
+  ]
+}"#;
+    let file = cluster.write_file("catalog.json", exported);
+    let error = cluster.run(&["apply", &file, "--yes"]).err;
+    assert!(error.contains("the file is JSON") && error.contains("--method PUT"), "{error}");
+}
+
+#[test]
+fn the_log_numbers_revisions_like_the_history() {
+    let catalog = "[alerts]\ndown_for = '0s'\n[[pool]]\nname = 'web'\nnodes = ['127.0.0.1:9']\n\
+        health = { type = 'tcp', interval = '250ms', fall = 1 }\n";
+    let peer =
+        Peer::start_file(&format!("[api]\nlisten = '127.0.0.1:0'\n[catalog]\nfollow_file = false\n{catalog}"), &[]);
+    // The leader saves the alert in the catalog, which is no revision for users.
+    wait_until("an alert", || peer.json("/api/v1/catalog")["managed"].to_string().contains("_down"));
+    let output = evenkeel(&["drain", "web-127.0.0.1-9"], &[("EVENKEEL_API", &peer.api().to_string())]);
+    assert!(output.status.success(), "{output:?}");
+    let log = peer.log();
+    let logged = log.lines().filter_map(|line| line.split("Applied a revision of the catalog revision=").nth(1));
+    assert_eq!(logged.collect::<Vec<_>>(), ["1", "2"], "{log}");
+    assert_eq!(peer.json("/api/v1/catalog")["revision"], 2);
+}

@@ -222,10 +222,43 @@ impl CatalogDiff {
         self.changes.is_empty() && self.other.is_empty() && !self.reordered
     }
 
-    /// Returns the number of resources that are added, changed and removed. Other changed keys count as changes.
+    /// Returns the number of resources and certificates that are added, changed and removed. Other changed keys count
+    /// as changes.
     pub fn count_added_changed_removed(&self) -> (usize, usize, usize) {
-        let count = |operation| self.changes.iter().filter(|change| change.operation == operation).count();
-        (count(DiffOperation::Add), count(DiffOperation::Change) + self.other.len(), count(DiffOperation::Remove))
+        let operations = || self.changes.iter().map(|of| of.operation).chain(self.other_changes().map(|(of, _)| of));
+        let count = |operation| operations().filter(|of| *of == operation).count();
+        (count(DiffOperation::Add), count(DiffOperation::Change), count(DiffOperation::Remove))
+    }
+
+    /// Returns the changes in [`Self::other`]: the keys of a certificate together, and each other key alone.
+    fn other_changes(&self) -> impl Iterator<Item = (DiffOperation, &[KeyDiff])> {
+        let is_same =
+            |one: &KeyDiff, next: &KeyDiff| one.certificate().is_some() && one.certificate() == next.certificate();
+        self.other.chunk_by(is_same).map(|keys| {
+            let operation = match keys.iter().find(|of| of.certificate().is_some() && of.key.ends_with(".names")) {
+                Some(KeyDiff { before: None, .. }) => DiffOperation::Add,
+                Some(KeyDiff { after: None, .. }) => DiffOperation::Remove,
+                _ => DiffOperation::Change,
+            };
+            (operation, keys)
+        })
+    }
+}
+
+impl KeyDiff {
+    /// Returns the certificate to which the key belongs: `certificate "shop.example.com"`.
+    fn certificate(&self) -> Option<&str> {
+        Some(self.key.rsplit_once('.')?.0).filter(|section| section.starts_with("certificate "))
+    }
+}
+
+impl DiffOperation {
+    fn sign(self) -> char {
+        match self {
+            Self::Add => '+',
+            Self::Change => '~',
+            Self::Remove => '-',
+        }
     }
 }
 
@@ -259,19 +292,16 @@ fn escape_control_characters(value: &Value) -> String {
 impl fmt::Display for CatalogDiff {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for change in &self.changes {
-            let sign = match change.operation {
-                DiffOperation::Add => '+',
-                DiffOperation::Change => '~',
-                DiffOperation::Remove => '-',
-            };
-            write!(f, "{sign} {}", change.name)?;
+            write!(f, "{} {}", change.operation.sign(), change.name)?;
             match &change.pool {
                 Some(pool) => writeln!(f, " of pool {pool:?}")?,
                 None => writeln!(f)?,
             }
             change.keys.iter().try_for_each(|key| writeln!(f, "    {key}"))?;
         }
-        self.other.iter().try_for_each(|key| writeln!(f, "~ {key}"))?;
+        for (operation, keys) in self.other_changes() {
+            keys.iter().try_for_each(|key| writeln!(f, "{} {key}", operation.sign()))?;
+        }
         if self.reordered {
             writeln!(f, "~ only the order of lists, which has no effect")?;
         }
@@ -337,6 +367,17 @@ mod tests {
         let expected = "~ pool \"web\"\n    health[2].password: \"(not shown)\" -> \"(not shown)\"\n    \
                         health[2].user: \"a-u\" -> \"b-u\"\n";
         assert_eq!(text, expected);
+    }
+
+    #[test]
+    fn certificates_are_added_changed_and_removed_as_a_whole() {
+        let before = object(r#"{"certificate":[{"names":["b.example"]},{"names":["c.example"]}]}"#);
+        let after = object(
+            r#"{"certificate":[{"names":["a.example"],"challenge":"dns"},{"names":["b.example"],"challenge":"dns"}]}"#,
+        );
+        let difference = compare_documents(&before, &after, &ManagedState::default());
+        let signs: String = difference.to_string().lines().map(|line| &line[..1]).collect();
+        assert_eq!((signs.as_str(), difference.count_added_changed_removed()), ("++~-", (1, 1, 1)));
     }
 
     #[test]

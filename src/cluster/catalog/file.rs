@@ -133,7 +133,8 @@ impl CatalogFile {
 async fn try_apply_file(handle: &CatalogHandle, write: &CatalogWrite) -> Option<Option<u64>> {
     match handle.write(write.clone()).await {
         Ok(written) if written.changed => {
-            tracing::info!(revision = written.revision, "Catalog updated from the settings file of this peer");
+            let revision = written.change_number.unwrap_or(written.revision);
+            tracing::info!(revision, "Catalog updated from the settings file of this peer");
             Some(Some(written.revision))
         }
         Ok(written) => Some(Some(written.revision)),

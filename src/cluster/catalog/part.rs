@@ -318,12 +318,17 @@ impl CatalogPart {
                 // either can lead to an immediate rollback.
                 self.setup.versions.add(content.etag, &body);
                 self.newest = Some(CommittedCatalog { slot, value, content: Ok(content) });
-                let is_by_file = matches!(self.context.state.load().applied.source, CatalogSource::File { .. });
+                let before = Arc::clone(&self.context.state.load().applied);
+                let is_by_file = matches!(before.source, CatalogSource::File { .. });
+                // The log has the numbers of the history, which leaves out the changes by the leader.
+                let revision = applied.change_number_at(revision);
                 if std::mem::take(&mut self.setup.file_first) && is_by_file && !is_of_file {
                     tracing::debug!(%revision, "The settings file of this peer is newer than the saved catalog of the \
                         cluster, which is not applied");
                 } else if applied.behind.is_none() {
-                    tracing::info!(%revision, "Applied a revision of the catalog");
+                    if before.last_change_number() != Some(revision) {
+                        tracing::info!(%revision, "Applied a revision of the catalog");
+                    }
                     self.context.state.update(|state| state.apply_catalog(applied));
                 } else if let Some(behind) = applied.behind {
                     self.reject_catalog(behind);
@@ -353,8 +358,8 @@ impl CatalogPart {
     }
 
     fn reject_catalog(&self, rejected: RejectedCatalog) {
-        let RejectedCatalog { revision, why } = &rejected;
-        tracing::error!(%revision, why, "Cannot apply a revision of the catalog; this peer keeps the previous one");
+        let why = &rejected.why;
+        tracing::error!(why, "Cannot apply the latest revision of the catalog; this peer keeps the previous one");
         self.context.state.update(|state| Arc::make_mut(&mut state.applied).behind = Some(rejected));
     }
 }

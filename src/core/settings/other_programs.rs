@@ -44,6 +44,9 @@ pub(super) fn find_synonyms(word: &str) -> impl Iterator<Item = &'static str> {
     find_rows(word).filter(|(sections, _)| *sections == "value").map(|(_, value)| value)
 }
 
+/// The name of the format in which a peer exports its catalog.
+pub(super) const JSON: &str = "JSON";
+
 /// Returns the name of the format of a file that is not TOML; `None` if it is TOML, perhaps with errors.
 pub(super) fn detect_format(text: &str) -> Option<&'static str> {
     /// Maximum number of lines that are examined.
@@ -58,10 +61,10 @@ pub(super) fn detect_format(text: &str) -> Option<&'static str> {
     let is_cell =
         |line: &&str| line.starts_with('"') && line.split_once(" = \"\"").is_some_and(|(key, _)| !key.ends_with('"'));
     Some(match lines.first()? {
+        first if first.starts_with('{') && text.contains("\":") => JSON,
         _ if lines.iter().any(is_cell) => "a table of a spreadsheet (CSV)",
         _ if has_header || has_most(|line| line.contains(" = ")) => return None,
         _ if has_most(|line| line.ends_with(['{', '}', ';'])) && text.contains(';') => "a configuration file of nginx",
-        first if first.starts_with('{') && text.contains("\":") => "JSON",
         _ if has_word(&["global", "defaults", "frontend", "backend", "listen"]) => "a configuration file of HAProxy",
         _ if has_word(&["reverse_proxy", "file_server", "php_fastcgi", "redir", "respond"]) => "a Caddyfile",
         _ if has_most(|line| line.ends_with(':') || line.contains(": ") || line.starts_with("- ")) => "YAML",

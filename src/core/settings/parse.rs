@@ -9,7 +9,7 @@ use toml::de::{DeTable, DeValue};
 use super::document::{DocumentTable, DocumentValue, ValueContent};
 use super::error::{DocumentError, DocumentFault, is_false_space, shorten};
 use super::origin::ValueOrigin;
-use super::other_programs::{detect_format, detect_traefik, find_advice};
+use super::other_programs::{JSON, detect_format, detect_traefik, find_advice};
 
 /// Parses a settings file in TOML 1.1. `path` is its name in messages.
 ///
@@ -28,8 +28,13 @@ pub fn parse_toml(path: &Arc<str>, text: &str) -> Result<DocumentTable, Document
     let fault = match (error, error.map_or_else(|| detect_traefik(&root), |_| detect_format(text))) {
         (_, Some(format)) => {
             let why = format!("the file is {format}, but Evenkeel needs its own settings, in TOML");
-            let hint = "see docs/manual/README.md for the equivalent settings; the Debian package installs it in \
-                /usr/share/doc/evenkeel";
+            let hint = if format == JSON {
+                "send an exported catalog with `evenkeel api /api/v1/catalog --method PUT --body - < FILE`; for \
+                 other settings see docs/manual/README.md"
+            } else {
+                "see docs/manual/README.md for the equivalent settings; the Debian package installs it in \
+                 /usr/share/doc/evenkeel"
+            };
             DocumentFault::new(file.origin(0), "", why).with_hint(hint)
         }
         (Some(&(at, message)), None) => file.explain(at, message),
