@@ -1,5 +1,9 @@
 //! Tests of the manual: its settings are valid, it leads to every page and example, and its first steps work.
 
+mod examples;
+mod installation;
+mod settings_file;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 
