@@ -12,7 +12,8 @@ use crate::settings::{
     SectionReader, SettingType, Text, ValueError, check_length, defaults, inline, parse_text, quote, section,
 };
 
-const PATH: Text<Arc<str>> = Text::new(
+/// Setting type for the path and the query of a request that a peer sends.
+pub(super) const PATH: Text<Arc<str>> = Text::new(
     "a path that begins with /, optionally with a query: \"/health?full=1\"",
     |text| parse_target(text, &['#']),
     quote,

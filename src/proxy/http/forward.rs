@@ -40,6 +40,7 @@ pub(crate) fn write_head_for_node(
         head,
         (context.origin, &context.sender),
         &context.listener.settings().trusted_proxies,
+        edits,
         &mut out,
     );
     if context.settings.via {
@@ -132,6 +133,7 @@ pub(super) fn write_forwarded_fields(
     head: &RequestHead,
     (origin, sender): (RequestOrigin, &str),
     proxies: &[Cidr],
+    edits: Option<&FieldEdits<'_>>,
     out: &mut HeadWriter<'_>,
 ) {
     let is_forwarded = |known| origin.trusted && head.fields.values(known).next().is_some();
@@ -145,12 +147,18 @@ pub(super) fn write_forwarded_fields(
         write_chain(KnownField::XForwardedFor, out);
         out.extend_from_slice(sender.as_bytes());
     });
-    if !is_forwarded(KnownField::XForwardedProto) {
+    let is_of_route = |name: &[u8]| edits.is_some_and(|edits| edits.removes(name));
+    let (is_scheme_of_route, is_host_of_route) = (is_of_route(b"x-forwarded-proto"), is_of_route(b"x-forwarded-host"));
+    if !is_scheme_of_route && !is_forwarded(KnownField::XForwardedProto) {
         let (_, scheme) = origin.find_client(&head.fields, proxies);
         out.field(b"X-Forwarded-Proto", scheme.as_str().as_bytes());
     }
-    if !is_forwarded(KnownField::XForwardedHost) && !head.authority.is_empty() {
+    if !is_host_of_route && !is_forwarded(KnownField::XForwardedHost) && !head.authority.is_empty() {
         out.field(b"X-Forwarded-Host", &head.authority);
+    }
+    // Programs that prefer `Forwarded` would not see what the route has set.
+    if is_scheme_of_route || is_host_of_route {
+        return;
     }
 
     // If a trusted proxy describes the client only in `X-Forwarded-*`, `Forwarded` would contain the address of the
@@ -315,7 +323,7 @@ mod tests {
             fields.iter().for_each(|(name, value)| head.fields.push(name.as_bytes(), value.as_bytes()));
             let origin = RequestOrigin::new(SocketAddr::new(sender.parse().unwrap(), 5_000), false, &proxies);
             let mut out = Vec::new();
-            write_forwarded_fields(&head, (origin, sender), &proxies, &mut HeadWriter::new(false, &mut out));
+            write_forwarded_fields(&head, (origin, sender), &proxies, None, &mut HeadWriter::new(false, &mut out));
             let written = String::from_utf8(out).unwrap();
             let line = written.lines().find_map(|line| line.strip_prefix("Forwarded: "));
             assert_eq!(line, forwarded, "{sender} {fields:?}");

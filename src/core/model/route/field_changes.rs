@@ -12,7 +12,7 @@ use crate::settings::{
 
 /// Headers that only the proxy writes, because they control the length of a message, its destination or the
 /// connection.
-const OF_THE_PROXY: [&str; 17] = [
+const OF_THE_PROXY: [&str; 15] = [
     "connection",
     "content-length",
     "date",
@@ -28,8 +28,6 @@ const OF_THE_PROXY: [&str; 17] = [
     "transfer-encoding",
     "upgrade",
     "x-forwarded-for",
-    "x-forwarded-host",
-    "x-forwarded-proto",
 ];
 
 /// Parses the name of a header that a route may change.
@@ -38,10 +36,8 @@ pub(super) fn parse_changeable_header(text: &str) -> Result<FieldName, ValueErro
     match name.as_str() {
         "host" => Err(ValueError::new("the proxy sets this header itself")
             .with_hint("to choose the value for nodes, set `host` of the pool")),
-        "forwarded" | "x-forwarded-for" | "x-forwarded-host" | "x-forwarded-proto" => Err(ValueError::new(
-            "the proxy sets this header itself",
-        )
-        .with_hint("to pass on the header of another proxy, add its address to `trusted_proxies` of the listener")),
+        "forwarded" | "x-forwarded-for" => Err(ValueError::new("the proxy sets this header itself")
+            .with_hint("to pass on the header of another proxy, add its address to `trusted_proxies` of the listener")),
         known if OF_THE_PROXY.contains(&known) => Err(ValueError::new(
             "the proxy sets this header itself, because it controls the connection or the length of a message",
         )),
