@@ -58,6 +58,7 @@ mod server_names;
 mod settings;
 mod several_addresses;
 mod simulation;
+mod spellings;
 mod static_files;
 mod sticky;
 mod tcp;

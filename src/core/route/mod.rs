@@ -17,6 +17,7 @@ mod glob;
 pub mod path;
 pub mod query;
 mod ranges;
+pub mod readings;
 mod render;
 mod table;
 mod trie;

@@ -60,7 +60,7 @@ pub(super) fn decode(text: &[u8]) -> Cow<'_, [u8]> {
     Cow::Owned(out)
 }
 
-fn remove_dot_segments(path: &[u8]) -> Vec<u8> {
+pub(super) fn remove_dot_segments(path: &[u8]) -> Vec<u8> {
     if path.first() != Some(&b'/') {
         return path.to_vec();
     }

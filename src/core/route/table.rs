@@ -43,6 +43,7 @@ pub struct Table {
     /// Listeners with one of `tcp_routes` that compares the server name.
     with_server_names: HashSet<ListenerName>,
     has_passthrough: bool,
+    has_protections: bool,
     /// The headers in which logins name the user; empty if no route has a login.
     identity_fields: Vec<FieldName>,
 }
@@ -225,6 +226,7 @@ impl Table {
         let mut tcp_routes: HashMap<ListenerName, Vec<u32>> = HashMap::new();
         let (mut shared_routes, mut with_server_names) = (Vec::new(), HashSet::new());
         let has_passthrough = enabled.iter().any(|route| route.then.is_passthrough());
+        let has_protections = enabled.iter().any(|route| route.then.protects());
         let logins = enabled.iter().filter_map(|route| route.then.login.as_ref());
         let identity_fields: HashSet<&FieldName> = logins.flat_map(|login| login.fields.names()).collect();
         let mut entries = Vec::with_capacity(enabled.len());
@@ -269,6 +271,7 @@ impl Table {
             shared_routes,
             with_server_names,
             has_passthrough,
+            has_protections,
             identity_fields: identity_fields.into_iter().cloned().collect(),
         }
     }
@@ -281,6 +284,11 @@ impl Table {
     /// Returns whether a route passes TLS connections through.
     pub fn has_passthrough(&self) -> bool {
         self.has_passthrough
+    }
+
+    /// Returns whether a route rejects requests, or has a login or a check.
+    pub fn has_protections(&self) -> bool {
+        self.has_protections
     }
 
     /// Returns the headers in which logins name the user; empty if no route has a login.

@@ -55,6 +55,9 @@ pub(super) fn explain_request(
                 Some(RouteAction::Forward(upstream)) if upstream.is_passthrough => {
                     ExplainedAction::Refuse(StatusReply::MISDIRECTED.status)
                 }
+                _ if routed.is_ambiguous => {
+                    ExplainedAction::Malformed(StatusReply::AMBIGUOUS.status, StatusReply::AMBIGUOUS.reason)
+                }
                 Some(RouteAction::Forward(upstream)) => {
                     let ask = view.pool(&upstream.pool).map_or(PickContext::of(client, sys::now()), |pool| {
                         let (keys, now_s) = (cookie_keys.load(), sys::wall_now_ms() / 1_000);

@@ -101,8 +101,8 @@ fn apply_limits(context: &ConnectionContext<'_>, exchange: &mut Exchange) -> Con
     }
 }
 
-/// Rejects a request that no authorization could permit: a route blocks it, its host needs a connection of its own, or
-/// its body is too large.
+/// Rejects a request that no authorization could permit: a route blocks it, its host needs a connection of its own, its
+/// path is ambiguous, or its body is too large.
 fn reject_before_authorization(
     context: &ConnectionContext<'_>,
     exchange: &mut Exchange,
@@ -111,6 +111,7 @@ fn reject_before_authorization(
     match action {
         Some(RouteAction::Refuse(status)) => reject(context, StatusReply::for_blocked_request(*status)),
         Some(RouteAction::Forward(target)) if target.is_passthrough => reject(context, StatusReply::MISDIRECTED),
+        _ if exchange.routed.is_ambiguous => reject(context, StatusReply::AMBIGUOUS),
         Some(RouteAction::Forward(target)) if exceeds_max_body(context.worker, exchange, target) => {
             reject(context, StatusReply::BODY_TOO_LARGE)
         }

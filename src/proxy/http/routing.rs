@@ -1,6 +1,7 @@
 //! The result of routing a request. It is computed once, before a node is picked, and used again when heads are
 //! written.
 
+mod ambiguity;
 mod field_edits;
 
 use std::borrow::Cow;
@@ -15,7 +16,7 @@ use super::origin::RequestOrigin;
 use crate::geo::GeoCell;
 use crate::listen::OpenListener;
 use crate::login::Claims;
-use crate::model::{Actions, ListName, ListenerName, RegionName, Scheme, SecurityHeaders};
+use crate::model::{Actions, ListName, ListenerName, RegionName, Rewrite, Scheme, SecurityHeaders};
 use crate::rate_limit::ConcurrencyPermit;
 use crate::route::{RequestFacts, RequestTarget, RouteDecision, host_of, path};
 use crate::settings::HttpSettings;
@@ -43,6 +44,8 @@ pub(crate) struct RoutingResult {
     pub(crate) has_logins: bool,
     /// True if a route requires a login or external authorization.
     pub(crate) requires_authorization: bool,
+    /// True if a node may read another path or host in the request, which has a protection that these routes lack.
+    pub(crate) is_ambiguous: bool,
     /// True if a route sends copies of the request to another pool.
     pub(crate) is_mirrored: bool,
     /// True once the request has passed all steps before the nodes of its pool.
@@ -71,6 +74,7 @@ impl Default for RoutingResult {
             lacks_claims: false,
             has_logins: false,
             requires_authorization: false,
+            is_ambiguous: false,
             is_mirrored: false,
             is_forwarded: false,
             max_body: None,
@@ -98,14 +102,15 @@ impl RoutingResult {
         }
         let place = RegionSources { view, settings, is_trusted: origin.trusted, geo };
         let server_name = origin.has_server_name.then(|| host_of(&request.authority));
-        let facts = HttpRequestFacts {
+        let mut facts = HttpRequestFacts {
             place: Some(place),
-            server_name,
+            server_name: server_name.map(Cow::Borrowed),
             claims,
             ..HttpRequestFacts::new(listener, request, (client, scheme))
         };
         // No route for requests may take one whose host a connection of its own would not reach.
         let passed_through = find_passthrough(view, listener, (origin.client.ip(), server_name), geo, rng);
+        let rng_before = rng.clone();
         let decision = passed_through.unwrap_or_else(|| view.routes().find(&facts, rng).decision());
         let any = |is: fn(&Actions) -> bool| decision.routes().any(|route| is(&route.then));
         let (edits_request, edits_response) =
@@ -122,6 +127,9 @@ impl RoutingResult {
             Cow::Borrowed(_) => None,
             Cow::Owned(target) => Some(target),
         });
+        let sent = target.as_deref().unwrap_or(&request.target);
+        let is_ambiguous = view.routes().has_protections()
+            && ambiguity::is_ambiguous((view.routes(), &decision), &mut facts, sent, &rng_before);
         Self {
             decision,
             client,
@@ -132,6 +140,7 @@ impl RoutingResult {
             lacks_claims: facts.lacks_claims.get(),
             has_logins: !view.routes().identity_fields().is_empty(),
             requires_authorization,
+            is_ambiguous,
             is_mirrored,
             is_forwarded: false,
             max_body,
@@ -205,37 +214,36 @@ fn normalize_path(target: &[u8]) -> Vec<u8> {
 fn rewrite_target(decision: &RouteDecision, target: &[u8]) -> Option<Vec<u8>> {
     let mut now: Cow<'_, [u8]> = Cow::Borrowed(target);
     for rewrite in decision.routes().filter_map(|route| route.then.rewrite.as_ref()) {
-        let (path, query) = now.split_at(path::without_query(&now).len());
-        // Two slashes would form an empty segment. At the start of a path, some programs take the following segment for
-        // a host.
-        let changed = |rest: &[u8]| {
-            let slashes =
-                if rewrite.to.ends_with('/') { rest.iter().take_while(|&&byte| byte == b'/').count() } else { 0 };
-            [rewrite.to.as_bytes(), &rest[slashes..], query].concat()
-        };
-        let next = match path.strip_prefix(rewrite.prefix.as_bytes()) {
-            Some(rest) => changed(rest),
-            // The route matched the normalized path, so the prefix may be written differently in this one.
-            None => {
-                let plain = path::normalize(path);
-                let Some(rest) = plain.strip_prefix(path::normalize(rewrite.prefix.as_bytes()).as_ref()) else {
-                    continue;
-                };
-                let mut encoded = Vec::with_capacity(rest.len());
-                path::encode(rest, &mut encoded);
-                changed(&encoded)
-            }
-        };
-        // The rest may be part of a segment and become a dot segment, which would bypass the routes that protect its
-        // target.
-        if !path::has_dot_segments(path::without_query(&next)) {
-            now = Cow::Owned(next);
-        }
+        now = apply_rewrite(rewrite, &now).map_or(now, Cow::Owned);
     }
     match now {
         Cow::Borrowed(_) => None,
         Cow::Owned(target) => Some(target),
     }
+}
+
+/// Returns the target after one rewrite; `None` if the rewrite does not apply to it.
+fn apply_rewrite(rewrite: &Rewrite, target: &[u8]) -> Option<Vec<u8>> {
+    let (path, query) = target.split_at(path::without_query(target).len());
+    // Two slashes would form an empty segment. At the start of a path, some programs take the following segment for a
+    // host.
+    let changed = |rest: &[u8]| {
+        let slashes = if rewrite.to.ends_with('/') { rest.iter().take_while(|&&byte| byte == b'/').count() } else { 0 };
+        [rewrite.to.as_bytes(), &rest[slashes..], query].concat()
+    };
+    let next = match path.strip_prefix(rewrite.prefix.as_bytes()) {
+        Some(rest) => changed(rest),
+        // The route matched the normalized path, so the prefix may be written differently in this one.
+        None => {
+            let plain = path::normalize(path);
+            let rest = plain.strip_prefix(path::normalize(rewrite.prefix.as_bytes()).as_ref())?;
+            let mut encoded = Vec::with_capacity(rest.len());
+            path::encode(rest, &mut encoded);
+            changed(&encoded)
+        }
+    };
+    // The rest may be part of a segment and become a dot segment, which would bypass the routes that protect its target.
+    (!path::has_dot_segments(path::without_query(&next))).then_some(next)
 }
 
 /// The properties of an HTTP request that routes match.
@@ -244,7 +252,8 @@ pub(crate) struct HttpRequestFacts<'a> {
     request: &'a RequestHead,
     client: IpAddr,
     scheme: Scheme,
-    server_name: Option<&'a [u8]>,
+    server_name: Option<Cow<'a, [u8]>>,
+    authority: Cow<'a, [u8]>,
     path: Cow<'a, [u8]>,
     claims: Option<&'a Claims>,
     /// Set when a route asks for a claim while `claims` is `None`.
@@ -284,6 +293,7 @@ impl<'a> HttpRequestFacts<'a> {
             client,
             scheme,
             server_name: None,
+            authority: Cow::Borrowed(&request.authority),
             path: path::normalize(path::without_query(&request.target)),
             claims: None,
             lacks_claims: Cell::new(false),
@@ -303,7 +313,7 @@ impl RequestFacts for HttpRequestFacts<'_> {
     }
 
     fn server_name(&self) -> Option<&[u8]> {
-        self.server_name
+        self.server_name.as_deref()
     }
 
     fn client(&self) -> IpAddr {
@@ -330,8 +340,8 @@ impl RequestFacts for HttpRequestFacts<'_> {
     }
 
     fn head(&self) -> Option<RequestTarget<'_>> {
-        let RequestHead { method, authority, target, .. } = self.request;
-        Some(RequestTarget { method: method.as_bytes(), authority, target, path: &self.path })
+        let RequestHead { method, target, .. } = self.request;
+        Some(RequestTarget { method: method.as_bytes(), authority: &self.authority, target, path: &self.path })
     }
 
     fn has_field(&self, name: &str, is_it: &mut dyn FnMut(&[u8]) -> bool) -> bool {

@@ -17,6 +17,8 @@ impl StatusReply {
     pub(crate) const OPTIONS: Self =
         Self { status: 200, reason: "Max-Forwards is 0, so the request was not forwarded", retry_after_s: None };
     pub(crate) const NO_HOST: Self = Self { status: 400, reason: "the Host header is missing", retry_after_s: None };
+    pub(crate) const AMBIGUOUS: Self =
+        Self { status: 400, reason: "servers may read this path or host as a protected one", retry_after_s: None };
     /// Reply to a request for a host whose connections are passed through. Browsers send it again on a new connection.
     pub(crate) const MISDIRECTED: Self =
         Self { status: 421, reason: "this host needs a connection of its own", retry_after_s: None };

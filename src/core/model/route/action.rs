@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::destination::{FinalAction, Forward, ForwardTarget};
 use super::field_changes::FieldChanges;
 use super::limit::{ConnectionLimit, LimitPolicy, RateLimit};
+use super::local_response::FixedResponse;
 use super::login::Login;
 use super::subrequest::{ExternalAuth, Mirror};
 use crate::model::http_check::parse_target;
@@ -119,6 +120,16 @@ impl Actions {
     /// Returns true if the action forwards TLS connections without decrypting them.
     pub fn is_passthrough(&self) -> bool {
         matches!(self.end, Some(FinalAction::Forward(Forward { passthrough: true, .. })))
+    }
+
+    /// Returns true if the action responds to all requests with an error.
+    pub fn rejects(&self) -> bool {
+        matches!(self.end, Some(FinalAction::Refuse(_) | FinalAction::Answer(FixedResponse { status: 400.., .. })))
+    }
+
+    /// Returns true if the action keeps all clients from the nodes, or those who are not authorized.
+    pub fn protects(&self) -> bool {
+        self.rejects() || self.login.is_some() || self.check.is_some()
     }
 
     /// Returns the keys of the actions that only HTTP requests can have, apart from the final one.

@@ -145,6 +145,11 @@ impl Conditions {
         !self.server_names.is_empty() || self.any.iter().chain(&self.not).any(Self::needs_server_name)
     }
 
+    /// Returns whether the conditions name hosts or server names that match, and not only such that do not.
+    pub fn names_hosts(&self) -> bool {
+        !(self.hosts.is_empty() && self.server_names.is_empty()) || self.any.iter().any(Self::names_hosts)
+    }
+
     /// Returns whether the outermost conditions compare something that only the clients of proxy listeners have.
     pub fn needs_destination(&self) -> bool {
         !(self.domains.is_empty() && self.ports.is_empty() && self.exit_regions.is_empty())

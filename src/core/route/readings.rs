@@ -1,0 +1,94 @@
+//! The paths that common servers may read in a path that is not normalized. A route that protects `/admin/*` must also
+//! stop `/admin;x/users` and `/a/..;/admin/users` (Tomcat), and `/admin\users` and `//x/admin/users` (Node.js).
+
+use super::path::{decode, remove_dot_segments};
+use crate::model::bounds::TARGET_BYTES_MAX;
+
+/// Maximum total length of the readings of a path, which limits the work for one request.
+const READINGS_BYTES_MAX: usize = 16 * TARGET_BYTES_MAX;
+
+/// Changes that a server may or may not make to a path, in this order, before it decodes the path and after that.
+const STEPS: [fn(&[u8]) -> Vec<u8>; 4] = [replace_backslashes, remove_authority, remove_parameters, resolve_like_url];
+
+/// Returns whether servers may read another path than `normalized` in the target that they get. Does not allocate.
+pub fn has_readings(normalized: &[u8], target: &[u8]) -> bool {
+    memchr::memchr2(b';', b'\\', normalized).is_some()
+        || matches!(target, [b'/', b'/', ..] | [b'/', b'%', b'2', b'f' | b'F', ..])
+}
+
+/// Returns the decoded paths that servers may read in a path; `None` if there are too many.
+pub fn find_paths(path: &[u8]) -> Option<Vec<Vec<u8>>> {
+    let before_decoding = apply_steps(vec![path.to_vec()])?;
+    let paths = apply_steps(before_decoding.iter().map(|path| decode(path).into_owned()).collect())?;
+    // Some routers of applications compare a path with its dot segments.
+    Some(without_duplicates(paths.iter().flat_map(|path| [remove_dot_segments(path), merge_slashes(path)]).collect()))
+}
+
+/// Returns the decoded host and port that a URL parser reads in a path such as `//wiki.example/start`.
+pub fn find_authority(path: &[u8]) -> Option<Vec<u8>> {
+    let path = replace_backslashes(path);
+    Some(decode(split_authority(&path)?.0.rsplit(|&byte| byte == b'@').next()?).into_owned())
+}
+
+/// Returns the results of all combinations of [`STEPS`]; `None` if there are too many.
+fn apply_steps(mut paths: Vec<Vec<u8>>) -> Option<Vec<Vec<u8>>> {
+    for step in STEPS {
+        paths = without_duplicates(paths.into_iter().flat_map(|path| [step(&path), path]).collect());
+        if paths.iter().map(Vec::len).sum::<usize>() > READINGS_BYTES_MAX {
+            return None;
+        }
+    }
+    Some(paths)
+}
+
+fn without_duplicates(mut paths: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
+    paths.sort_unstable();
+    paths.dedup();
+    paths
+}
+
+/// Reads `\` as `/`, like URL parsers (WHATWG URL section 4.4) and Windows.
+fn replace_backslashes(path: &[u8]) -> Vec<u8> {
+    path.iter().map(|&byte| if byte == b'\\' { b'/' } else { byte }).collect()
+}
+
+/// Splits a path that begins with two or more slashes into an authority and the rest, like a relative URL.
+fn split_authority(path: &[u8]) -> Option<(&[u8], &[u8])> {
+    let rest = path.strip_prefix(b"//")?;
+    let rest = &rest[rest.iter().position(|&byte| byte != b'/')?..];
+    Some(memchr::memchr(b'/', rest).map_or((rest, &b"/"[..]), |slash| rest.split_at(slash)))
+}
+
+fn remove_authority(path: &[u8]) -> Vec<u8> {
+    split_authority(path).map_or(path, |(_, rest)| rest).to_vec()
+}
+
+/// Removes `;` and what follows from each segment, like servlet containers (Jakarta Servlet 6.0 section 3.5.2).
+fn remove_parameters(path: &[u8]) -> Vec<u8> {
+    let names = path.split(|&byte| byte == b'/').filter_map(|segment| segment.split(|&byte| byte == b';').next());
+    names.collect::<Vec<_>>().join(&b'/')
+}
+
+/// Resolves dot segments like URL parsers, for which an empty segment counts, and `%2F` does not end one.
+fn resolve_like_url(path: &[u8]) -> Vec<u8> {
+    let (mut out, mut is_folder) = (Vec::with_capacity(path.len()), false);
+    for segment in path.split(|&byte| byte == b'/').skip(1) {
+        let decoded = decode(segment);
+        is_folder = matches!(&*decoded, b"." | b"..");
+        if !is_folder {
+            out.push(b'/');
+            out.extend_from_slice(segment);
+        } else if decoded.len() == 2 {
+            out.truncate(memchr::memrchr(b'/', &out).unwrap_or(0));
+        }
+    }
+    out.extend(is_folder.then_some(b'/'));
+    out
+}
+
+/// Removes the empty segments of a path.
+pub fn merge_slashes(path: &[u8]) -> Vec<u8> {
+    let mut out = path.to_vec();
+    out.dedup_by(|byte, before| *byte == b'/' && *before == b'/');
+    out
+}

@@ -1,0 +1,84 @@
+//! Finds requests in which a node may read another path or host than the routes did, and so skip a protection.
+
+use std::borrow::Cow;
+
+use super::{HttpRequestFacts, apply_rewrite, resolve_dot_segments};
+use crate::model::{Actions, FinalAction, Rewrite, Route};
+use crate::route::{RouteDecision, Table, host_of, path, readings};
+use crate::sys::Rng;
+
+/// Returns true if a common reading of a request meets a protection that `decision` lacks. The node gets `target`.
+/// `rng` is as it was before the decision, so that shares are drawn alike. Leaves `facts` with one of the readings.
+pub(super) fn is_ambiguous(
+    (routes, decision): (&Table, &RouteDecision),
+    facts: &mut HttpRequestFacts<'_>,
+    target: &[u8],
+    rng: &Rng,
+) -> bool {
+    let end = decision.end.as_ref().and_then(|entry| entry.route.then.end.as_ref());
+    if !matches!(end, None | Some(FinalAction::Forward(_) | FinalAction::Files(_))) {
+        return false;
+    }
+    // URL parsers decode a host, and then map many other characters to letters.
+    if facts.authority.contains(&b'%') {
+        return true;
+    }
+    let rewrites = || decision.routes().filter_map(|route| route.then.rewrite.as_ref());
+    if !readings::has_readings(&facts.path, target) && !rewrites().any(adds_slash) {
+        return false;
+    }
+    let sent = path::without_query(target);
+    let (Some(paths), other_host) = (readings::find_paths(sent), readings::find_authority(sent)) else { return true };
+    // Routes name the paths of clients, so each reading is translated back. One that leaves the `to` of a rewrite may
+    // be anything.
+    let (mut now, mut applied) = (resolve_dot_segments(&facts.request.target), Vec::new());
+    for rewrite in rewrites() {
+        if let Some(next) = apply_rewrite(rewrite, &now) {
+            applied.push((rewrite, std::mem::replace(&mut now, Cow::Owned(next))));
+        }
+    }
+    let undo = |read| applied.iter().try_rfold(read, |read: Vec<u8>, (rewrite, old)| undo_rewrite(rewrite, old, &read));
+    let Some(mut paths) = paths.into_iter().map(undo).collect::<Option<Vec<_>>>() else { return true };
+    // Authorization servers get the path before the rewrites, and applications may get it in a header.
+    if let Some((_, original)) = applied.first() {
+        let Some(more) = readings::find_paths(path::without_query(original)) else { return true };
+        paths.extend(more);
+    }
+
+    let meets_other = |facts: &mut HttpRequestFacts<'_>, counts: fn(&Route) -> bool| {
+        paths.iter().any(|path| {
+            facts.path = Cow::Owned(path.clone());
+            let other = routes.find(&*facts, &mut rng.clone()).decision();
+            other.routes().any(|route| counts(route) && lacks_protection(decision, &route.then))
+        })
+    };
+    meets_other(facts, |_| true)
+        || other_host.is_some_and(|authority| {
+            facts.server_name = facts.server_name.take().map(|_| Cow::Owned(host_of(&authority).to_vec()));
+            facts.authority = Cow::Owned(authority);
+            // A route that rejects all unknown hosts would reject `//images/logo.png`.
+            let counts = |route: &Route| !route.then.rejects() || route.when.names_hosts();
+            !facts.authority.is_ascii() || meets_other(facts, counts)
+        })
+}
+
+/// Returns true if the actions of a route have a protection that the routes of a decision do not have.
+fn lacks_protection(decision: &RouteDecision, then: &Actions) -> bool {
+    then.rejects()
+        || (then.login.is_some() && decision.routes().all(|route| route.then.login != then.login))
+        || (then.check.is_some() && decision.routes().all(|route| route.then.check != then.check))
+}
+
+/// Returns true if a rewrite gives one path for two: from `/app` to `/`, `/appadmin` is the same as `/app/admin`.
+fn adds_slash(rewrite: &Rewrite) -> bool {
+    rewrite.to.ends_with('/') && !rewrite.prefix.ends_with('/')
+}
+
+/// Returns the path that a rewrite changes to `read`; `None` if there is none. `old` is the target that it was given.
+fn undo_rewrite(rewrite: &Rewrite, old: &[u8], read: &[u8]) -> Option<Vec<u8>> {
+    let (prefix, to) = (path::normalize(rewrite.prefix.as_bytes()), path::normalize(rewrite.to.as_bytes()));
+    let rest = read.strip_prefix(&*to)?;
+    let is_bare = rest.is_empty() && path::normalize(path::without_query(old)) == prefix;
+    let slash: &[u8] = if adds_slash(rewrite) && !is_bare { b"/" } else { b"" };
+    Some(readings::merge_slashes(&[&*prefix, slash, rest].concat()))
+}
