@@ -241,7 +241,6 @@ fn routes_send_domains_out_directly_but_not_into_this_machine() {
             ("ada", "127.0.0.1", peer.api().port(), Err("403 the address is not public")),
             ("ada", "[::ffff:127.0.0.1]", port, Err("403 the address is not public")),
             ("ada", "localhost", 25, Err("451 blocked by a routing rule")),
-            ("ada-regoin-us", "localhost", port, Err("400 the user name")),
         ] {
             match (connect(proxy, user, &format!("{host}:{port}")), expected) {
                 (Ok(mut tunnel), Ok(exit)) => assert_eq!(tunnel.get("/").text().lines().next(), Some(exit)),

@@ -19,9 +19,13 @@ use crate::catalog::{CatalogChange, Etag, JsonObject, PutMode, ResourceKind, Res
 use crate::model::bounds::ID_BYTES_MAX;
 use crate::peer::{BoundListener, Handles};
 
-/// Name of each condition in a rule, and its name in `when` of a route.
-const CONDITIONS: [(&str, &str); 4] =
-    [("source_device", "user_agent"), ("domain", "host"), ("country", "region"), ("client_ip_range", "client")];
+/// Name of each condition in a rule, and its names in `when` of a route: for proxy listeners, and for all others.
+const CONDITIONS: [(&str, [&str; 2]); 4] = [
+    ("source_device", ["user_agent", "user_agent"]),
+    ("domain", ["domain", "host"]),
+    ("country", ["exit_region", "region"]),
+    ("client_ip_range", ["client", "client"]),
+];
 
 #[derive(Clone, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
@@ -65,18 +69,53 @@ struct RuleCondition {
     listener: Option<Vec<String>>,
 }
 
+fn is_http(listener: &&BoundListener) -> bool {
+    matches!(listener.protocol, "http" | "https")
+}
+
+fn is_proxy(listener: &&BoundListener) -> bool {
+    listener.protocol == "proxy"
+}
+
 impl RuleCondition {
-    /// Describes why the rule has no effect at the listeners of a peer; `None` if it has one. At a listener with
-    /// `protocol = "tcp"`, a rule has to name the listener, and no condition may need HTTP requests.
-    fn describe_missing_requests(&self, listeners: &[BoundListener]) -> Option<String> {
+    /// Returns the listeners of a peer that the rule names, or all if it names none.
+    fn select_listeners<'l>(&self, listeners: &'l [BoundListener]) -> Vec<&'l BoundListener> {
         let is_meant = |listener: &&BoundListener| {
             self.listener.as_ref().is_none_or(|names| names.iter().any(|name| name == listener.name.as_str()))
         };
-        let meant: Vec<&BoundListener> = listeners.iter().filter(is_meant).collect();
+        listeners.iter().filter(is_meant).collect()
+    }
+
+    /// Adds the proxy listeners to a rule that names no listeners, because their routes have to name them: those with
+    /// the pool of the action, or else all, if there is no HTTP listener for which the rule could be.
+    fn name_proxy_listeners(&mut self, listeners: &[BoundListener], pool: Option<&str>) {
+        let mut proxies: Vec<&BoundListener> = listeners.iter().filter(is_proxy).collect();
+        let has_pool = |listener: &&BoundListener| pool == Some(listener.pool.as_str());
+        if proxies.iter().any(has_pool) || listeners.iter().any(|listener| is_http(&listener)) {
+            proxies.retain(has_pool);
+        }
+        if self.listener.is_none() && !proxies.is_empty() {
+            self.listener = Some(proxies.iter().map(|listener| listener.name.to_string()).collect());
+        }
+    }
+
+    /// Returns whether all listeners of the rule at this peer are proxy listeners.
+    fn is_for_proxies(&self, listeners: &[BoundListener]) -> bool {
+        let meant = self.select_listeners(listeners);
+        !meant.is_empty() && meant.iter().all(is_proxy)
+    }
+
+    /// Describes why the rule has no effect at the listeners of a peer; `None` if it has one. At a listener with
+    /// `protocol = "tcp"`, a rule has to name the listener, and no condition may need HTTP requests.
+    fn describe_missing_requests(&self, listeners: &[BoundListener]) -> Option<String> {
+        let meant = self.select_listeners(listeners);
         // Without one, the rule is for listeners of other peers.
         let first = meant.first()?;
-        let needs_http = self.source_device.is_some() || self.domain.is_some();
-        let is_http = |listener: &&BoundListener| matches!(listener.protocol, "http" | "https");
+        let needs_http = self.source_device.is_some() || (self.domain.is_some() && !self.is_for_proxies(listeners));
+        if needs_http && self.listener.is_some() && meant.iter().any(is_proxy) {
+            let cure = "Create a rule that names only proxy listeners, and has no \"source_device\".";
+            return Some(format!("The rule has no effect at listeners with protocol = \"proxy\". {cure}"));
+        }
         if meant.iter().any(is_http) || (self.listener.is_some() && !needs_http) {
             return None;
         }
@@ -111,14 +150,29 @@ pub(in crate::api) async fn create(
     bytes: Bytes,
 ) -> Result<Response, ApiError> {
     QueryParams::from_uri(&uri, &[])?;
-    let rule: RoutingRule = parse_body(&bytes)?;
+    let mut rule: RoutingRule = parse_body(&bytes)?;
+    let view = handles.view.load();
+    let then = match &rule.action {
+        RuleAction { node: Some(node), country: None, pool: None } => json!({ "node": node }),
+        RuleAction { node: None, country: Some(country), pool } => {
+            json!({ "pool": pool_of_region(&view, country, pool.as_deref())?, "region": country })
+        }
+        RuleAction { node: None, country: None, pool: Some(pool) } => json!({ "pool": pool }),
+        _ => return Err(ApiError::bad_body("Invalid \"action\". Set a country, a node or a pool.")),
+    };
+    let node = rule.action.node.as_ref().and_then(|id| view.node(&id.parse().ok()?));
+    let listeners = handles.listeners.now();
+    rule.condition
+        .name_proxy_listeners(&listeners, node.map(|(of, _)| of.pool.name.as_str()).or(then["pool"].as_str()));
+    drop(view);
     let mut when = match serde_json::to_value(&rule.condition) {
         Ok(Value::Object(condition)) => condition,
         _ => Map::new(),
     };
-    for (had, has) in CONDITIONS {
+    let is_for_proxies = rule.condition.is_for_proxies(&listeners);
+    for (had, [of_proxies, of_others]) in CONDITIONS {
         if let Some(value) = when.remove(had) {
-            when.insert(has.to_owned(), value);
+            when.insert(if is_for_proxies { of_proxies } else { of_others }.to_owned(), value);
         }
     }
     if let Some(Value::String(range)) = when.remove("time_range") {
@@ -129,16 +183,6 @@ pub(in crate::api) async fn create(
         })?;
         when.insert("time".to_owned(), json!({ "from": from.trim(), "to": to.trim() }));
     }
-    let view = handles.view.load();
-    let then = match &rule.action {
-        RuleAction { node: Some(node), country: None, pool: None } => json!({ "node": node }),
-        RuleAction { node: None, country: Some(country), pool } => {
-            json!({ "pool": pool_of_region(&view, country, pool.as_deref())?, "region": country })
-        }
-        RuleAction { node: None, country: None, pool: Some(pool) } => json!({ "pool": pool }),
-        _ => return Err(ApiError::bad_body("Invalid \"action\". Set a country, a node or a pool.")),
-    };
-    drop(view);
     let mut content = Map::new();
     for (key, value) in [
         ("priority", json!(rule.priority)),
@@ -167,7 +211,7 @@ pub(in crate::api) async fn create(
         mode: if existing.is_some() { PutMode::Replace } else { PutMode::Create },
     };
     let mut written = headers.write(&handles, change).await.map_err(ApiError::without_idempotency_key)?;
-    written.warnings.extend(rule.condition.describe_missing_requests(&handles.listeners.now()));
+    written.warnings.extend(rule.condition.describe_missing_requests(&listeners));
     let mut shown = serde_json::to_value(&rule).unwrap_or_default();
     shown["id"] = id.into();
     let answer =
@@ -213,8 +257,8 @@ pub(in crate::api) async fn rules(State(handles): State<Handles>, uri: Uri) -> R
 /// Converts a route to a rule. Conditions that rules do not have keep their names in the route.
 fn rule_from_route(id: &str, route: &Map<String, Value>) -> Value {
     let mut condition = route.get("when").and_then(Value::as_object).cloned().unwrap_or_default();
-    for (had, has) in CONDITIONS {
-        if let Some(value) = condition.remove(has) {
+    for (had, [of_proxies, of_others]) in CONDITIONS {
+        if let Some(value) = condition.remove(of_proxies).or_else(|| condition.remove(of_others)) {
             condition.insert(had.to_owned(), value);
         }
     }

@@ -46,9 +46,6 @@ pub(super) async fn authenticate(
         if !is_named_in(name.user, &settings.users) {
             return Err(ProxyError::NO_ACCESS);
         }
-    } else if name.user.contains('-') {
-        // Without a list of users, a typing error as in `ada-regoin-us` would lead to any country.
-        return Err(ProxyError::BAD_USER_NAME);
     }
     ExitChoice::from_name(name)
 }
