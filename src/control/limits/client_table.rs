@@ -60,6 +60,13 @@ pub(super) struct ClientTable {
 }
 
 impl ClientTable {
+    /// Returns the clients whose bans an update lifts, unless the table knows that already.
+    pub(super) fn find_lifted(&self, update: &ClientUpdate, is_own: bool) -> Vec<Cidr> {
+        let ClientUpdate::Bans(bans) = update else { return Vec::new() };
+        let is_new = |ban: &Ban| is_own || self.bans.get(&ban.client).is_none_or(|(known, _)| known < ban);
+        bans.iter().filter(|ban| ban.is_removed && is_new(ban)).map(|ban| ban.client).collect()
+    }
+
     /// Adds entries, unless the table has later ones. `is_own`: the other peers have to learn them from this one.
     pub(super) fn add(&mut self, update: ClientUpdate, is_own: bool) {
         self.own_changes += u64::from(is_own);

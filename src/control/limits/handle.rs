@@ -15,9 +15,9 @@ use super::ledger::{UseLedger, UseReport};
 use crate::context::PeerContext;
 use crate::link::PeerCall;
 use crate::model::bounds::QUERY_LIST_BYTES_MAX;
-use crate::model::{Cidr, ListName, PeerId};
+use crate::model::{Cidr, LimitKeySource, ListName, PeerId};
 use crate::problems::Problem;
-use crate::rate_limit::Limiter;
+use crate::rate_limit::{CounterScope, LimitKey, Limiter};
 use crate::route::ClientRanges;
 use crate::saved::SavedFile;
 use crate::sys;
@@ -140,9 +140,24 @@ impl LimitsHandle {
     }
 
     pub(super) fn add(&self, update: ClientUpdate, is_own: bool) {
-        lock(&self.table).add(update, is_own);
+        let mut table = lock(&self.table);
+        table.find_lifted(&update, is_own).into_iter().for_each(|client| self.forget_requests(client));
+        table.add(update, is_own);
+        drop(table);
         // If the queue is full, the part wakes anyway.
         let _ = self.wake.try_send(());
+    }
+
+    /// Resets the rate limits of a client at this peer, so that its next request does not cause another ban.
+    fn forget_requests(&self, client: Cidr) {
+        for entry in self.context.view.load().routes().entries() {
+            if let Some(limit) = &entry.route.then.rate_limit
+                && let LimitKeySource::Client(prefix) = limit.per()
+            {
+                let key = LimitKey::client(client.address(), *prefix);
+                self.limiter.forget(CounterScope::Route(entry.name_hash()), limit, key);
+            }
+        }
     }
 
     /// Returns the addresses that are never banned.

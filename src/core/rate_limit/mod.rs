@@ -57,6 +57,8 @@ pub enum CounterScope<'a> {
     Attempts(&'a str),
     /// Limit on wrong tokens.
     Tokens,
+    /// Limit on log messages about users who may not pass a login.
+    Refusals,
     /// Limit on connections to the API.
     Api,
 }
@@ -137,6 +139,11 @@ impl Limiter {
     /// Takes back a request that [`Self::pass`] has counted, at this peer.
     pub fn take_back(&self, scope: CounterScope<'_>, limit: &RateLimit, limit_key: LimitKey<'_>) {
         self.rates.take_back(self.rate_key(scope, limit, limit_key), Gcra::new(limit));
+    }
+
+    /// Forgets all requests of a key, at this peer.
+    pub fn forget(&self, scope: CounterScope<'_>, limit: &RateLimit, limit_key: LimitKey<'_>) {
+        self.rates.forget(self.rate_key(scope, limit, limit_key));
     }
 
     /// Returns the state of a key without counting a request.

@@ -38,7 +38,7 @@ impl SharedKey {
         let seed = match scope {
             CounterScope::Route(route) => limit ^ route,
             CounterScope::Attempts(user) => xxh3_64_with_seed(user.as_bytes(), limit),
-            CounterScope::Listener(_) | CounterScope::Tokens | CounterScope::Api => limit,
+            CounterScope::Listener(_) | CounterScope::Tokens | CounterScope::Refusals | CounterScope::Api => limit,
         };
         // The lowest bit keeps a header value, which a client can choose, from taking the place of an address.
         Self(match key {

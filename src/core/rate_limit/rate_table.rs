@@ -11,7 +11,7 @@
 //! may be counted for the new one, or the reverse. A race has no other effect.
 
 use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed};
+use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::time::Duration;
 
 use super::bucket_table::BucketLevels;
@@ -165,6 +165,12 @@ impl RateTable {
             Some(ArrivalTime::new(gcra.take_back(before.next()), gcra, before).0)
         };
         let _ = time.fetch_update(AcqRel, Acquire, earlier);
+    }
+
+    /// Forgets all requests of the key with this hash.
+    pub(super) fn forget(&self, hash: u64) {
+        let buckets = (0..=self.levels.newest_level()).filter_map(|level| self.levels.existing_bucket(level, hash));
+        buckets.filter_map(|bucket| bucket.find(hash.max(1))).for_each(|time| time.store(0, Release));
     }
 
     /// Assigns a slot to the key, unless another thread was faster or a larger level has room.
