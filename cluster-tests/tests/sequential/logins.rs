@@ -3,6 +3,7 @@
 mod forward_auth;
 mod openid;
 mod passwords;
+mod providers;
 mod tokens;
 
 use std::net::SocketAddr;

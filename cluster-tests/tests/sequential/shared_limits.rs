@@ -6,9 +6,10 @@ use std::ops::Range;
 use std::thread;
 use std::time::Duration;
 
+use cluster_tests::certificates::Authority;
 use cluster_tests::cluster::{Cluster, ClusterOptions, Shape};
 use cluster_tests::loopback::Loopback;
-use cluster_tests::node::TestNode;
+use cluster_tests::node::{Behavior, TestNode, Then};
 use cluster_tests::peer::{Peer, evenkeel};
 use cluster_tests::raw::{End, RawClient};
 use cluster_tests::turns::{run_alone, run_beside_others};
@@ -226,6 +227,7 @@ fn a_ban_applies_at_all_peers_and_never_to_their_own_addresses() {
         for (client, expected) in [("198.51.100.1", 403), ("203.0.113.7", 200), ("198.18.0.1", 200)] {
             is_everywhere(&peers, client, expected);
         }
+        assert_eq!(status(&peers[0], "203.0.113.7", "/login"), 200, "another peer has lifted the ban, with its count");
 
         // A peer that has lost its bans gets them from the others, and one that is alone has them from its file.
         let file = loopback.data_folder(2).join("clients.json");
@@ -272,5 +274,45 @@ fn all_peers_use_the_lists_that_the_leader_reads() {
         let problems = || peers.iter().map(|peer| peer.json("/api/v1/problems").to_string()).collect::<String>();
         wait_until("the problem", || problems().contains("cannot read list own: line 2 is no address"));
         wait_for([200, 403, 403]);
+    });
+}
+
+#[test]
+fn a_list_is_read_after_five_redirects_from_a_server_with_a_private_authority() {
+    run_beside_others(|| {
+        let (node, authority, folder) = (TestNode::start("a"), Authority::new(), tempfile::tempdir().unwrap());
+        let [feed, other] = ["feed", "other"].map(|name| TestNode::start_tls(name, &authority.server(&["127.0.0.1"])));
+        let redirect = |path: &str, to: &str| {
+            let response = format!("HTTP/1.1 302 Found\r\nLocation: {to}\r\nContent-Length: 0\r\n\r\n");
+            feed.set_behavior(path, Behavior::raw(response, Then::Close));
+        };
+        (1..6).for_each(|step| redirect(&format!("/{step}"), &format!("{}#top", step + 1)));
+        redirect("/0", &format!("https://{}/1", feed.address()));
+        redirect("/plain", &format!("http://{}/", node.address()));
+        redirect("/local", &format!("https://{}/", other.address()));
+        let body = "{\"cidr\":\"198.51.100.64/26\"}\n{\"cidr\":\"172.20.0.0/16\"}\n{\"type\":\"metadata\"}\n";
+        let response = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+        feed.set_behavior("/6", Behavior::raw(response, Then::Close));
+        let list =
+            |path| format!("[[list]]\nname = 'l{path}'\nurl = 'https://{}/{path}'\ntls = 'own'\n", feed.address());
+        let settings = format!(
+            "{LISTENER}[[pool]]\nname = 'web'\nnodes = ['{}']\n[[tls]]\nname = 'own'\nca_file = {:?}\n{}\
+             [[route]]\nname = 'block'\nwhen.client = '@l1'\nthen.refuse = 403\n",
+            node.address(),
+            authority.write(folder.path()),
+            ["0", "1", "plain", "local"].map(list).concat()
+        );
+        let peer = Peer::start_file(&settings, &[]);
+        wait_until("the list", || status(&peer, "198.51.100.70", "/") == 403);
+        assert_eq!(status(&peer, "198.51.100.7", "/"), 200);
+        wait_until("the warning", || peer.log().contains("172.20.0.0/16"));
+        for problem in [
+            "list l0: there are more than 5 redirects",
+            "list lplain: a redirect leads from HTTPS to HTTP",
+            "list llocal: a redirect leads to a loopback address",
+        ] {
+            wait_until(problem, || peer.json("/api/v1/problems").to_string().contains(problem));
+        }
+        assert!(other.seen().requests.is_empty());
     });
 }

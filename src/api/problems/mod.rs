@@ -3,6 +3,7 @@
 
 mod earlier_outages;
 mod own;
+mod providers;
 mod response;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -63,8 +64,13 @@ impl Problems {
         self.times().down_since_ms(node.as_str())
     }
 
-    /// Notes the beginning of each problem, for as long as the API runs.
+    /// Looks for problems, for as long as the API runs.
     pub(super) async fn keep_updated(self) {
+        tokio::join!(self.note_start_times(), providers::keep_refreshed(&self.handles));
+    }
+
+    /// Notes the beginning of each problem.
+    async fn note_start_times(&self) {
         let mut history_at = Some(sys::now() + HISTORY_AFTER);
         loop {
             let is_any_down = self.current().iter().any(|problem| problem.code == ProblemCode::NodesMissing);
@@ -97,7 +103,7 @@ fn find_problems(handles: &Handles, now: Now) -> Vec<Problem> {
         found.extend(problems::pool_full(pool));
     }
     found.extend(own::listener_problems(handles, &view, now));
-    found.extend(own::missing_providers(handles, &view));
+    found.extend(providers::provider_problems(handles));
     found.extend(problems::peer_problems(&state, now));
     if handles.cluster.is_some() && state.leader().is_none() {
         found.push(problems::no_leader(&state, now));

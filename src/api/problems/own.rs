@@ -136,24 +136,6 @@ pub(super) fn listener_problems(handles: &Handles, view: &View, now: Now) -> Vec
     found
 }
 
-/// Describes the providers that logins name and that this peer does not have.
-pub(super) fn missing_providers(handles: &Handles, view: &View) -> Vec<Problem> {
-    let logins = &handles.agreed.users.logins;
-    let has_http = handles.listeners.now().iter().any(|listener| matches!(listener.protocol, "http" | "https"));
-    let routes = view.routes().entries().iter().filter(|_| has_http);
-    let missing = routes.filter_map(|entry| entry.route.then.login.as_ref()).flat_map(|login| {
-        let oidc = login.oidc.as_ref().filter(|name| logins.provider(name.as_str()).is_none());
-        let jwt = login.jwt.as_ref().filter(|name| logins.issuer(name.as_str()).is_none());
-        oidc.map(|name| ("oidc", name)).into_iter().chain(jwt.map(|name| ("jwt", name)))
-    });
-    let describe = |(section, name)| {
-        let message = format!("Nobody can log in at this peer, because it has no [[{section}]] with the name {name}.");
-        let problem = Problem::new(ProblemCode::LoginWithoutProvider, message, "Add it to the settings of this peer.");
-        Problem { name: format!("{section} {name}"), ..problem }
-    };
-    missing.collect::<BTreeSet<_>>().into_iter().map(describe).collect()
-}
-
 /// Describes a listener whose pool is not in the catalog.
 pub(in crate::api) fn describe_missing_pool(listener: &BoundListener) -> String {
     let BoundListener { name, pool, .. } = listener;

@@ -1,6 +1,5 @@
 //! `[[list]]`: addresses and domains in a file or at a URL.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -9,26 +8,22 @@ use tokio::time::{sleep, timeout};
 
 use super::client_table::{ClientList, ClientUpdate};
 use super::handle::{LimitsHandle, lock};
+use super::list_format::{ListEntries, find_private, parse_list};
 use crate::http_client::{SecretUrl, download};
-use crate::model::bounds::{LIST_ENTRIES_MAX, LISTS_MAX};
-use crate::model::{Cidr, Host, ListName, NodeAddress};
+use crate::model::bounds::LISTS_MAX;
+use crate::model::{ListName, TlsName};
 use crate::problems::{Problem, ProblemCode};
 use crate::settings::{FILE, SectionReader, SettingType, Text, duration, parse_text, section};
-use crate::sys::{self, decode_text, read_bounded};
+use crate::sys::{self, read_bounded};
 use crate::tls::NodeTlsCell;
 
 const BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Maximum total length of the domains in a list, which has to fit into one message.
-const DOMAIN_BYTES_MAX: usize = 2 * 1024 * 1024;
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval at which a peer checks whether it has to read a list.
 const TICK: Duration = Duration::from_millis(500);
 /// Longest time until a failed read is repeated.
 const RETRY_MAX: Duration = Duration::from_secs(60);
 const URL: Text<SecretUrl> = Text::secret("a URL with http:// or https://", parse_text);
-
-/// The addresses and the domains in a list.
-type ListEntries = (Vec<Cidr>, BTreeSet<String>);
 
 section! {
     /// The source of a list.
@@ -37,10 +32,16 @@ section! {
         /// Name of the list. Routes use it as `client = "@<name>"` or `domain = "@<name>"`.
         name: ListName = ListName::SETTING.required("banned").unique(),
         /// File with one address, range or domain on each line, up to 50,000. A domain includes those below it. `#` and
-        /// `;` begin a comment.
+        /// `;` begin a comment. docs/manual/limits.md has further forms.
         file: Option<PathBuf> = FILE.optional("`url`"),
-        /// URL of such a file. Redirects are not followed.
+        /// URL of such a file. Up to five redirects are followed, but not from HTTPS to HTTP, or to another server at a
+        /// loopback or link-local address.
         url: Option<SecretUrl> = URL.optional("`file`"),
+        /// The `[[tls]]` profile for connections to URLs with `https://`, also after a redirect.
+        tls: Option<TlsName> = TlsName::SETTING
+            .optional("the CA certificates of the system")
+            .refers_to(&["tls"])
+            .only_with_keys("`url`", &["url"]),
         /// Time between two reads.
         interval: Duration = duration("1s", "7d").derived_default(
             Duration::from_secs(if matches!(url, Some(Some(_))) { 3_600 } else { 5 }),
@@ -81,7 +82,7 @@ impl ListSource {
 
     async fn read_entries(&self, tls: &NodeTlsCell) -> Result<ListEntries, String> {
         let parsed = if let Some(url) = &self.url {
-            let body = timeout(DOWNLOAD_TIMEOUT, download(url, &tls.load(), BYTES_MAX)).await;
+            let body = timeout(DOWNLOAD_TIMEOUT, download(url, (&*tls.load(), self.tls.as_ref()), BYTES_MAX)).await;
             let body = body.map_err(|_| "the download did not finish within 30 s".to_owned())??;
             // A broken service may respond with nothing. Only a file can make a list empty.
             let has_entries = |entries: ListEntries| {
@@ -116,6 +117,11 @@ impl ListSource {
             Ok(entries) if is_known(&entries) => {}
             Ok((ranges, domains)) => {
                 tracing::info!(list = %name, entries = ranges.len() + domains.len(), "Read a list");
+                if let Some(range) = find_private(&ranges) {
+                    tracing::warn!(list = %name, %range,
+                        "A list covers private addresses. If it blocks clients, exempt your own networks with \
+                         `not.client` in its route.");
+                }
                 // The copy of another peer only serves until that of a leader arrives.
                 let read_ms = if leads { read_ms } else { 0 };
                 handle.add(
@@ -133,61 +139,6 @@ impl ListSource {
                 let problem = Problem { name: name.to_string(), since_ms: failing_since.or(Some(read_ms)), ..problem };
                 lock(&handle.failures).insert(name, problem);
             }
-        }
-    }
-}
-
-/// Parses a list. The error does not quote a line, because the file may be another one than was meant.
-fn parse_list(bytes: &[u8]) -> Result<ListEntries, String> {
-    let text = decode_text(bytes).map_err(|_| "it is no text".to_owned())?;
-    let (mut ranges, mut domains) = ListEntries::default();
-    for (line, number) in text.lines().zip(1..) {
-        let entry = line.split(['#', ';']).next().unwrap_or_default().trim();
-        if let Ok(range) = entry.parse() {
-            ranges.push(range);
-        } else if !entry.is_empty() {
-            domains.insert(parse_domain(entry).ok_or_else(|| format!("line {number} is no address, range or domain"))?);
-        }
-    }
-    if ranges.len() + domains.len() > LIST_ENTRIES_MAX {
-        Err(format!("it has more than {LIST_ENTRIES_MAX} entries"))
-    } else if domains.iter().map(String::len).sum::<usize>() > DOMAIN_BYTES_MAX {
-        Err(format!("its domains have more than {DOMAIN_BYTES_MAX} bytes"))
-    } else {
-        Ok((ranges, domains))
-    }
-}
-
-/// Parses `example.com`, `.example.com` or `*.example.com`. A single word or a mistyped address is no domain.
-fn parse_domain(entry: &str) -> Option<String> {
-    let name = entry.trim_start_matches('*').trim_matches('.');
-    let has_top_level = name.rsplit_once('.')?.1.starts_with(char::is_alphabetic);
-    match format!("{name}:1").parse::<NodeAddress>().ok()?.host {
-        Host::Name(parsed) if has_top_level && parsed.len() == name.len() => Some(parsed.to_string()),
-        Host::Name(_) | Host::Ip(_) => None,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_list_is_read_completely_or_not_at_all() {
-        for (text, expected) in [
-            ("# office\n10.0.0.0/8\n\n 2001:db8::1 # laptop\n", Ok(2)),
-            ("\u{feff}; generated\r\n192.0.2.0/24 ; SBL1\r\n", Ok(1)),
-            ("", Ok(0)),
-            ("10.0.0.1\n<html>\n", Err("line 2 is no address, range or domain")),
-            ("Example.com\n*.example.com\n.b.test.\n", Ok(2)),
-            ("10.0.0.1x", Err("line 1 is no address, range or domain")),
-            ("https://example.com", Err("line 1 is no address, range or domain")),
-            (&"10.0.0.1\n".repeat(50_001), Err("it has more than 50000 entries")),
-        ] {
-            assert_eq!(
-                parse_list(text.as_bytes()).map(|(ranges, domains)| ranges.len() + domains.len()),
-                expected.map_err(str::to_owned)
-            );
         }
     }
 }

@@ -8,11 +8,12 @@
 //! ```
 //!
 //! `ledger.rs` decides what a report says and does, and `places.rs` divides the places of a node. `client_table.rs` has
-//! the bans and lists, and `list_source.rs` reads a list.
+//! the bans and lists, `list_source.rs` reads a list, and `list_format.rs` parses it.
 
 mod client_table;
 mod handle;
 mod ledger;
+mod list_format;
 mod list_source;
 mod part;
 mod places;

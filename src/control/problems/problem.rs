@@ -71,6 +71,7 @@ pub enum ProblemCode {
     ListFailing,
     LoginsIgnored,
     LoginWithoutProvider,
+    ProviderFailing,
     Alert,
 }
 

@@ -28,7 +28,7 @@ use crate::model::bounds::HEAD_FIELDS_MAX;
 use crate::sys::NameResolver;
 
 pub use download::{download, request_url};
-pub use url::{SecretUrl, SecretUrlError};
+pub use url::{SecretUrl, SecretUrlError, complete_url};
 
 /// Value of the `User-Agent` header in requests of this program itself.
 pub const USER_AGENT: &str = concat!("evenkeel/", env!("CARGO_PKG_VERSION"));

@@ -84,3 +84,40 @@ impl fmt::Debug for SecretUrl {
         f.write_str("SecretUrl(***)")
     }
 }
+
+/// Completes the location of a redirect to a whole URL or an absolute path (RFC 3986 section 5.2). `path` and `tls`
+/// describe the request that was redirected.
+pub fn complete_url(path: &str, tls: bool, location: &str) -> String {
+    if location.starts_with("//") {
+        return format!("{}:{location}", if tls { "https" } else { "http" });
+    }
+    // There may be another URL in the query.
+    let has_scheme = location.split_once("://").is_some_and(|(scheme, _)| !scheme.contains(['/', '?']));
+    if location.starts_with('/') || has_scheme {
+        return location.to_owned();
+    }
+    let path = path.split('?').next().unwrap_or_default();
+    if location.starts_with('?') {
+        return format!("{path}{location}");
+    }
+    format!("{}/{location}", path.rsplit_once('/').map_or("", |(folder, _)| folder))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn relative_redirects_are_resolved_against_the_target() {
+        for (location, whole) in [
+            ("big", "/speed/{bytes}/big"),
+            ("?key=7", "/speed/{bytes}/down?key=7"),
+            ("?from=http://a.example", "/speed/{bytes}/down?from=http://a.example"),
+            ("/big", "/big"),
+            ("//cdn.example/big", "https://cdn.example/big"),
+            ("http://cdn.example/big", "http://cdn.example/big"),
+        ] {
+            assert_eq!(complete_url("/speed/{bytes}/down?x=/1", true, location), whole);
+        }
+    }
+}

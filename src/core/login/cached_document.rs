@@ -19,19 +19,29 @@ const PAUSE_WITHOUT_DOCUMENT: Duration = Duration::from_secs(1);
 /// A document that is read when it is needed, by one request at a time.
 pub(super) struct CachedDocument<T> {
     current: Arc<ArcSwapOption<(Arc<T>, Instant)>>,
+    /// The error of the last read, if it has failed.
+    failure: Arc<ArcSwapOption<String>>,
+    /// The section of the provider, for the log.
+    section: Arc<str>,
     /// The earliest time for the next read. It is locked during a read.
     reads_at: Arc<Mutex<Instant>>,
 }
 
 impl<T: Send + Sync + 'static> CachedDocument<T> {
-    pub(super) fn new() -> Self {
-        Self { current: Arc::default(), reads_at: Arc::new(Mutex::new(sys::now())) }
+    pub(super) fn new(section: &str) -> Self {
+        let reads_at = Arc::new(Mutex::new(sys::now()));
+        Self { current: Arc::default(), failure: Arc::default(), section: section.into(), reads_at }
+    }
+
+    /// Returns the error of the last read, if it has failed.
+    pub(super) fn failure(&self) -> Option<Arc<String>> {
+        self.failure.load_full()
     }
 
     /// Returns the document. If there is none, or `is_enough` rejects it, waits for a read unless there just was one.
     pub(super) async fn get<F>(&self, is_enough: impl Fn(&T) -> bool, read: impl FnOnce() -> F) -> Option<Arc<T>>
     where
-        F: Future<Output = Option<T>> + Send + 'static,
+        F: Future<Output = Result<T, String>> + Send + 'static,
     {
         let usable = || self.current.load().as_deref().filter(|(document, _)| is_enough(document)).cloned();
         if let Some((document, read_at)) = usable() {
@@ -54,11 +64,17 @@ impl<T: Send + Sync + 'static> CachedDocument<T> {
     /// Reads the document if the pause is over. A task does it, so that a client cannot cancel it by disconnecting.
     fn start_reading<F>(&self, mut turn: OwnedMutexGuard<Instant>, read: impl FnOnce() -> F) -> Option<JoinHandle<()>>
     where
-        F: Future<Output = Option<T>> + Send + 'static,
+        F: Future<Output = Result<T, String>> + Send + 'static,
     {
         let (reading, current) = ((*turn <= sys::now()).then(read)?, Arc::clone(&self.current));
+        let (failure, section) = (Arc::clone(&self.failure), Arc::clone(&self.section));
         Some(tokio::spawn(async move {
-            let (had_one, document) = (current.load().is_some(), reading.await);
+            let (had_one, result) = (current.load().is_some(), reading.await);
+            let before = failure.swap(result.as_ref().err().cloned().map(Arc::new));
+            if let Some(error) = result.as_ref().err().filter(|error| before.as_deref() != Some(*error)) {
+                tracing::warn!(provider = %section, error, "Cannot read a login provider");
+            }
+            let document = result.ok();
             match (had_one, &document) {
                 (true, _) => *turn = sys::now() + PAUSE,
                 (false, None) => *turn = sys::now() + PAUSE_WITHOUT_DOCUMENT,

@@ -1,6 +1,7 @@
 //! The identity of a user, and the claims from which it is read. Pure.
 
 use std::borrow::Cow;
+use std::ops::Not;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -27,18 +28,31 @@ impl Claims {
         }
     }
 
+    /// Returns whether the provider has verified the email address; `None`: it does not say. Microsoft Entra ID says it
+    /// in `xms_edov`, for some accounts as text.
+    pub(super) fn is_email_verified(&self) -> Option<bool> {
+        let said = ["email_verified", "xms_edov"].into_iter().flat_map(|name| self.values(name));
+        said.map(|value| value == "1" || value.eq_ignore_ascii_case("true")).min()
+    }
+
     /// Returns the user that the claims describe. Values that cannot stand in a header as they are do not count.
     pub(super) fn to_identity(&self, keys: &SharedProviderKeys) -> Identity {
-        let is_unverified = self.values("email_verified") == ["false"];
         let texts = |name: &str| {
-            let values = if name == "email" && is_unverified { Vec::new() } else { self.values(name) };
             let is_safe = |text: &Cow<'_, str>| text.trim() == text && !text.contains(char::is_control);
-            values.into_iter().filter(is_safe).map(Cow::into_owned)
+            self.values(name).into_iter().filter(is_safe).map(Cow::into_owned)
         };
+        let is_verified = self.is_email_verified();
+        let lacks_verified_email = &*keys.user_claim == "email" && !is_verified.unwrap_or(keys.trust_email);
+        let mut names = texts(&keys.user_claim).filter(|_| !lacks_verified_email).chain(texts("sub"));
+        let groups: Vec<String> = texts(&keys.groups_claim).collect();
+        // A distributed claim only names a URL with its values (OpenID Connect Core 1.0 section 5.6.2).
+        let is_elsewhere = self.0.get("_claim_names").is_some_and(|names| names.get(&*keys.groups_claim).is_some());
         Identity {
-            name: texts(&keys.user_claim).chain(texts("sub")).find(|name| !name.is_empty()).unwrap_or_default(),
-            email: texts("email").next().unwrap_or_default(),
-            groups: texts(&keys.groups_claim).collect(),
+            name: names.find(|name| !name.is_empty()).unwrap_or_default(),
+            email: texts("email").next().filter(|_| is_verified != Some(false)).unwrap_or_default(),
+            lacks_groups: groups.is_empty() && (is_elsewhere || self.0.contains_key("hasgroups")),
+            groups,
+            lacks_verified_email,
         }
     }
 }
@@ -60,14 +74,35 @@ pub struct Identity {
     pub email: String,
     /// The groups of the user.
     pub groups: Vec<String>,
+    /// True if the name would be the email address, had the provider verified one.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub lacks_verified_email: bool,
+    /// True if the provider has left out the groups, because there are too many.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub lacks_groups: bool,
 }
 
 impl Identity {
-    /// Returns true if the user may pass a login.
-    pub fn may_pass(&self, login: &Login) -> bool {
-        (login.users.is_empty() && login.groups.is_empty())
-            || is_named_in(&self.name, &login.users)
+    /// Returns the reason why the user may not pass a login; `None`: the user may pass.
+    pub fn find_refusal(&self, login: &Login) -> Option<&'static str> {
+        // Other names that differ only in case may belong to different users.
+        let is_address = self.name.contains('@') && (login.oidc.is_some() || login.jwt.is_some());
+        let is_user = |user: &TextPattern| matches_pattern(user.as_str().as_bytes(), self.name.as_bytes(), is_address);
+        if (login.users.is_empty() && login.groups.is_empty())
+            || login.users.iter().any(is_user)
             || self.groups.iter().any(|group| is_named_in(group, &login.groups))
+        {
+            return None;
+        }
+        Some(if self.lacks_groups && !login.groups.is_empty() {
+            "this user has no access: the provider has left out the groups, because there are too many; let it send \
+             only the groups that are assigned to the application"
+        } else if self.lacks_verified_email && !login.users.is_empty() {
+            "this user has no access: the provider has not verified the email address; if it never sends \
+             `email_verified` or `xms_edov`, and users cannot choose their address, set `trust_email = true`"
+        } else {
+            "this user has no access: the route names neither the user nor a group of the user"
+        })
     }
 
     /// Removes the groups that none of these logins names.
@@ -94,6 +129,8 @@ mod tests {
         let keys = SharedProviderKeys {
             user_claim: "email".into(),
             groups_claim: "realm.roles".into(),
+            trust_email: true,
+            tls: None,
             timeout: Duration::MAX,
         };
         for (claims, name, email, groups) in [

@@ -18,6 +18,7 @@ mod users;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -32,8 +33,9 @@ pub use settings::{JwtSettings, OidcSettings, ProviderSettings};
 pub use token::{TokenError, TokenIssuer};
 pub use users::{UserError, UserKind, UserLine, UserTable};
 
-use crate::model::{Ipv6Prefix, ProviderName};
-use crate::rate_limit::{LimitKey, Limiter};
+use crate::model::{Ipv6Prefix, LimitKeySource, ProviderName, Rate, RateLimit, RatePeriod, RouteName, sanitize_line};
+use crate::rate_limit::{CounterScope, LimitKey, Limiter};
+use crate::sys;
 use crate::tls::NodeTlsCell;
 
 /// The users of sites and proxies, and the providers of a peer. Workers read them without a lock.
@@ -101,6 +103,22 @@ impl Logins {
         let user = hash.as_ref().map(|_| name.to_owned());
         let log = move || tracing::info!(from = %client, user, kind = kind.as_str(), "Login failed: wrong password");
         self.passwords.check(LimitKey::client(client, Ipv6Prefix::DEFAULT), (name, hash), password, log).await
+    }
+
+    /// Logs that a route has refused a user, at most once in ten seconds for each user.
+    pub fn log_refusal(&self, user: &Identity, route: &RouteName, reason: &str) {
+        let rate = Rate::new(6, RatePeriod::Minute).expect("a legal rate");
+        let limit = RateLimit::new(LimitKeySource::Route, rate, NonZeroU32::MIN, 429).expect("a legal limit");
+        if self.limiter.pass(CounterScope::Refusals, &limit, LimitKey::Field(user.name.as_bytes()), sys::now()).is_ok()
+        {
+            let (user, email) = (sanitize_line(&user.name), sanitize_line(&user.email));
+            tracing::info!(user, email, %route, reason, "Refused a user who has logged in");
+        }
+    }
+
+    /// Returns the names of the issuers of tokens.
+    pub fn issuer_names(&self) -> Vec<ProviderName> {
+        self.issuers.load().keys().cloned().collect()
     }
 
     /// Returns the claims of a token that one of the issuers accepts.

@@ -75,7 +75,7 @@ pub struct OidcProvider {
 
 impl OidcProvider {
     pub(super) fn new(settings: &OidcSettings, tls: &NodeTlsCell) -> Self {
-        let (metadata, logins) = (CachedDocument::new(), Semaphore::new(LOGINS_MAX));
+        let (metadata, logins) = (CachedDocument::new(&format!("oidc {}", settings.name)), Semaphore::new(LOGINS_MAX));
         Self { settings: settings.clone(), metadata, logins, tls: tls.clone() }
     }
 
@@ -127,11 +127,10 @@ impl OidcProvider {
         let tokens: TokenResponse = self.request("token endpoint", &metadata.token_endpoint, request).await?;
         // Logins are rare. With new keys for each, their rotation needs no rule.
         let keys_url = parse_safe_url(&metadata.jwks_uri).map_err(|error| format!("jwks_uri: {}", error.why))?;
-        let keys =
-            KeySet::read(&keys_url, &self.tls, shared.timeout).await.map_err(|why| format!("jwks_uri: {why}"))?;
+        let keys = KeySet::read(&keys_url, &self.tls, shared).await.map_err(|why| format!("jwks_uri: {why}"))?;
         let (token, algorithms) = (tokens.id_token.as_bytes(), ALGORITHMS.iter().map(|(_, algorithm)| *algorithm));
         let claims = read_header(token, &algorithms.collect::<Vec<_>>())
-            .and_then(|header| keys.verify((token, &header), (&metadata.issuer, client_id)));
+            .and_then(|header| keys.verify((token, &header), (&metadata.issuer, "aud", client_id)));
         let mut claims = claims.map_err(|error| format!("ID token: {error}"))?;
         let is_for_others = claims.values("azp").iter().any(|party| **party != **client_id);
         if claims.values("nonce") != [verifier.derive("nonce ")] || is_for_others || claims.values("sub").is_empty() {
@@ -139,10 +138,15 @@ impl OidcProvider {
         }
         let lacks_some =
             [&shared.user_claim, "email", &shared.groups_claim].iter().any(|of| claims.values(of).is_empty());
-        if let Some(endpoint) = metadata.userinfo_endpoint.as_ref().filter(|_| lacks_some) {
+        let lacks_proof = &*shared.user_claim == "email" && claims.is_email_verified().is_none();
+        if let Some(endpoint) = metadata.userinfo_endpoint.as_ref().filter(|_| lacks_some || lacks_proof) {
             let head = Request::builder().header("authorization", format!("Bearer {}", tokens.access_token));
             match self.request::<Claims>("userinfo endpoint", endpoint, (head, Bytes::new())).await {
                 Ok(mut more) if more.values("sub") == claims.values("sub") => {
+                    // The proof of one address does not count for another one.
+                    if claims.0.get("email").is_some_and(|email| more.0.get("email") != Some(email)) {
+                        more.0.retain(|name, _| name != "email_verified" && name != "xms_edov");
+                    }
                     more.0.extend(claims.0);
                     claims = more;
                 }
@@ -184,30 +188,29 @@ impl OidcProvider {
         request: (Builder, Bytes),
     ) -> Result<T, String> {
         let url = parse_safe_url(url).map_err(|error| format!("{what}: {}", error.why))?;
-        request_json(&url, &self.tls, request, self.settings.shared.timeout)
-            .await
-            .map_err(|why| format!("{what}: {why}"))
+        request_json(&url, &self.tls, request, &self.settings.shared).await.map_err(|why| format!("{what}: {why}"))
+    }
+
+    /// Reads the discovery document, at most once a minute if there is one, to find out whether the provider responds.
+    pub async fn refresh(&self) {
+        self.metadata.get(|_| false, || read_metadata(self.settings.clone(), self.tls.clone())).await;
+    }
+
+    /// Returns the reason why the last read of the discovery document has failed.
+    pub fn failure(&self) -> Option<Arc<String>> {
+        self.metadata.failure()
     }
 
     async fn metadata(&self) -> Option<Arc<ProviderMetadata>> {
-        let read = || {
-            let (settings, tls) = (self.settings.clone(), self.tls.clone());
-            async move {
-                let log = |error: &String| {
-                    tracing::warn!(oidc = %settings.name, error, "Cannot read the configuration of an OpenID provider");
-                };
-                read_metadata(&settings, &tls).await.inspect_err(log).ok()
-            }
-        };
-        self.metadata.get(|_| true, read).await
+        self.metadata.get(|_| true, || read_metadata(self.settings.clone(), self.tls.clone())).await
     }
 }
 
-async fn read_metadata(settings: &OidcSettings, tls: &NodeTlsCell) -> Result<ProviderMetadata, String> {
+async fn read_metadata(settings: OidcSettings, tls: NodeTlsCell) -> Result<ProviderMetadata, String> {
     let issuer = settings.issuer.trim_end_matches('/');
     let url = parse_safe_url(&format!("{issuer}/.well-known/openid-configuration")).map_err(|error| error.why)?;
     let metadata: ProviderMetadata =
-        request_json(&url, tls, (Request::builder(), Bytes::new()), settings.shared.timeout).await?;
+        request_json(&url, &tls, (Request::builder(), Bytes::new()), &settings.shared).await?;
     if metadata.issuer.trim_end_matches('/') != issuer {
         return Err(format!("it has the issuer {}; write that as `issuer`", sanitize_line(&metadata.issuer)));
     }

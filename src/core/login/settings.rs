@@ -10,10 +10,10 @@ use zeroize::Zeroizing;
 
 use crate::http_client::SecretUrl;
 use crate::model::bounds::PROVIDERS_MAX;
-use crate::model::{Host, ProviderName};
+use crate::model::{Host, ProviderName, TlsName};
 use crate::settings::{
-    Choice, FILE, OneOrMore, SettingType, Text, ValueError, check_printable, duration, inline, list, parse_text, quote,
-    section,
+    Bool, Choice, FILE, OneOrMore, SettingType, Text, ValueError, check_printable, duration, inline, list, parse_text,
+    quote, section,
 };
 use crate::sys::NamedFile;
 
@@ -78,7 +78,7 @@ section! {
         /// Scopes to request in addition to `openid`.
         scopes: Option<Vec<Arc<str>>> =
             OneOrMore(WORD, 32).optional("`profile`, `email`, and `groups` if the provider lists it"),
-        /// The claims that describe a user, and the timeout.
+        /// The claims that describe a user, and the settings of connections.
         shared: SharedProviderKeys = inline(|s| SharedProviderKeys::read(s, "preferred_username")),
     }
 }
@@ -104,12 +104,14 @@ section! {
         keys_url: SecretUrl = KEYS_URL.required("https://id.example.com/jwks.json"),
         /// Required value of the claim `iss`.
         issuer: Arc<str> = WORD.required("https://id.example.com"),
-        /// Value that the claim `aud` must have or contain.
+        /// Value that the claim `audience_claim` must have or contain.
         audience: Arc<str> = WORD.required("https://api.example.com"),
+        /// Claim with the audience. Access tokens of Amazon Cognito have it in `client_id`.
+        audience_claim: Arc<str> = WORD.default("aud"),
         /// Algorithms with which tokens may be signed.
         algorithms: Vec<Algorithm> = OneOrMore(Choice::new(ALGORITHMS), ALGORITHMS.len())
             .default_value(vec![Algorithm::RS256, Algorithm::ES256]),
-        /// The claims that describe a user, and the timeout.
+        /// The claims that describe a user, and the settings of connections.
         shared: SharedProviderKeys = inline(|s| SharedProviderKeys::read(s, "sub")),
     }
 }
@@ -123,6 +125,11 @@ section! {
         user_claim: Arc<str> = WORD.default(user_default),
         /// Claim with the groups of the user. A dot selects a nested claim: `realm_access.roles`.
         groups_claim: Arc<str> = WORD.default("groups"),
+        /// Lets `user_claim = "email"` use an address that has neither `email_verified` nor `xms_edov`. Set it only if
+        /// users cannot choose their address at the provider.
+        trust_email: bool = Bool.default(false),
+        /// The `[[tls]]` profile for connections to URLs with `https://`.
+        tls: Option<TlsName> = TlsName::SETTING.optional("the CA certificates of the system").refers_to(&["tls"]),
         /// Time that the server may take for a response.
         timeout: Duration = duration("100ms", "1m").default("5s"),
     }

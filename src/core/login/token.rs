@@ -1,7 +1,7 @@
 //! Verifies JSON Web Tokens (RFC 7519) with the key set of their issuer (RFC 7517).
 
 use std::fmt;
-use std::time::Duration;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use hyper::Request;
@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use super::cached_document::CachedDocument;
 use super::identity::{Claims, Identity};
-use super::settings::JwtSettings;
+use super::settings::{JwtSettings, SharedProviderKeys};
 use crate::http_client::{SecretUrl, request_url};
 use crate::model::sanitize_line;
 use crate::tls::NodeTlsCell;
@@ -43,8 +43,8 @@ pub(super) struct KeySet(Vec<(Value, DecodingKey)>);
 
 impl KeySet {
     /// Reads the key set at a URL. Keys that are not for signatures, or of an unknown type, are ignored.
-    pub(super) async fn read(url: &SecretUrl, tls: &NodeTlsCell, time_max: Duration) -> Result<Self, String> {
-        let document: Value = request_json(url, tls, (Request::builder(), Bytes::new()), time_max).await?;
+    pub(super) async fn read(url: &SecretUrl, tls: &NodeTlsCell, shared: &SharedProviderKeys) -> Result<Self, String> {
+        let document: Value = request_json(url, tls, (Request::builder(), Bytes::new()), shared).await?;
         let signing = document["keys"].as_array().into_iter().flatten().filter(|key| key["use"] != "enc");
         let parse = |key: &Value| DecodingKey::from_jwk(&serde_json::from_value::<Jwk>(key.clone()).ok()?).ok();
         let keys: Vec<_> = signing.filter_map(|key| Some((key.clone(), parse(key)?))).collect();
@@ -65,27 +65,31 @@ impl KeySet {
     pub(super) fn verify(
         &self,
         (token, header): (&[u8], &Header),
-        (issuer, audience): (&str, &str),
+        (issuer, audience_claim, audience): (&str, &str, &str),
     ) -> Result<Claims, TokenError> {
         use jsonwebtoken::errors::ErrorKind;
         let mut rules = Validation::new(header.alg);
-        (rules.leeway, rules.validate_nbf) = (LEEWAY_S, true);
-        rules.set_required_spec_claims(&["aud", "exp", "iss"]);
+        (rules.leeway, rules.validate_nbf, rules.validate_aud) = (LEEWAY_S, true, false);
+        rules.set_required_spec_claims(&["exp", "iss"]);
         rules.set_issuer(&[issuer]);
-        rules.set_audience(&[audience]);
         let mut reason = "the key of the token is unknown";
         for key in self.candidates(header) {
             reason = match jsonwebtoken::decode::<Claims>(token, key, &rules)
                 .map_err(jsonwebtoken::errors::Error::into_kind)
             {
-                Ok(decoded) => return Ok(decoded.claims),
+                Ok(decoded) => {
+                    return match &decoded.claims.values(audience_claim)[..] {
+                        [] => Err(TokenError::Invalid("the token has no audience in the claim `audience_claim`")),
+                        named if named.iter().any(|named| named == audience) => Ok(decoded.claims),
+                        _ => Err(TokenError::Invalid("the token has another audience")),
+                    };
+                }
                 Err(ErrorKind::InvalidSignature) => "the signature of the token is wrong",
                 Err(kind) => {
                     return Err(TokenError::Invalid(match kind {
                         ErrorKind::ExpiredSignature => "the token has expired",
                         ErrorKind::ImmatureSignature => "the token is not valid yet",
                         ErrorKind::InvalidIssuer => "the token has another issuer",
-                        ErrorKind::InvalidAudience => "the token has another audience",
                         ErrorKind::MissingRequiredClaim(_) => "the token needs an issuer, an audience and an expiry",
                         _ => "the token is malformed",
                     }));
@@ -112,10 +116,11 @@ pub(super) async fn request_json<T: DeserializeOwned>(
     url: &SecretUrl,
     tls: &NodeTlsCell,
     (head, body): (Builder, Bytes),
-    time_max: Duration,
+    SharedProviderKeys { tls: profile, timeout: time_max, .. }: &SharedProviderKeys,
 ) -> Result<T, String> {
     let (head, tls) = (head.header("accept", "application/json"), tls.load());
-    let response = timeout(time_max, request_url(url, &tls, (head, body), DOCUMENT_BYTES_MAX)).await;
+    let request = request_url(url, (&*tls, profile.as_ref()), (head, body), DOCUMENT_BYTES_MAX);
+    let response = timeout(*time_max, request).await;
     let (status, body) = response.map_err(|_| format!("no response within {time_max:?}"))??;
     if status != 200 {
         let error = serde_json::from_slice::<Value>(&body).unwrap_or_default();
@@ -135,7 +140,11 @@ pub struct TokenIssuer {
 
 impl TokenIssuer {
     pub(super) fn new(settings: &JwtSettings, tls: &NodeTlsCell) -> Self {
-        Self { settings: settings.clone(), keys: CachedDocument::new(), tls: tls.clone() }
+        Self {
+            settings: settings.clone(),
+            keys: CachedDocument::new(&format!("jwt {}", settings.name)),
+            tls: tls.clone(),
+        }
     }
 
     /// Returns true if a token says that it is from this issuer, which is not verified.
@@ -152,15 +161,27 @@ impl TokenIssuer {
     /// Returns the claims of a valid token.
     pub(super) async fn verify(&self, token: &[u8]) -> Result<Claims, TokenError> {
         let header = read_header(token, &self.settings.algorithms)?;
+        let keys = self.keys(|keys| keys.candidates(&header).next().is_some()).await;
+        let JwtSettings { issuer, audience_claim, audience, .. } = &self.settings;
+        keys.ok_or(TokenError::NoKeys)?.verify((token, &header), (issuer, audience_claim, audience))
+    }
+
+    /// Reads the keys if they are missing or old, or their last read has failed.
+    pub async fn refresh(&self) {
+        self.keys(|_| self.failure().is_none()).await;
+    }
+
+    /// Returns the reason why the last read of the keys has failed.
+    pub fn failure(&self) -> Option<Arc<String>> {
+        self.keys.failure()
+    }
+
+    async fn keys(&self, is_enough: impl Fn(&KeySet) -> bool) -> Option<Arc<KeySet>> {
         let read = || {
-            let (JwtSettings { name, keys_url, shared, .. }, tls) = (self.settings.clone(), self.tls.clone());
-            async move {
-                let keys = KeySet::read(&keys_url, &tls, shared.timeout).await;
-                keys.inspect_err(|error| tracing::warn!(jwt = %name, error, "Cannot read the keys at keys_url")).ok()
-            }
+            let (JwtSettings { keys_url, shared, .. }, tls) = (self.settings.clone(), self.tls.clone());
+            async move { KeySet::read(&keys_url, &tls, &shared).await.map_err(|why| format!("keys_url: {why}")) }
         };
-        let keys = self.keys.get(|keys| keys.candidates(&header).next().is_some(), read).await;
-        keys.ok_or(TokenError::NoKeys)?.verify((token, &header), (&self.settings.issuer, &self.settings.audience))
+        self.keys.get(is_enough, read).await
     }
 }
 

@@ -61,8 +61,8 @@ pub enum InnerProtocol {
 /// The reason why this peer cannot use TLS to a node. The cause is always on the side of this peer.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum NodeTlsError {
-    /// The pool refers to a profile that this peer's file does not have.
-    #[error("the settings of this peer have no [[tls]] named {0:?}, which the pool uses")]
+    /// This peer's file does not have the profile.
+    #[error("the settings of this peer have no [[tls]] named {0:?}")]
     NoProfile(TlsName),
     /// The required name is not one that a certificate can have.
     #[error(transparent)]

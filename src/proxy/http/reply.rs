@@ -9,6 +9,7 @@ use super::forward;
 use super::grpc;
 use super::h2::websocket;
 use super::local_reply::LocalReply;
+use super::login;
 use super::message::Length;
 use super::response::forward_response;
 use super::static_files::{FoundFile, send_file};
@@ -40,6 +41,9 @@ impl From<StatusReply> for Reply {
 
 /// Sends the reply to the current request, and returns what follows on the connection.
 pub(super) async fn send_reply(connection: &mut ClientConnection<'_>, mut reply: Reply) -> ConnectionAction {
+    if connection.exchange.routed.is_preflight {
+        reply = login::reduce_to_cors(connection, reply);
+    }
     let exchange = &mut connection.exchange;
     if exchange.request.is_http2 && exchange.request.upgrade {
         reply = replace_false_websocket(exchange, reply);

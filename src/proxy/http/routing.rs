@@ -46,6 +46,8 @@ pub(crate) struct RoutingResult {
     pub(crate) requires_authorization: bool,
     /// True if a node may read another path or host in the request, which has a protection that these routes lack.
     pub(crate) is_ambiguous: bool,
+    /// True if a CORS preflight request has passed a login without a user.
+    pub(crate) is_preflight: bool,
     /// True if a route sends copies of the request to another pool.
     pub(crate) is_mirrored: bool,
     /// True once the request has passed all steps before the nodes of its pool.
@@ -75,6 +77,7 @@ impl Default for RoutingResult {
             has_logins: false,
             requires_authorization: false,
             is_ambiguous: false,
+            is_preflight: false,
             is_mirrored: false,
             is_forwarded: false,
             max_body: None,
@@ -141,6 +144,7 @@ impl RoutingResult {
             has_logins: !view.routes().identity_fields().is_empty(),
             requires_authorization,
             is_ambiguous,
+            is_preflight: false,
             is_mirrored,
             is_forwarded: false,
             max_body,

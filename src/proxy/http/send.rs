@@ -245,7 +245,7 @@ impl RequestSender<'_, '_> {
                 return;
             }
         }
-        if !exchange.request.is_http10 {
+        if !exchange.request.is_http10 && !exchange.routed.is_preflight {
             forward::write_interim_head(&exchange.request, &exchange.response, &mut self.interim);
         }
     }

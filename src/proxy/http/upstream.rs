@@ -207,7 +207,7 @@ async fn await_silent_nodes(
 
 /// Reads and discards the response whose head was received, if it is short, and keeps the connection to the node for
 /// other requests. The client does not wait for that.
-fn drain_response(connection: &ClientConnection<'_>, upstream: UpstreamRequest) {
+pub(super) fn drain_response(connection: &ClientConnection<'_>, upstream: UpstreamRequest) {
     let Exchange { request, response, upload, .. } = &connection.exchange;
     // A node that did not get the whole request would take the next one for the rest of it.
     if !upload.is_done() || !response.persistent {

@@ -13,18 +13,18 @@ use serde_json::{Value, json};
 
 use super::Site;
 
-struct SigningKey(EcdsaKeyPair, &'static str);
+pub(super) struct SigningKey(EcdsaKeyPair, &'static str);
 
 fn encode(bytes: impl AsRef<[u8]>) -> String {
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
 impl SigningKey {
-    fn new(id: &'static str) -> Self {
+    pub(super) fn new(id: &'static str) -> Self {
         Self(EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).expect("a key"), id)
     }
 
-    fn public(&self) -> Value {
+    pub(super) fn public(&self) -> Value {
         let (x, y) = self.0.public_key().as_ref()[1..].split_at(32);
         json!({ "kty": "EC", "crv": "P-256", "kid": self.1, "x": encode(x), "y": encode(y) })
     }
@@ -35,7 +35,7 @@ impl SigningKey {
     }
 
     /// Returns a token that is valid apart from these changes. `null` removes a value.
-    fn sign(&self, header: &Value, claims: &Value) -> String {
+    pub(super) fn sign(&self, header: &Value, claims: &Value) -> String {
         let change = |mut base: Value, changes: &Value| {
             let object = base.as_object_mut().expect("an object");
             object.extend(changes.as_object().cloned().unwrap_or_default());

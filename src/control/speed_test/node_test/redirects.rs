@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use super::NodeTestPlan;
 use super::targets::ResolvedTargets;
+use crate::http_client::complete_url;
 use crate::model::{SpeedTarget, SpeedTestSettings, Transport};
 use crate::speed_test::address::AllowedTargets;
 use crate::speed_test::connect::ConnectionPath;
@@ -62,8 +63,10 @@ fn resolve_redirect(
 ) -> Result<SpeedTarget, String> {
     let error_for = |why: &str| format!("cannot follow the redirect to {location:?}: {why}");
     let server = from.address.as_ref().unwrap_or(&plan.node.address);
-    let mut to: SpeedTarget =
-        complete_url(from, server.tls, location).parse().map_err(|error| error_for(&format!("{error}")))?;
+    let mut path = from.clone();
+    path.address = None;
+    let to = complete_url(&path.to_string(), server.tls, location);
+    let mut to: SpeedTarget = to.parse().map_err(|error| error_for(&format!("{error}")))?;
     let Some(address) = to.address.as_ref().filter(|address| *address != server) else {
         to.address.clone_from(&from.address);
         return Ok(to);
@@ -80,45 +83,5 @@ fn resolve_redirect(
         Err(error_for(
             "the host is neither in the speed test settings of the pool nor in speed_test.hosts of this peer's file",
         ))
-    }
-}
-
-/// Completes a relative URL in a redirect with the missing parts of the previous URL (RFC 3986 section 5.2).
-fn complete_url(base: &SpeedTarget, tls: bool, location: &str) -> String {
-    if location.starts_with("//") {
-        return format!("{}:{location}", if tls { "https" } else { "http" });
-    }
-    // There may be another URL in the query.
-    let has_scheme = location.split_once("://").is_some_and(|(scheme, _)| !scheme.contains(['/', '?']));
-    if location.starts_with('/') || has_scheme {
-        return location.to_owned();
-    }
-    let mut path = base.clone();
-    path.address = None;
-    let path = path.to_string();
-    let path = path.split('?').next().unwrap_or_default();
-    if location.starts_with('?') {
-        return format!("{path}{location}");
-    }
-    format!("{}/{location}", path.rsplit_once('/').map_or("", |(folder, _)| folder))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn relative_redirects_are_resolved_against_the_target() {
-        let from: SpeedTarget = "/speed/{bytes}/down?x=/1".parse().unwrap();
-        for (location, whole) in [
-            ("big", "/speed/{bytes}/big"),
-            ("?key=7", "/speed/{bytes}/down?key=7"),
-            ("?from=http://a.example", "/speed/{bytes}/down?from=http://a.example"),
-            ("/big", "/big"),
-            ("//cdn.example/big", "https://cdn.example/big"),
-            ("http://cdn.example/big", "http://cdn.example/big"),
-        ] {
-            assert_eq!(complete_url(&from, true, location), whole);
-        }
     }
 }

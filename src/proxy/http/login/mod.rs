@@ -6,11 +6,12 @@
 //! ```
 //!
 //! The form and the provider lead back to paths below `/.evenkeel/`, which the peer answers itself. `cookies.rs` signs
-//! and reads the cookies, and `replies.rs` has the pages.
+//! and reads the cookies, `replies.rs` has the pages, and `preflight.rs` the exception for CORS.
 
 mod cookies;
 mod oidc;
 mod password;
+mod preflight;
 mod replies;
 mod visit;
 
@@ -28,6 +29,7 @@ use crate::login::{Identity, TokenError, UserKind, parse_basic};
 use crate::model::{Login, ProviderName};
 use crate::route::path::without_query;
 pub(super) use cookies::remove_own_cookies;
+pub(super) use preflight::reduce_to_cors;
 use visit::{OWN_PATHS, Visit};
 
 /// Routes a request again, with the claims of its token. A token that is not valid has none.
@@ -62,29 +64,38 @@ pub(super) async fn answer_own_path(connection: &mut ClientConnection<'_>) -> Re
 /// Applies the logins of all matching routes. If the user may pass, the request has the identity in place of the
 /// secrets.
 pub(super) async fn authenticate(context: &ConnectionContext<'_>, exchange: &mut Exchange) -> ControlFlow<Reply> {
-    let (visit, mut passed) = (Visit::new(context, exchange), Vec::new());
-    for login in exchange.routed.decision.routes().filter_map(|route| route.then.login.as_ref()) {
+    let (visit, mut passed, mut is_preflight) = (Visit::new(context, exchange), Vec::new(), false);
+    for route in exchange.routed.decision.routes() {
+        let Some(login) = &route.then.login else { continue };
+        if login.preflight && preflight::is_preflight(visit.request) {
+            is_preflight = true;
+            continue;
+        }
         let reply = match identify(&visit, login).await {
-            Ok(identity) if identity.may_pass(login) => {
-                passed.push((login, identity));
-                continue;
+            Ok(identity) => {
+                let Some(reason) = identity.find_refusal(login) else {
+                    passed.push((login, identity));
+                    continue;
+                };
+                visit.logins().log_refusal(&identity, &route.name, reason);
+                replies::forbid(&visit, &identity, reason)
             }
-            Ok(_) => replies::forbid(&visit),
             Err(reply) => *reply,
         };
         increment(&context.listener.counts.requests_refused);
         return Break(reply);
     }
+    exchange.routed.is_preflight = is_preflight;
     let fields = &mut exchange.request.fields;
     remove_own_cookies(fields);
     let is_of_user =
         |(name, _): (String, _)| context.worker.shared.logins.password_hash(UserKind::Site, &name).is_some();
-    if passed.iter().any(|(login, _)| login.oidc.is_none())
+    if (is_preflight || passed.iter().any(|(login, _)| login.oidc.is_none()))
         && fields.first_value(b"authorization").and_then(parse_basic).is_some_and(is_of_user)
     {
         fields.drop_field(b"authorization");
     }
-    for (login, Identity { name, email, groups }) in passed {
+    for (login, Identity { name, email, groups, .. }) in passed {
         let groups: Vec<String> = groups.iter().map(|group| group.replace(',', "%2C")).collect();
         for (field, value) in login.fields.names().into_iter().zip([name, email, groups.join(",")]) {
             fields.drop_field_and_variants(field.as_str().as_bytes());
@@ -98,11 +109,16 @@ pub(super) async fn authenticate(context: &ConnectionContext<'_>, exchange: &mut
 
 /// Returns the user of a request, or the reply that asks for a login.
 async fn identify(visit: &Visit<'_>, login: &Login) -> Result<Identity, Box<Reply>> {
+    // The session comes first, because the application may have bearer tokens of its own.
+    let provider = login.oidc.as_ref().filter(|_| visit.is_secure);
+    if let Some(user) = provider.and_then(|name| oidc::session_user(visit, name.as_str(), login.session)) {
+        return Ok(user);
+    }
     let token = bearer_token(&visit.request.fields);
     match (&login.jwt, &login.oidc) {
         (Some(issuer), oidc) if token.is_some() || oidc.is_none() => identify_by_token(visit, issuer, token).await,
         _ if !visit.is_secure => Err(replies::require_https(visit).into()),
-        (_, Some(provider)) => oidc::identify(visit, login, provider).await,
+        (_, Some(provider)) => Err(oidc::ask_for_login(visit, login, provider).await.into()),
         (_, None) => password::identify(visit, login).await,
     }
 }

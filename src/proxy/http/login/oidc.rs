@@ -10,6 +10,7 @@ use super::visit::{OWN_PATHS, Visit, form_value};
 use crate::http::reply::Reply;
 use crate::http::status_reply::StatusReply;
 use crate::login::{CodeVerifier, Identity, LoginAttempt, OidcProvider};
+use crate::model::bounds::PROVIDERS_MAX;
 use crate::model::{Ipv6Prefix, Login, ProviderName, sanitize_line};
 use crate::rate_limit::LimitKey;
 use crate::route::path::without_query;
@@ -32,18 +33,25 @@ struct PendingLogin {
     since_ms: u64,
 }
 
-/// Returns the user of a request's session, or the reply that sends a browser to the provider.
-pub(super) async fn identify(visit: &Visit<'_>, login: &Login, name: &ProviderName) -> Result<Identity, Box<Reply>> {
-    let provider = visit.logins().provider(name.as_str()).ok_or_else(|| Reply::from(replies::NO_PROVIDER))?;
-    if let Some(user) = visit.session_user((&format!("{SESSION}.{name}"), login.session), |_| Some(provider.binding()))
-    {
-        return Ok(user);
-    }
-    Err(Box::new(if visit.is_page_load() {
+/// Returns the user of a request's session at a provider, if it is younger than `age_max`.
+pub(super) fn session_user(visit: &Visit<'_>, provider: &str, age_max: Duration) -> Option<Identity> {
+    let binding = |_: &Identity| Some(visit.logins().provider(provider)?.binding());
+    visit.session_user((&format!("{SESSION}.{provider}"), age_max), binding)
+}
+
+/// Returns the names of the providers for which a request has session cookies, valid or not.
+fn session_providers<'a>(visit: &'a Visit<'_>) -> impl Iterator<Item = &'a str> {
+    visit.own_cookies().filter_map(|(name, _)| name.strip_prefix(SESSION)?.strip_prefix('.'))
+}
+
+/// Returns the reply for a request without a session, which sends a browser to the provider.
+pub(super) async fn ask_for_login(visit: &Visit<'_>, login: &Login, name: &ProviderName) -> Reply {
+    let Some(provider) = visit.logins().provider(name.as_str()) else { return replies::NO_PROVIDER.into() };
+    if visit.is_page_load() {
         begin_login(visit, login, (name, &provider)).await.unwrap_or_else(|| replies::PROVIDER_DOWN.into())
     } else {
-        replies::challenge(if login.jwt.is_some() { "Bearer" } else { "Form" }, "a login is required")
-    }))
+        replies::require_login(visit, if login.jwt.is_some() { "Bearer" } else { "Form" }, "a login is required")
+    }
 }
 
 async fn begin_login(
@@ -76,12 +84,16 @@ async fn begin_login(
 pub(super) async fn finish_login(visit: &Visit<'_>) -> Reply {
     let target = &visit.request.target;
     let query = target.get(without_query(target).len() + 1..).unwrap_or_default();
-    let [state, code, issuer, error] = ["state", "code", "iss", "error"].map(|name| form_value(query, name));
+    let [state, code, issuer] = ["state", "code", "iss"].map(|name| form_value(query, name));
     let cookie_name = format!("{PENDING}{}", state.unwrap_or_default());
     let provider_of = |pending: &PendingLogin| visit.logins().provider(pending.provider.as_str());
     let pending = visit.signed_cookie(&cookie_name, |pending| Some(provider_of(pending)?.binding()));
     let pending = pending.filter(|pending| is_younger(pending.since_ms, PENDING_LIFETIME));
     let Some((provider, pending)) = pending.and_then(|pending| Some((provider_of(&pending)?, pending))) else {
+        // Back and reload repeat the answer of a login that has succeeded.
+        if session_providers(visit).take(PROVIDERS_MAX).any(|name| session_user(visit, name, Duration::MAX).is_some()) {
+            return replies::redirect(&visit.url_of("/"), &[]);
+        }
         return replies::failure(400, "This login has expired", "It took too long, or began in another browser.");
     };
     let (passwords, client) = (&visit.logins().passwords, LimitKey::client(visit.client, Ipv6Prefix::DEFAULT));
@@ -90,7 +102,7 @@ pub(super) async fn finish_login(visit: &Visit<'_>) -> Reply {
     }
     let user = match &code {
         Some(code) => provider.finish_login((code, issuer.as_deref()), &redirect_uri(visit), &pending.verifier).await,
-        None => Err(format!("the provider has declined: {}", sanitize_line(&error.unwrap_or_default()))),
+        None => Err(describe_refusal(query)),
     };
     match user.and_then(|user| session_cookie(visit, &pending, user, &provider.binding())) {
         Ok(cookie) => replies::redirect(&visit.url_of(&pending.return_path), &[cookie, delete_cookie(&cookie_name)]),
@@ -98,10 +110,23 @@ pub(super) async fn finish_login(visit: &Visit<'_>) -> Reply {
             passwords.record_failure(client, LoginAttempt::Token);
             tracing::warn!(oidc = %pending.provider, from = %visit.client, error,
                 "A login at an OpenID provider failed");
+            // Another tab may have logged in meanwhile.
+            if session_user(visit, pending.provider.as_str(), pending.session).is_some() {
+                return replies::redirect(&visit.url_of(&pending.return_path), &[delete_cookie(&cookie_name)]);
+            }
             let advice = "Try again. If it fails again, the log of the load balancer says why.";
             replies::failure(if code.is_some() { 502 } else { 403 }, "The login has failed", advice)
         }
     }
+}
+
+/// Describes the answer of a provider that has declined a login (RFC 6749 section 4.1.2.1).
+fn describe_refusal(query: &[u8]) -> String {
+    let [error, description] =
+        ["error", "error_description"].map(|name| sanitize_line(&form_value(query, name).unwrap_or_default()));
+    let advice = "; give the client these scopes at the provider, or set `scopes` in [[oidc]] to those that it has";
+    let reason = if description.is_empty() { error.clone() } else { format!("{error} ({description})") };
+    format!("the provider has declined: {reason}{}", if error == "invalid_scope" { advice } else { "" })
 }
 
 /// Returns the value of `Set-Cookie` for a session. If the groups do not fit, it has only those that routes name.
@@ -124,8 +149,8 @@ fn session_cookie(visit: &Visit<'_>, pending: &PendingLogin, user: Identity, bin
 /// Deletes the cookies of logins. Also sends the browser to its provider, which would otherwise log it in again.
 pub(super) async fn log_out(visit: &Visit<'_>) -> Reply {
     let cookies: Vec<String> = visit.own_cookies().map(|(name, _)| delete_cookie(name)).collect();
-    let mut names = visit.own_cookies().filter_map(|(name, _)| name.strip_prefix(SESSION)?.strip_prefix('.'));
-    if let Some(provider) = names.find_map(|name| visit.logins().provider(name))
+    let provider = session_providers(visit).find_map(|name| visit.logins().provider(name));
+    if let Some(provider) = provider
         && let Some(url) = provider.logout_url().await
     {
         return replies::redirect(&url, &cookies);

@@ -32,10 +32,15 @@ struct FormState {
     since_ms: u64,
 }
 
+/// Returns the user of a request's session, if it is younger than `age_max`.
+fn session_user(visit: &Visit<'_>, age_max: Duration) -> Option<Identity> {
+    let binding = |user: &Identity| Some(visit.logins().password_hash(UserKind::Site, &user.name)?.to_string());
+    visit.session_user((SESSION, age_max), binding)
+}
+
 /// Returns the user of a request's session or password, or the reply that asks for a password.
 pub(super) async fn identify(visit: &Visit<'_>, login: &Login) -> Result<Identity, Box<Reply>> {
-    let binding = |user: &Identity| Some(visit.logins().password_hash(UserKind::Site, &user.name)?.to_string());
-    if let Some(user) = visit.session_user((SESSION, login.session), binding) {
+    if let Some(user) = session_user(visit, login.session) {
         return Ok(user);
     }
     let reason = match visit.field("authorization").and_then(parse_basic) {
@@ -57,7 +62,7 @@ pub(super) async fn identify(visit: &Visit<'_>, login: &Login) -> Result<Identit
         show_form(401, &visit.sign("form", &state, ""), "")
     } else {
         // For a request of a page, the browser would show a dialog of its own.
-        replies::challenge(if visit.field("sec-fetch-site").is_some() { "Form" } else { BASIC }, reason)
+        replies::require_login(visit, if visit.field("sec-fetch-site").is_some() { "Form" } else { BASIC }, reason)
     }))
 }
 
@@ -83,6 +88,10 @@ pub(super) async fn submit_form(visit: &Visit<'_>, form: &[u8]) -> Reply {
     let [signed, name, password] = ["state", "user", "password"].map(|name| form_value(form, name).unwrap_or_default());
     let state = visit.verify("form", &signed, |_: &FormState| Some(String::new()));
     let Some(FormState { return_path, session, since_ms }) = state.filter(|_| is_from_same_site(visit)) else {
+        // Back and reload may ask for this path without the form.
+        if session_user(visit, Duration::MAX).is_some() {
+            return replies::redirect(&visit.url_of("/"), &[]);
+        }
         return replies::failure(400, "This form is not valid", "Open the page again to get a new one.");
     };
     if !is_younger(since_ms, FORM_LIFETIME) {

@@ -1,10 +1,12 @@
-//! The pages, redirects and errors of logins. No page contains a text of a client or a provider.
+//! The pages, redirects and errors of logins. The name of a user is the only text of others in a page.
 
 use super::visit::{OWN_PATHS, Visit};
 use crate::http::fields::Fields;
 use crate::http::local_reply::{AuthorizationResponse, LocalReply};
 use crate::http::reply::Reply;
 use crate::http::status_reply::StatusReply;
+use crate::login::Identity;
+use crate::model::sanitize_line;
 use crate::route::host_of;
 
 pub(super) const NO_PROVIDER: StatusReply =
@@ -61,14 +63,25 @@ pub(super) fn challenge(challenge: &str, reason: &'static str) -> Reply {
     Reply::Local(LocalReply::Instead(StatusReply { status: 401, reason, retry_after_s: None }, fields))
 }
 
+/// Returns 401 for a request that cannot begin a login. A browser that has sent a form gets a link that can.
+pub(super) fn require_login(visit: &Visit<'_>, scheme: &str, reason: &'static str) -> Reply {
+    if visit.wants_page() && visit.field("sec-fetch-site").is_some() {
+        let html = "<p>What you have sent has not arrived.</p><p><a href=\"\">Log in</a>, and send it again.</p>";
+        return page(401, "A login is required", html, &[]);
+    }
+    challenge(scheme, reason)
+}
+
 /// Returns the reply for a user who has logged in and may not pass.
-pub(super) fn forbid(visit: &Visit<'_>) -> Reply {
-    if visit.is_page_load() {
-        let html =
-            format!("<p>Your account may not open this page.</p><p><a href=\"{OWN_PATHS}logout\">Log out</a></p>");
+pub(super) fn forbid(visit: &Visit<'_>, user: &Identity, reason: &'static str) -> Reply {
+    if visit.wants_page() {
+        let name = sanitize_line(&user.name).replace('&', "&amp;").replace('<', "&lt;");
+        let html = format!(
+            "<p>You are logged in as {name}, but {reason}.</p><p><a href=\"{OWN_PATHS}logout\">Log out</a></p>"
+        );
         return page(403, "No access", &html, &[]);
     }
-    StatusReply { status: 403, reason: "this user has no access", retry_after_s: None }.into()
+    StatusReply { status: 403, reason, retry_after_s: None }.into()
 }
 
 /// Returns the reply for a request without HTTPS. Only at the usual port is it known where HTTPS is.

@@ -37,11 +37,16 @@ impl<'a> Visit<'a> {
         self.request.fields.first_value(name.as_bytes())
     }
 
-    /// Returns true if a browser loads a page, so that a person sees the response.
+    /// Returns true if a person sees the response. A navigation that a service worker passes on has another mode, and
+    /// still asks for HTML.
+    pub(super) fn wants_page(&self) -> bool {
+        self.field("accept").is_some_and(|types| types.starts_with(b"text/html"))
+            || self.field("sec-fetch-mode").is_some_and(|mode| mode == b"navigate")
+    }
+
+    /// Returns true if a browser loads a page, which it can do again after a login.
     pub(super) fn is_page_load(&self) -> bool {
-        let accepts_html = || self.field("accept").is_some_and(|types| types.starts_with(b"text/html"));
-        let is_navigation = self.field("sec-fetch-mode").map_or_else(accepts_html, |mode| mode == b"navigate");
-        self.request.method == Method::Get && is_navigation
+        self.request.method == Method::Get && self.wants_page()
     }
 
     /// Returns the HTTPS URL of a path at the host of the request. No path can make it lead to another host.
