@@ -6,6 +6,7 @@
 pub mod acme;
 pub mod alertmanager;
 pub mod api;
+pub mod app_servers;
 pub mod binary;
 pub mod certificates;
 pub mod chromium;

@@ -322,28 +322,16 @@ fn example_001_lua_spreads_sessions_and_keeps_them_sticky() {
     let rejection = WebSocket::handshake(&mut RawClient::connect(http), "/ws", "").unwrap();
     assert_eq!((rejection.status, rejection.text().as_str()), (400, "Missing session ID\n"));
 
-    let mut sockets = Vec::new();
-    for session in ["x", "y", "z"] {
-        let fields = format!("Cookie: sessionid={session}\r\n");
-        sockets.push(WebSocket::open(RawClient::connect(http), "/ws", &fields));
-    }
-    let at: BTreeSet<&str> = sockets.iter().map(|socket| node(&socket.response)).collect();
-    assert_eq!(at.len(), 3, "one session at each app: {at:?}");
-    for socket in &sockets {
-        let set_cookie = socket.response.field("set-cookie").expect("a cookie");
-        let cookie = set_cookie.split(';').next().unwrap();
-        assert!(cookie.starts_with("SYSMANAGE="), "{cookie}");
-        let again = WebSocket::open(RawClient::connect(http), "/ws?session=x", &format!("Cookie: {cookie}\r\n"));
-        assert_eq!(node(&again.response), node(&socket.response));
-    }
-    let node_without_cookie = |session: &str| {
-        let socket = WebSocket::open(RawClient::connect(http), &format!("/ws?session={session}"), "");
-        node(&socket.response).to_owned()
+    let node_of_request = |target: &str, fields: &str| {
+        node(&WebSocket::open(RawClient::connect(http), target, fields).response).to_owned()
     };
+    // No client keeps a cookie of the peer: the id of the session alone leads to its node.
     let node_of = |session: usize| {
-        let session = format!("s{session}");
-        let at = node_without_cookie(&session);
-        assert_eq!(node_without_cookie(&session), at, "{session}");
+        let (target, cookie) = (format!("/ws?session=s{session}"), format!("Cookie: sessionid=s{session}\r\n"));
+        let at = node_of_request(&target, "");
+        for (target, fields) in [(target.as_str(), ""), ("/ws", &cookie), ("/ws?session=other", &cookie)] {
+            assert_eq!(node_of_request(target, fields), at, "{target} {fields}");
+        }
         at
     };
     let nodes_used: BTreeSet<String> = (0..20).map(node_of).collect();

@@ -2,12 +2,16 @@
 
 use std::net::SocketAddr;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use cluster_tests::app_servers::AppServer;
 use cluster_tests::http2::{Http2, send_request};
-use cluster_tests::node::TestNode;
+use cluster_tests::node::{Behavior, TestNode, Then};
 use cluster_tests::peer::Peer;
 use cluster_tests::raw::RawClient;
 use fastrand::Rng;
 
+const PASSWORD: &str = "correct horse battery";
 /// The test is a trusted proxy that has ended TLS.
 const HTTPS: (&str, &str) = ("X-Forwarded-Proto", "https");
 
@@ -62,6 +66,10 @@ fn pick<'t>(rng: &mut Rng, texts: &[&'t str]) -> &'t str {
     texts[rng.usize(..texts.len())]
 }
 
+fn mix_case(rng: &mut Rng, text: &str) -> String {
+    text.chars().map(|letter| if rng.bool() { letter.to_ascii_uppercase() } else { letter }).collect()
+}
+
 /// Returns a path that some server may read as one below `/admin`, or below `/app/admin`.
 fn spell_path(rng: &mut Rng) -> String {
     let slash = |rng: &mut Rng| pick(rng, &["/", "/", "/", "/", "/", "/", "\\", "\\", "//", "%2f", "%5C", "/;x/"]);
@@ -75,6 +83,98 @@ fn spell_path(rng: &mut Rng) -> String {
     path += pick(rng, &["admin", "admin", "admin", "%61dmin", "admin;x", "admin;", "admin%3Bx", "admin;%2f"]);
     path += slash(rng);
     path + pick(rng, &["users", "users", "users;x", "users?a=/../b", "..;/pub", "..\\pub", "/..\\pub"])
+}
+
+/// Returns a host and a path that some server may read as a request for `wiki.test`.
+fn spell_host(rng: &mut Rng) -> (String, String) {
+    let name = pick(rng, &["wiki.test", "wiki.test", "wiki.test", "wiki%2etest", "%77iki.test", "wi%c2%adki.test"]);
+    let host = mix_case(rng, name) + pick(rng, &["", "."]) + pick(rng, &["", ":", ":80", ":443", ":08080"]);
+    match pick(rng, &["", "", "", "//", "///", "/\\", "//ada@"]) {
+        "" => (host, "/start".to_owned()),
+        before => ("shop.test".to_owned(), format!("{before}{host}{}", pick(rng, &["", "/start", "\\start"]))),
+    }
+}
+
+/// Returns the name of a header with other signs for its hyphens.
+fn spell_name(rng: &mut Rng, name: &str) -> String {
+    let signs = ["-", "-", "_", "_", ".", ".", ".", "~", "+", "!", "*", "|"];
+    let words = name.split('-').enumerate();
+    words.map(|(at, word)| if at == 0 { "" } else { pick(rng, &signs) }.to_owned() + &mix_case(rng, word)).collect()
+}
+
+fn line(response: &(u16, String), number: usize) -> &str {
+    response.1.lines().nth(number).filter(|_| response.0 == 200).unwrap_or_default()
+}
+
+#[test]
+fn no_spelling_skips_a_login_in_front_of_tomcat_php_or_node() {
+    let Some(servers) = AppServer::start_all() else { return };
+    let auth = TestNode::start("auth");
+    auth.set_behavior("/verify", Behavior::raw("HTTP/1.1 204 No Content\r\nRemote-User: bob\r\n\r\n", Then::Keep));
+    let mut nodes: Vec<_> = servers.iter().map(|server| (server.name, server.address)).collect();
+    nodes.push(("auth", auth.address()));
+    let routes = [
+        "when.path = '/app/*', then.rewrite = { prefix = '/app/', to = '/' }",
+        "when.path = ['/admin', '/admin/*', '/app/admin', '/app/admin/*'], then.login.users = 'ada'",
+        "when.host = 'wiki.test', then.login.users = 'ada'",
+    ];
+    let checked = ["then.check = { pool = 'auth', path = '/verify', copy = ['remote-user'] }"];
+    let (open, guarded, checked) = (start(&routes[..1], &nodes), start(&routes, &nodes), start(&checked, &nodes));
+    assert!(guarded.users(&["set", "ada"], PASSWORD).status.success());
+    let basic = format!("Basic {}", STANDARD.encode(format!("ada:{PASSWORD}")));
+    let login = ("Authorization", basic.as_str());
+
+    for AppServer { name, address, .. } in &servers {
+        let mut rng = Rng::with_seed(7);
+        let (open, guarded, checked) =
+            (open.listener(name), Client::new(guarded.listener(name)), Client::new(checked.listener(name)));
+        let assert_stopped = |host: &str, path: &str, is_protected: &dyn Fn(&(u16, String)) -> bool| {
+            let is_served = is_protected(&get(open, host, path, &[]));
+            for response in guarded.get(host, path, &[]) {
+                let is_stopped = if is_served { matches!(response.0, 400 | 401) } else { !is_protected(&response) };
+                assert!(is_stopped, "{name}: {host} {path}: {response:?}");
+            }
+            is_served
+        };
+
+        let is_admin = |response: &(u16, String)| line(response, 0) == "admin";
+        let own_spellings: &[&str] = match *name {
+            "tomcat" => &["/admin;v=1/keys", "/img/..;/admin/keys", "/app/img/..;/admin/keys"],
+            "php" => &["//cdn/admin/keys"],
+            _ => &["/admin\\keys", "//cdn/admin/keys", "/img\\..\\admin/keys", "/app/\\cdn/admin/keys"],
+        };
+        for path in own_spellings {
+            assert!(assert_stopped("shop.test", path, &is_admin), "{name} does not serve {path}");
+        }
+        let served = (0..400).filter(|_| assert_stopped("shop.test", &spell_path(&mut rng), &is_admin)).count();
+        assert!(served >= 20, "{name} serves the page for only {served} paths");
+
+        let is_wiki =
+            |response: &(u16, String)| line(response, 1).trim_end_matches('.').eq_ignore_ascii_case("wiki.test");
+        let hosts = (0..100).map(|_| spell_host(&mut rng));
+        let served = hosts.filter(|(host, path)| assert_stopped(host, path, &is_wiki)).count();
+        assert!(served >= 10, "{name} serves the site for only {served} hosts");
+
+        let mut forged_without_peer = 0;
+        for _ in 0..40 {
+            let (user, host) = (spell_name(&mut rng, "remote-user"), spell_name(&mut rng, "x-forwarded-host"));
+            // A trusted proxy may send the real header.
+            let count = if host.eq_ignore_ascii_case("x-forwarded-host") { 1 } else { 2 };
+            let forged = &[(user.as_str(), "forged"), (host.as_str(), "forged")][..count];
+            forged_without_peer += usize::from(get(*address, "shop.test", "/", forged).1.contains("forged"));
+            for (responses, user) in [
+                (guarded.get("shop.test", "/", forged), ""),
+                (guarded.get("shop.test", "/admin/keys;v=1", &[forged, &[login]].concat()), "ada"),
+                (checked.get("shop.test", "/", forged), "bob"),
+            ] {
+                for response in responses {
+                    let seen = (line(&response, 2).trim_start_matches("null"), line(&response, 3));
+                    assert_eq!(seen, (user, "shop.test"), "{name}: {forged:?}: {response:?}");
+                }
+            }
+        }
+        assert!(forged_without_peer >= if *name == "php" { 20 } else { 2 }, "{name}: {forged_without_peer}");
+    }
 }
 
 #[test]

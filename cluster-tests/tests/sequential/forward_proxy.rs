@@ -1,6 +1,7 @@
 //! Proxy listeners, with tinyproxy and microsocks as exits. An exit is known by the address from which it connects:
 //! 127.0.1.x in the US, and 127.0.2.x in Japan.
 
+mod destinations;
 mod faults;
 
 use std::collections::BTreeSet;
@@ -241,6 +242,8 @@ fn routes_send_domains_out_directly_but_not_into_this_machine() {
             ("ada", "127.0.0.1", peer.api().port(), Err("403 the address is not public")),
             ("ada", "[::ffff:127.0.0.1]", port, Err("403 the address is not public")),
             ("ada", "localhost", 25, Err("451 blocked by a routing rule")),
+            ("www-data-region-ca", "127.0.0.1", port, Ok("127.0.1.1")),
+            ("ada-region-u/s", "localhost", port, Err("400 the user name")),
         ] {
             match (connect(proxy, user, &format!("{host}:{port}")), expected) {
                 (Ok(mut tunnel), Ok(exit)) => assert_eq!(tunnel.get("/").text().lines().next(), Some(exit)),

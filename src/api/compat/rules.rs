@@ -352,6 +352,9 @@ mod tests {
         assert_eq!(warning("tcp", json!({ "listener": ["of-another-peer"] })), None);
         let phones = json!({ "source_device": "iPhone", "listener": ["front"] });
         assert!(warning("tcp", phones).is_some_and(|text| text.contains("only for HTTP requests")));
+        assert_eq!(warning("proxy", json!({ "domain": "a.example", "listener": ["front"] })), None);
+        let phones = json!({ "source_device": "iPhone", "listener": ["front"] });
+        assert!(warning("proxy", phones).is_some_and(|text| text.contains("protocol = \"proxy\"")));
     }
 
     #[test]

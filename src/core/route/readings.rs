@@ -92,3 +92,59 @@ pub fn merge_slashes(path: &[u8]) -> Vec<u8> {
     out.dedup_by(|byte, before| *byte == b'/' && *before == b'/');
     out
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::route::path::{has_dot_segments, normalize};
+
+    #[test]
+    fn a_path_has_the_readings_of_all_common_servers() {
+        for (path, expected) in [
+            ("/a/b%20c", "/a/b c"),
+            ("/a;x/b", "/a/b,/a;x/b"),
+            ("/a%3Bx/b", "/a/b,/a;x/b"),
+            ("/a;x%2Fy/b", "/a/b,/a/y/b,/a;x/y/b"),
+            ("/a/%2e%2e;/b", "/a/../b,/a/..;/b,/b"),
+            ("/a%5cb", "/a/b,/a\\b"),
+            ("///x/a", "/a,/x/a"),
+            ("//x", "/,/x"),
+            ("/\\x/a", "/\\x/a,/a,/x/a"),
+            ("/a//..\\b", "/a/../b,/a/..\\b,/a/b,/b"),
+            ("/a%2fb\\..\\c", "/a/b/../c,/a/b\\..\\c,/a/c,/c"),
+        ] {
+            assert_eq!(
+                String::from_utf8(find_paths(path.as_bytes()).unwrap().join(&b',')).unwrap(),
+                expected,
+                "{path}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_path_may_name_a_host() {
+        for (path, authority) in
+            [("//%61:1/b", Some("a:1")), ("/\\/u@v@a\\b", Some("a")), ("/a//b", None), ("//", None)]
+        {
+            assert_eq!(find_authority(path.as_bytes()).as_deref(), authority.map(str::as_bytes), "{path}");
+        }
+    }
+
+    #[test]
+    fn only_long_paths_have_too_many_readings() {
+        let path = "//a\\b/c;d%3Be/f%3Bg/h\\..;/i%5C..%5Cj\\..\\k";
+        assert!(find_paths(path.as_bytes()).is_some());
+        assert_eq!(find_paths(path.repeat(TARGET_BYTES_MAX / path.len()).as_bytes()), None);
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn an_ordinary_path_has_one_reading(path in r"/(a|b|/|\.|;|\\|%2f|%2F|%2e|%3b|%5c|%20){0,6}") {
+            let (path, normalized) = (path.as_bytes(), normalize(path.as_bytes()));
+            // Nodes get no dot segments.
+            if !has_dot_segments(path) && !has_readings(&normalized, path) {
+                proptest::prop_assert_eq!(find_paths(path), Some(vec![normalized.to_vec()]));
+            }
+        }
+    }
+}

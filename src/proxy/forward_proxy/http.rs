@@ -39,10 +39,14 @@ fn parse_http_head(bytes: &[u8]) -> Result<(NodeAddress, RequestHead), ProxyErro
 
 /// Parses `host:port` or a URL without a path. Each host gets one form, so that routes cannot be bypassed by another.
 pub(crate) fn parse_destination(text: &str) -> Option<NodeAddress> {
-    let address: NodeAddress = text.parse().ok()?;
+    // Unlike in the names of nodes, a hyphen may be wherever an underscore may be.
+    let address: NodeAddress = text.replace('-', "_").parse().ok()?;
     let host = match address.host {
         Host::Ip(ip) => Host::Ip(ip.to_canonical()),
-        Host::Name(name) => Host::Name(name.trim_end_matches('.').into()),
+        Host::Name(name) => {
+            let from_host = text.split_once("://").map_or(text, |(_, rest)| rest);
+            Host::Name(from_host.get(..name.trim_end_matches('.').len())?.to_ascii_lowercase().into())
+        }
     };
     Some(NodeAddress { host, ..address })
 }
@@ -57,6 +61,8 @@ mod tests {
             ("CONNECT Example.COM.:443 HTTP/1.0\r\n\r\n", Ok("example.com:443")),
             ("\r\nCONNECT [::ffff:10.0.0.1]:22 HTTP/1.1\r\nHost: other\r\n\r\n", Ok("10.0.0.1:22")),
             ("GET http://a.test/b?c HTTP/1.1\r\nHost: other\r\n\r\n", Ok("a.test:80")),
+            ("CONNECT -A_b-.c--d.test.:443 HTTP/1.1\r\n\r\n", Ok("-a_b-.c--d.test:443")),
+            ("GET http://a-.test/ HTTP/1.1\r\nHost: other\r\n\r\n", Ok("a-.test:80")),
             ("CONNECT a.test HTTP/1.1\r\n\r\n", Err(400)),
             ("CONNECT a.test:0 HTTP/1.1\r\n\r\n", Err(400)),
             ("CONNECT unix:/run/docker.sock HTTP/1.1\r\n\r\n", Err(400)),

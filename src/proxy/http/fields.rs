@@ -35,7 +35,7 @@ pub(crate) enum KnownField {
     XForwardedHost,
     XForwardedProto,
     XRealIp,
-    /// The name of a known header field with an underscore instead of a hyphen. Nodes that turn field names into
+    /// The name of a known header field with another sign instead of a hyphen. Nodes that turn field names into
     /// variables (CGI and its successors) cannot tell the two apart, so the field would bypass the rules for the real
     /// one.
     Disguised,
@@ -86,20 +86,17 @@ impl KnownField {
     /// Classifies the name of a header field that [`Self::from_listed_name`] does not recognize.
     fn classify_unknown_name(name: &[u8]) -> Self {
         const FORWARDED: &[u8] = b"x-forwarded-";
-        let has_underscore = memchr::memchr(b'_', name).is_some();
+        let has_other_sign = name.iter().any(|&byte| sign_to_hyphen(byte) != byte);
         let is_forwarded = name.len() > FORWARDED.len()
-            && name
-                .iter()
-                .zip(FORWARDED)
-                .all(|(&byte, &lower)| underscore_to_hyphen(byte).eq_ignore_ascii_case(&lower));
-        match (is_forwarded, has_underscore) {
+            && name.iter().zip(FORWARDED).all(|(&byte, &lower)| sign_to_hyphen(byte).eq_ignore_ascii_case(&lower));
+        match (is_forwarded, has_other_sign) {
             (true, false) => Self::XForwarded,
             (true, true) => Self::Disguised,
             (false, false) => Self::Other,
             (false, true) => {
                 let mut real = [0; NAME_BYTES_MAX];
                 let Some(real) = real.get_mut(..name.len()) else { return Self::Other };
-                real.iter_mut().zip(name).for_each(|(real, &byte)| *real = underscore_to_hyphen(byte));
+                real.iter_mut().zip(name).for_each(|(real, &byte)| *real = sign_to_hyphen(byte));
                 if Self::from_listed_name(real) == Self::Other { Self::Other } else { Self::Disguised }
             }
         }
@@ -123,14 +120,15 @@ impl KnownField {
     }
 }
 
-/// Compares two names of header fields. Case is ignored, and an underscore equals a hyphen.
+/// Compares two names of header fields. Case is ignored, and all signs are equal.
 pub(crate) fn eq_ignore_case_and_separator(a: &[u8], b: &[u8]) -> bool {
-    a.len() == b.len()
-        && a.iter().zip(b).all(|(&a, &b)| underscore_to_hyphen(a).eq_ignore_ascii_case(&underscore_to_hyphen(b)))
+    a.len() == b.len() && a.iter().zip(b).all(|(&a, &b)| sign_to_hyphen(a).eq_ignore_ascii_case(&sign_to_hyphen(b)))
 }
 
-fn underscore_to_hyphen(byte: u8) -> u8 {
-    if byte == b'_' { b'-' } else { byte }
+/// Returns a hyphen for any sign. In the names of variables, PHP writes `-` and `.` as `_`, and some CGI servers do that
+/// with all signs.
+fn sign_to_hyphen(byte: u8) -> u8 {
+    if byte.is_ascii_alphanumeric() { byte } else { b'-' }
 }
 
 /// The fields of a message head, in the order in which they were received.
@@ -241,7 +239,7 @@ impl Fields {
         }
     }
 
-    /// Drops every field with this name, like [`Self::drop_field`], and treats underscores as hyphens. Nodes that turn
+    /// Drops every field with this name, like [`Self::drop_field`], and treats all signs as hyphens. Nodes that turn
     /// field names into variables cannot tell them apart.
     pub(crate) fn drop_field_and_variants(&mut self, name: &[u8]) {
         for place in &mut self.places {
@@ -372,6 +370,10 @@ mod tests {
             ("transfer_encoding", KnownField::Disguised),
             ("Content_Length", KnownField::Disguised),
             ("proxy_authorization", KnownField::Disguised),
+            ("X.Forwarded.Host", KnownField::Disguised),
+            ("X-Forwarded-Client~Cert", KnownField::Disguised),
+            ("x+real!ip", KnownField::Disguised),
+            ("X.Request.Id", KnownField::Other),
             ("X_Request_Id", KnownField::Other),
             ("a_name_that_is_longer_than_any_that_is_known", KnownField::Other),
             ("_", KnownField::Other),
