@@ -39,6 +39,9 @@ shop.example.com. 1 A 127.0.0.11
 shop.example.com. 1 A 127.0.0.12
 shop.example.com. 1 A 127.0.0.13
 _acme-challenge.shop.example.com. 1 NS shop.example.com.
+apps.example.com. 1 A 127.0.0.99
+*.apps.example.com. 1 A 127.0.0.11
+_acme-challenge.apps.example.com. 1 NS peers.apps.example.com.
 closed.example.com. 1 A 127.0.0.99
 elsewhere.example.com. 1 A 127.0.0.98
 forbidden.example.com. 1 A 127.0.0.11
@@ -198,14 +201,15 @@ fn spawn_with_resolver(name: &str, program: &Path, folder: &Path) -> Spawn {
     spawn.arg(folder.join("resolv.conf")).arg(program)
 }
 
-/// Starts a recursive resolver, which follows the delegation to the peers as that of an authority would.
+/// Starts a recursive resolver, which follows the delegation to the peers as that of an authority would. Like
+/// those of Let's Encrypt, it chooses the case of names at random.
 fn start_resolver(unbound: &Path) -> Process {
     let folder = tempfile::tempdir().expect("can create a temporary folder");
     let (zone, settings) = (folder.path().join("zone"), folder.path().join("unbound.conf"));
     fs::write(&zone, ZONE).expect("can write to the temporary folder");
     let text = format!(
         "server:\n interface: {RESOLVER}\n username: \"\"\n chroot: \"\"\n pidfile: \"\"\n use-syslog: no\n do-ip6: no\n \
-         module-config: \"iterator\"\n do-not-query-localhost: no\n\
+         module-config: \"iterator\"\n do-not-query-localhost: no\n use-caps-for-id: yes\n\
          auth-zone:\n name: \".\"\n zonefile: {zone:?}\n for-downstream: no\n fallback-enabled: no\n"
     );
     fs::write(&settings, text).expect("can write to the temporary folder");

@@ -29,6 +29,10 @@ pub enum Interference {
     SwallowOnce,
     /// It responds that a rate limit lasts for this many seconds.
     RateLimit(u32),
+    /// It refuses orders with `replaces`, as Let's Encrypt does if the certificate is that of another account.
+    RefuseReplacement,
+    /// It removes the challenges of this type from the response.
+    Withhold(&'static str),
 }
 
 #[derive(Default)]
@@ -108,12 +112,26 @@ impl AuthorityProxy {
                 let problem = json!({ "type": "urn:ietf:params:acme:error:rateLimited", "detail": "too many orders" });
                 (429, format!("Retry-After: {seconds}\r\n"), problem.to_string().into_bytes())
             }
+            Some(Interference::RefuseReplacement) if payload["replaces"].is_string() => {
+                let problem = json!({ "type": "urn:ietf:params:acme:error:unauthorized", "detail": "another account" });
+                (403, String::new(), problem.to_string().into_bytes())
+            }
+            Some(Interference::Withhold(kind)) => {
+                let (status, fields, body) = self.forward(&head, &body, &payload, client)?;
+                let mut body: Value = serde_json::from_slice(&body)?;
+                if let Some(Value::Array(challenges)) = body.get_mut("challenges") {
+                    challenges.retain(|challenge| challenge["type"] != kind);
+                }
+                (status, fields, body.to_string().into_bytes())
+            }
             _ if path.starts_with("/renewal/") => (200, "Retry-After: 3600\r\n".to_owned(), self.renewal_information()),
             Some(Interference::Delay(delay)) => {
                 pause(delay);
                 self.forward(&head, &body, &payload, client)?
             }
-            Some(Interference::SwallowOnce) | None => self.forward(&head, &body, &payload, client)?,
+            Some(Interference::SwallowOnce | Interference::RefuseReplacement) | None => {
+                self.forward(&head, &body, &payload, client)?
+            }
         };
         if interference == Some(Interference::SwallowOnce) {
             return stream.read_to_end(&mut Vec::new()).map(drop);

@@ -29,7 +29,7 @@ fn a_failed_order_has_its_likely_cause_and_an_alert() {
             causes.into_iter().for_each(|(name, cause)| wait_for_error(&world, name, cause));
             let (_, list) = world.command(&["certificates"]);
             assert!(
-                list.contains("needs the DNS record: _acme-challenge.closed.example.com. NS closed.example.com."),
+                list.contains("needs the DNS record: _acme-challenge.closed.example.com. NS peers.closed.example.com."),
                 "{list}"
             );
             for (path, text) in [
@@ -59,7 +59,7 @@ fn a_check_finds_the_cause_before_the_first_order() {
                 ("elsewhere.example.com", false, "where another server answers"),
                 ("unknown.example.com", false, "Add A or AAAA records"),
                 ("forbidden.example.com", false, "do not allow the authority. Add one for \"authority.example\""),
-                ("*.closed.example.com", false, "`_acme-challenge.closed.example.com. NS closed.example.com.`"),
+                ("*.closed.example.com", false, "`_acme-challenge.closed.example.com. NS peers.closed.example.com. ;"),
             ] {
                 let (has_succeeded, output) = world.command(&["certificates", "check", name]);
                 assert!(has_succeeded == is_ok && output.contains(text), "{name}: {output}");

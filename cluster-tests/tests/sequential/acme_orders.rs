@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_tests::acme::{AcmeWorld, Interference, ServerKind, served_certificate};
@@ -10,6 +11,7 @@ use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{pause, wait_for, wait_until};
 use evenkeel_core::sys;
 use rustls::HandshakeKind;
+use serde_json::json;
 
 pub(super) const PEBBLE: ServerKind = ServerKind::Pebble(86_400);
 /// Parts of the paths at which Pebble creates accounts and orders.
@@ -50,6 +52,56 @@ fn three_peers_get_a_certificate_with_one_order_for_each_kind_of_challenge() {
                 assert_eq!(other.status, 302, "other tokens take the routes");
             });
         }
+    });
+}
+
+#[test]
+fn a_wildcard_is_issued_with_the_printed_record_and_serves_the_names_that_it_covers() {
+    run_beside_others(|| {
+        AcmeWorld::run(PEBBLE, 1, |mut world| {
+            let covered = "mail.apps.example.com";
+            world.sections = format!("default = {covered:?}\n");
+            world.kill_peer(0);
+            world.start_peer(0);
+            world.apply(&certificate(&[covered, "*.apps.example.com", "a.mail.apps.example.com"]));
+            world.wait_for_certificate(covered);
+            let names =
+                ["*.apps.example.com", "a.mail.apps.example.com"].map(|of| json!({ "type": "dns", "value": of }));
+            assert_eq!(world.proxy.requests(NEW_ORDER), [json!({ "identifiers": names })]);
+            // The resolver has this record, and nothing listens at apps.example.com.
+            let record = world.status(covered)["dns_records"][0].clone();
+            let expected = "_acme-challenge.apps.example.com. NS peers.apps.example.com. ;";
+            assert!(record.as_str().unwrap().starts_with(expected), "{record}");
+
+            let mut client = world.server.client(covered);
+            Arc::make_mut(&mut client.config).enable_sni = false;
+            assert!(served_certificate(0, &client).is_some(), "a covered name can be the default");
+        });
+    });
+}
+
+#[test]
+fn no_attempt_is_lost_if_the_authority_lacks_a_challenge_or_refuses_a_replacement() {
+    run_beside_others(|| {
+        AcmeWorld::run(PEBBLE, 1, |world| {
+            let (name, later) = ("c.p1.example.com", jiff::Timestamp::from_second(4_000_000_000).unwrap());
+            world.proxy.suggest_renewal([later, later + Duration::from_secs(1)]);
+            world.proxy.interfere(Some(("authZ", Interference::Withhold("http-01"))));
+            world.apply(&certificate(&[name]));
+            world.wait_for_certificate(name);
+            wait_until("the status", || world.status(name)["state"] == "valid");
+            assert_eq!(world.proxy.requests(NEW_ORDER).len(), 1);
+
+            let served = || served_certificate(0, &world.server.client(name)).expect("a handshake");
+            let first = served();
+            world.proxy.interfere(Some((NEW_ORDER, Interference::RefuseReplacement)));
+            assert!(world.command(&["certificates", "renew", name]).0);
+            wait_until("the renewal", || served() != first);
+            let replaces: Vec<bool> =
+                world.proxy.requests(NEW_ORDER).iter().map(|of| of["replaces"].is_string()).collect();
+            assert_eq!((replaces, world.proxy.requests(NEW_ACCOUNT).len()), (vec![false, true, false], 1));
+            assert!(!world.peer(0).log().contains("order of a certificate failed"));
+        });
     });
 }
 

@@ -156,7 +156,9 @@ async fn check_authority(
         description["caaIdentities"].as_array().into_iter().flatten().filter_map(|id| id.as_str()).collect();
     match (allowed, own.first()) {
         (Err(error), _) => finding(false, format!("The CAA records of {} cannot be read: {error}.", name.host())),
-        (Ok(Some((domain, allowed))), Some(id)) if !allowed.iter().any(|allowed| own.contains(&allowed.as_str())) => {
+        (Ok(Some((domain, allowed))), Some(id))
+            if !allowed.iter().any(|allowed| own.iter().any(|id| id.eq_ignore_ascii_case(allowed))) =>
+        {
             finding(false, format!("The CAA records of {domain} do not allow the authority. Add one for \"{id}\"."))
         }
         (Ok(_), _) => finding(true, "The authority responds, and no CAA record is known to forbid it.".to_owned()),
@@ -176,7 +178,7 @@ async fn allowed_authorities(
         let tag =
             if name.is_wildcard() && records.iter().any(|(tag, _)| tag == "issuewild") { "issuewild" } else { "issue" };
         let values = records.iter().filter(|(of, _)| of == tag).filter_map(|(_, value)| value.split(';').next());
-        let allowed: Vec<String> = values.map(|value| value.trim().to_ascii_lowercase()).collect();
+        let allowed: Vec<String> = values.map(|value| value.trim().to_owned()).collect();
         return Ok((!allowed.is_empty()).then(|| (domain.to_owned(), allowed)));
     }
     Ok(None)

@@ -51,6 +51,12 @@ impl OrderError {
         )
     }
 
+    /// Returns true if the authority has refused the content of a request, so that another request may follow at once.
+    pub(super) fn is_refusal(&self) -> bool {
+        matches!(self, Self::Authority(Error::Api(_)))
+            && !matches!(self.acme_type(), Some("rateLimited" | "serverInternal"))
+    }
+
     /// Returns the likely cause, and what to do.
     pub(super) fn advice(&self) -> &'static str {
         use ChallengeKind::{Dns, Http, TlsAlpn};

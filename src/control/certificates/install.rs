@@ -79,16 +79,19 @@ pub(super) fn parse_certificate(pem: &str) -> Result<Certificate, String> {
 }
 
 /// Returns the certificates of the catalog. If a name has none yet, because the names of its certificate were changed,
-/// the earlier ones with this name follow.
+/// the earlier ones that are valid for it follow.
 fn certificates_in_use(parsed: &ParsedCertificates, catalog: &Catalog) -> Vec<Certificate> {
     let (mut used, mut missing) = (Vec::new(), BTreeSet::new());
     for wanted in catalog.certificates() {
         match parsed.get(&store::certificate_name(wanted)) {
-            Some((_, certificate)) => used.push(certificate.clone()),
-            None => missing.extend(wanted.names.iter().map(SiteName::as_str)),
+            Some((_, certificate)) => used.push(certificate.clone().with_covered_names(&wanted.names)),
+            None => missing
+                .extend(wanted.names.iter().flat_map(|of| of.covering_wildcard().into_iter().chain([of.clone()]))),
         }
     }
-    let is_needed = |of: &&Certificate| of.names().iter().any(|name| missing.contains(name.to_string().as_str()));
+    let is_needed = |of: &&Certificate| {
+        of.names().iter().any(|name| name.to_string().parse().is_ok_and(|name: SiteName| missing.contains(&name)))
+    };
     let mut earlier: Vec<Certificate> = parsed.values().map(|(_, of)| of).filter(is_needed).cloned().collect();
     earlier.sort_by_key(|certificate| Reverse(certificate.validity().end_ms()));
     used.extend(earlier);

@@ -4,8 +4,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use instant_acme::{
-    Account, AuthorizationStatus, CertificateIdentifier, ChallengeType, Error, Identifier, NewOrder, Order,
-    OrderStatus, RetryPolicy,
+    Account, AuthorizationState, AuthorizationStatus, CertificateIdentifier, ChallengeType, Error, Identifier,
+    NewOrder, Order, OrderStatus, RetryPolicy,
 };
 use tokio::time::{sleep, timeout};
 use zeroize::Zeroizing;
@@ -48,7 +48,7 @@ pub(super) fn find_file<'f>(
     files.iter().find(|file| {
         let (begin_ms, end_ms) = (file.validity().begin_ms(), file.validity().end_ms());
         let lifetime_ms = end_ms.saturating_sub(begin_ms);
-        wanted.names.iter().all(|name| file.lists_name(name.as_str()))
+        wanted.ordered_names().all(|name| file.lists_name(name.as_str()))
             && current_end_ms < Some(end_ms)
             && lifetime_ms <= FILE_LIFETIME_MAX_MS
             && (begin_ms..end_ms - lifetime_ms / 3).contains(&now_ms)
@@ -171,7 +171,7 @@ impl CertificateTask<'_> {
         let key = Zeroizing::new(order.finalize().await?);
         let pem = Zeroizing::new(format!("{}\n{}", download(&mut order).await?, *key));
         let certificate = parse_certificate(&pem).map_err(OrderError::Unusable)?;
-        match self.wanted.names.iter().find(|name| !certificate.lists_name(name.as_str())) {
+        match self.wanted.ordered_names().find(|name| !certificate.lists_name(name.as_str())) {
             Some(name) => Err(OrderError::Unusable(format!("it lacks the name {name}"))),
             None if certificate.validity().end_ms() <= sys::wall_now_ms() => {
                 Err(OrderError::Unusable("it has expired, or the clock of this peer is wrong".to_owned()))
@@ -180,16 +180,19 @@ impl CertificateTask<'_> {
         }
     }
 
-    async fn new_order(&self, account: &Account) -> Result<Order, Error> {
-        let names: Vec<Identifier> = self.wanted.names.iter().map(|name| Identifier::Dns(name.to_string())).collect();
+    async fn new_order(&self, account: &Account) -> Result<Order, OrderError> {
+        let names: Vec<Identifier> =
+            self.wanted.ordered_names().map(|name| Identifier::Dns(name.to_string())).collect();
         let is_ordered = self.status.issued.as_ref().is_some_and(|issued| issued.directory.is_some());
         if let Some(id) = self.id.clone().filter(|_| is_ordered) {
-            match account.new_order(&NewOrder::new(&names).replaces(id)).await {
-                Err(Error::Unsupported(_)) => {}
+            match account.new_order(&NewOrder::new(&names).replaces(id)).await.map_err(OrderError::from) {
+                Err(OrderError::Authority(Error::Unsupported(_))) => {}
+                // The certificate may be that of an earlier account, or may be replaced already.
+                Err(error) if error.is_refusal() => {}
                 result => return result,
             }
         }
-        account.new_order(&NewOrder::new(&names)).await
+        Ok(account.new_order(&NewOrder::new(&names)).await?)
     }
 
     /// Proves the names for which the authority has no valid proof yet. A peer that does not confirm the answers must
@@ -201,10 +204,12 @@ impl CertificateTask<'_> {
         silent_peer: &mut Option<OrderError>,
     ) -> Result<(), OrderError> {
         let (listeners, failures) = ((self.handle.listeners)(), self.status.failure_at(&self.acme.directory));
-        let by_turn =
-            choose_challenge(listeners.has_http, listeners.has_tls, failures.map_or(0, |failure| failure.count));
-        let kind_for =
-            |is_wildcard| if is_wildcard { ChallengeKind::Dns } else { self.wanted.challenge.unwrap_or(by_turn) };
+        let failures = failures.map_or(0, |failure| failure.count);
+        let kind_for = |state: &AuthorizationState| {
+            let is_offered = |kind| state.challenges.iter().any(|of| of.r#type == challenge_type(kind));
+            let by_turn = choose_challenge(listeners.has_http, listeners.has_tls, failures, is_offered);
+            if state.wildcard { ChallengeKind::Dns } else { self.wanted.challenge.unwrap_or(by_turn) }
+        };
         // The first pass collects the answers, and the second tells the authority that all peers have them.
         for is_published in [false, true] {
             let (mut challenges, mut authorizations) = (Vec::new(), order.authorizations());
@@ -212,8 +217,8 @@ impl CertificateTask<'_> {
                 if authorization.status != AuthorizationStatus::Pending {
                     continue;
                 }
-                let (kind, name) = (kind_for(authorization.wildcard), authorization.identifier().to_string());
-                let host = name.trim_start_matches("*.").to_owned();
+                let (kind, name) = (kind_for(&authorization), authorization.identifier().to_string());
+                let host = name.trim_start_matches("*.").to_ascii_lowercase();
                 if !self.wanted.names.iter().any(|name| name.host() == host) {
                     return Err(OrderError::NotOffered(self.wanted.name().to_owned()));
                 }
@@ -244,7 +249,7 @@ impl CertificateTask<'_> {
         while let Some(mut authorization) = authorizations.next().await.transpose()? {
             let state = authorization.refresh().await?;
             if let Some(problem) = state.challenges.iter().find_map(|challenge| challenge.error.clone()) {
-                return Err(OrderError::Challenge(kind_for(state.wildcard), problem.into()));
+                return Err(OrderError::Challenge(kind_for(state), problem.into()));
             }
         }
         Err(polled.err().unwrap_or(Error::Other("the order is invalid".into())).into())

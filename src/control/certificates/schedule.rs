@@ -196,9 +196,16 @@ pub(super) fn choose_orderer<'p>(leader: Option<&'p PeerId>, keepers: &[&'p Peer
 }
 
 /// Returns the challenge for a name that needs no DNS. After each failure, the next one of those for which the peer has
-/// a listener gets its turn, because one of the ports may be closed.
-pub(super) fn choose_challenge(has_http: bool, has_tls: bool, failures: u32) -> ChallengeKind {
-    if has_tls && (!has_http || failures % 2 == 1) { ChallengeKind::TlsAlpn } else { ChallengeKind::Http }
+/// a listener gets its turn, because one of the ports may be closed. One that the authority does not offer is skipped.
+pub(super) fn choose_challenge(
+    has_http: bool,
+    has_tls: bool,
+    failures: u32,
+    is_offered: impl Fn(ChallengeKind) -> bool,
+) -> ChallengeKind {
+    use ChallengeKind::{Http, TlsAlpn};
+    let (first, second) = if has_tls && (!has_http || failures % 2 == 1) { (TlsAlpn, Http) } else { (Http, TlsAlpn) };
+    if is_offered(first) { first } else { second }
 }
 
 #[cfg(test)]
@@ -269,6 +276,17 @@ mod tests {
     fn a_renewal_that_nobody_tries_is_overdue_long_before_the_expiry() {
         let status = CertificateStatus { issued: Some(issued(1)), failure: None };
         assert_eq!([60, 68].map(|day| status.overdue_since(day * DAY_MS)), [None, Some(issued(1).renew_ms)]);
+    }
+
+    #[test]
+    fn the_challenges_that_the_authority_offers_take_turns() {
+        use ChallengeKind::{Dns, Http, TlsAlpn};
+        for (offered, expected) in
+            [([Http, TlsAlpn], [Http, TlsAlpn, Http]), ([Http, Dns], [Http; 3]), ([TlsAlpn, Dns], [TlsAlpn; 3])]
+        {
+            let choose = |failures| choose_challenge(true, true, failures, |kind| offered.contains(&kind));
+            assert_eq!([0, 1, 2].map(choose), expected, "{offered:?}");
+        }
     }
 
     #[test]

@@ -77,9 +77,14 @@ impl WantedCertificate {
         self.names.first().map_or("", SiteName::as_str)
     }
 
+    /// Returns the names of an order. Authorities refuse a name that a wildcard of the same order covers.
+    pub fn ordered_names(&self) -> impl Iterator<Item = &SiteName> {
+        self.names.iter().filter(|name| name.covering_wildcard().is_none_or(|wildcard| !self.names.contains(&wildcard)))
+    }
+
     /// Returns the DNS records with which the peers get the queries of its DNS challenges.
     pub fn dns_records(&self, acme: &AcmeAuthority) -> Vec<String> {
-        let names = self.names.iter().filter(|name| self.uses_dns(name) && acme.dns_command.is_none());
+        let names = self.ordered_names().filter(|name| self.uses_dns(name) && acme.dns_command.is_none());
         names.map(SiteName::delegation).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
@@ -138,14 +143,21 @@ impl SiteName {
         self.0.strip_prefix("*.").unwrap_or(&self.0)
     }
 
+    /// Returns the wildcard that is valid for this host name: `*.example.com` for `www.example.com`.
+    pub fn covering_wildcard(&self) -> Option<Self> {
+        let (_, parent) = self.0.split_once('.').filter(|_| !self.is_wildcard())?;
+        Some(Self(format!("*.{parent}").into()))
+    }
+
     /// Returns the name of the TXT record of a DNS challenge.
     pub fn challenge_name(&self) -> String {
         format!("_acme-challenge.{}", self.host())
     }
 
-    /// Returns the DNS record with which the peers get the queries of a DNS challenge.
+    /// Returns the DNS record with which the peers get the queries of a DNS challenge, as a line of a zone file.
+    /// The base of a wildcard is often another machine, but the names below it lead to the peers.
     pub fn delegation(&self) -> String {
-        format!("{}. NS {}.", self.challenge_name(), self.host())
+        format!("{}. NS peers.{}. ; or any name whose addresses are the peers", self.challenge_name(), self.host())
     }
 }
 
@@ -178,6 +190,19 @@ impl fmt::Display for SiteName {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_wildcard_covers_one_label_and_needs_one_record() {
+        let names = ["a.b.example", "b.example", "*.b.example", "c.a.b.example", "*.a.b.example", "d.e.b.example"];
+        let names = names.map(|name| name.parse().unwrap()).to_vec();
+        let wanted = WantedCertificate { names, challenge: Some(ChallengeKind::Dns) };
+        let ordered: Vec<&str> = wanted.ordered_names().map(SiteName::as_str).collect();
+        assert_eq!(ordered, ["b.example", "*.b.example", "*.a.b.example", "d.e.b.example"]);
+        let acme = AcmeAuthority { email: None, directory: "https://a.example".into(), tls: None, dns_command: None };
+        let record =
+            |host| format!("_acme-challenge.{host}. NS peers.{host}. ; or any name whose addresses are the peers");
+        assert_eq!(wanted.dns_records(&acme), ["a.b.example", "b.example", "d.e.b.example"].map(record));
+    }
 
     #[test]
     fn a_site_has_a_host_name_or_a_wildcard() {

@@ -18,6 +18,7 @@ use super::pem::{PemContents, PemError};
 use super::validity::ValidityPeriod;
 use super::verify::TrustStore;
 use super::x509::{self, CertificateFields, CertificateName};
+use crate::model::SiteName;
 
 /// A certificate with its chain and its private key. Its `Debug` output shows its names.
 #[derive(Clone)]
@@ -129,6 +130,20 @@ impl Certificate {
         let identity = digest_parts(chain.iter().map(AsRef::as_ref).chain([&key.identity[..]]));
         let certified = Arc::new(CertifiedKey::new(chain, Arc::clone(&key.signing)));
         Some(Self { certified, names, not_before, not_after, identity, pem: None })
+    }
+
+    /// Adds those of these names that a wildcard of the certificate covers, so that listeners choose it for them as if
+    /// it listed them.
+    #[must_use]
+    pub fn with_covered_names(mut self, names: &[SiteName]) -> Self {
+        for name in names {
+            if !self.lists_name(name.as_str())
+                && name.covering_wildcard().is_some_and(|of| self.lists_name(of.as_str()))
+            {
+                self.names.push(CertificateName::Host(name.as_str().into()));
+            }
+        }
+        self
     }
 
     /// Returns the names for which the certificate is valid.

@@ -96,11 +96,12 @@ impl ChallengeAnswers {
         hello.alpn()?.eq([CHALLENGE_PROTOCOL]).then(|| Arc::clone(config))
     }
 
-    /// Returns the TXT records of a name in the form of DNS messages, in lower case; `None` if the name is not that of
-    /// a challenge.
+    /// Returns the TXT records of a name in the form of DNS messages; `None` if the name is not that of a challenge.
+    /// Resolvers choose the case of its letters at random.
     pub fn for_dns(&self, name: &[u8]) -> Option<Vec<String>> {
-        self.zones.binary_search_by(|zone| (**zone).cmp(name)).ok()?;
-        let challenges = self.of_kind(ChallengeKind::Dns).filter(|challenge| *zone_of(&challenge.host) == *name);
+        self.zones.binary_search_by(|zone| zone.iter().copied().cmp(name.iter().map(u8::to_ascii_lowercase))).ok()?;
+        let challenges =
+            self.of_kind(ChallengeKind::Dns).filter(|challenge| zone_of(&challenge.host).eq_ignore_ascii_case(name));
         Some(challenges.map(Challenge::dns_value).collect())
     }
 }
