@@ -6,15 +6,16 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use serde_json::json;
 use tokio::sync::oneshot;
 
-use super::claim::AddressReport;
+use super::claim::{AddressReport, Holding, MoveCause};
 use super::handle::{AddressHandle, AddressRequest, AddressResponse, Status};
 use super::kernel::{KernelObservation, KernelOperation};
 use super::machine::{Effects, PeerMachine, PeerPhase, REPORT_INTERVAL, Service, Vacating};
 use super::obstacle::MoveError;
 use crate::context::{PeerContext, living_peers};
-use crate::model::{CommandName, PeerId};
+use crate::model::{self, CommandName, EventKind, PeerId};
 use crate::part::{Part, Step};
 use crate::problems::{Now, Problem};
 use crate::readiness::NotReadyError;
@@ -161,7 +162,7 @@ impl AddressPart {
         let (report, problems) = (self.machine.report(), self.machine.problems(now));
         let is_leaving = self.context.readiness.check() == Err(NotReadyError::Draining);
         let status = Status { report, problems, is_handed_over: is_leaving && !self.machine.can_hand_over() };
-        log_changes(&self.handle.status.send_replace(status), &self.handle.status.borrow());
+        log_changes(&self.context, &self.handle.status.send_replace(status), &self.handle.status.borrow());
     }
 
     /// Sends the report of this peer to the others, at an interval and when it has changed.
@@ -203,11 +204,28 @@ async fn route(commands: Commands, name: CommandName, address: IpAddr, peer: Pee
     if result.status.success() { Ok(()) } else { Err(format!("{}; {}", result.status, result.last_stderr_line())) }
 }
 
-fn log_changes(before: &Status, after: &Status) {
+/// Records that this peer has taken an address, unless it only continues after a restart.
+fn record_move(context: &PeerContext, address: IpAddr, &Holding { since_ms, cause, .. }: &Holding) {
+    if cause != MoveCause::Restart {
+        let (peer, cause) = (context.own.id.clone(), json!(cause).as_str().unwrap_or_default().to_owned());
+        let happened = EventKind::AddressMoved { address, holder: peer.clone(), cause };
+        context.events.keep(model::Event {
+            id: format!("address-{address}-{peer}-{since_ms}"),
+            at_ms: since_ms,
+            peer,
+            happened,
+        });
+    }
+}
+
+fn log_changes(context: &PeerContext, before: &Status, after: &Status) {
     for claim in &after.report.claims {
         let address = claim.address;
         match (before.report.claim(address).and_then(|claim| claim.holding.as_ref()), &claim.holding) {
-            (None, Some(holding)) => tracing::info!(%address, cause = ?holding.cause, "Took a floating address"),
+            (None, Some(holding)) => {
+                tracing::info!(%address, cause = ?holding.cause, "Took a floating address");
+                record_move(context, address, holding);
+            }
             (Some(_), None) => tracing::info!(%address, "Released a floating address"),
             (Some(old), Some(new)) => match (&old.handover, &new.handover) {
                 (None, Some(of)) => {

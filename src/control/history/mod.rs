@@ -16,6 +16,7 @@
 //! | alerts | `alert/events.rs` |
 //! | verdicts about nodes | `view/change_log.rs` |
 //! | roles of PostgreSQL servers | `health/role_changes.rs` |
+//! | moves of floating addresses | `addresses/part.rs` |
 //! | the leader, peers and the catalog | `cluster_events.rs` |
 //! | errors of the history itself | `writer.rs` |
 //!

@@ -1,6 +1,7 @@
 //! Events of the cluster, as kept in the history and shown to users.
 
 use std::fmt;
+use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
@@ -213,6 +214,15 @@ pub enum EventKind {
         /// Number of records that were lost in the meantime.
         dropped: u64,
     },
+    /// A peer has taken a floating address.
+    AddressMoved {
+        /// The floating address.
+        address: IpAddr,
+        /// The peer that holds the address now.
+        holder: PeerId,
+        /// The reason for the move, as the API names it: `failure`, `operator`.
+        cause: String,
+    },
 }
 
 /// A peer, as described by an event.
@@ -279,7 +289,7 @@ pub struct ShiftEvent {
 
 impl EventKind {
     /// The names of all kinds of events.
-    pub const KINDS: [&str; 24] = [
+    pub const KINDS: [&str; 25] = [
         "plan_begun",
         "plan_step",
         "plan_ended",
@@ -304,6 +314,7 @@ impl EventKind {
         "history_damaged",
         "history_failing",
         "history_back",
+        "address_moved",
     ];
 
     /// Returns the name of this kind of event.
@@ -333,6 +344,7 @@ impl EventKind {
             Self::HistoryDamaged { .. } => "history_damaged",
             Self::HistoryFailing { .. } => "history_failing",
             Self::HistoryBack { .. } => "history_back",
+            Self::AddressMoved { .. } => "address_moved",
         }
     }
 
@@ -347,6 +359,7 @@ impl EventKind {
             Self::DrillEnded(drill) => matches!(drill.outcome, DrillOutcome::Stopped | DrillOutcome::Skipped),
             Self::VerdictChanged(judged) => judged.verdict == Verdict::Down,
             Self::LeaderChanged { leader, .. } => leader.is_none(),
+            Self::AddressMoved { cause, .. } => cause == "failure",
             Self::AlertRaised(_) | Self::PeerLost(_) | Self::HistoryDamaged { .. } | Self::HistoryFailing { .. } => {
                 true
             }
@@ -505,6 +518,9 @@ impl fmt::Display for EventKind {
             Self::HistoryFailing { why } => write!(f, "the history cannot be written: {why}"),
             Self::HistoryBack { dropped: 0 } => write!(f, "the history can be written again; no records were lost"),
             Self::HistoryBack { dropped } => write!(f, "the history can be written again; {dropped} records were lost"),
+            Self::AddressMoved { address, holder, cause } => {
+                write!(f, "peer {holder} took floating address {address} ({cause})")
+            }
         }
     }
 }

@@ -10,7 +10,7 @@ use cluster_tests::report;
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{pause, wait_until};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{IPV4, IPV4_SETTINGS, IPV6, IPV6_SETTINGS, Site, listener_at};
 
@@ -73,6 +73,13 @@ fn hand_over_under_load(peers: u8, address: IpAddr) {
     });
     assert_eq!((site.wait_for_holder(address), &site.describe(first, address)["cause"]), (second, &"restart".into()));
     assert_eq!(site.log(first).matches("Took a floating address").count(), 1, "a restart moves nothing");
+    // Each holder has recorded its own move, and any peer lists both.
+    let expected = [(first, "start"), (second, "operator")].map(|(peer, cause)| json!([address, site.id(peer), cause]));
+    wait_until("the events of the moves", || {
+        let events = site.json(first, "/api/v1/events?kind=address_moved");
+        let events = events["items"].as_array().into_iter().flatten();
+        events.map(|of| json!([of["address"], of["holder"], of["cause"]])).eq(expected.clone())
+    });
 
     let new_process = new_process.expect("the id of the new process");
     let slowest = assert_no_request_fails(&mut site, address, |site| {
