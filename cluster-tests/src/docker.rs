@@ -213,7 +213,7 @@ impl Drop for Images {
 }
 
 /// Copies the files of an image to `root`, and returns the path of the dynamic loader.
-fn copy_files(root: &Path, ldd: &Path) -> PathBuf {
+pub(crate) fn copy_files(root: &Path, ldd: &Path) -> PathBuf {
     let node = binary::test_node();
     let copy = root.join("test-node");
     std::fs::copy(&node, &copy).expect("can copy the program");

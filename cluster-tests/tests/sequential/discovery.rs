@@ -2,6 +2,7 @@
 //! of a pool that is asleep.
 
 mod commands;
+mod container_networks;
 mod containers;
 mod registered;
 mod sleep;

@@ -4,8 +4,11 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use tokio::sync::watch;
+
 use super::handle::DiscoveryHandle;
 use super::instance::{ListedInstance, Listing, OwnPeer, Place, Site, Source, to_name};
+use super::reachable::AddressChooser;
 use crate::driver::{EngineAddress, LabeledContainer, watch_labeled};
 use crate::model::{HostPattern, PoolName, Weight};
 use crate::route::matches_pattern;
@@ -21,6 +24,8 @@ const NETWORK: &str = "evenkeel.network";
 const SERVICE: &str = "evenkeel.service";
 /// The labels by which Compose names the service of a container.
 const COMPOSE_SERVICE: [&str; 2] = ["com.docker.compose.project", "com.docker.compose.service"];
+/// The label that is `True` for a container of `compose run`, which has the other labels of its service too.
+const COMPOSE_JOB: &str = "com.docker.compose.oneoff";
 
 /// Maximum number of hosts of one container, and of hosts or pools in the settings.
 const NAMES_MAX: usize = 64;
@@ -50,26 +55,56 @@ impl DockerSource {
     }
 
     pub(super) async fn run(self, source: Source, handle: DiscoveryHandle) {
-        let publish = |containers: Result<Vec<LabeledContainer>, String>| {
-            let listing = containers.map(|containers| {
-                let instances = containers.iter().filter_map(|of| self.to_instance(of, &handle.own));
-                Listing::new(source.clone(), instances.collect(), sys::wall_now_ms())
-            });
-            handle.publish(&source, listing);
+        let (sender, mut lists) = watch::channel(Err(String::new()));
+        let publish_changes = async {
+            let mut chooser = AddressChooser::new(handle.listed_addresses(&source));
+            loop {
+                tokio::select! {
+                    _ = lists.changed() => {}
+                    () = chooser.wait_for_change() => {}
+                }
+                let listing =
+                    lists.borrow().as_ref().map_err(String::clone).map(|containers: &Vec<LabeledContainer>| {
+                        let instances =
+                            containers.iter().filter_map(|of| self.to_instance(of, &handle.own, &mut chooser));
+                        let listing = Listing::new(source.clone(), instances.collect(), sys::wall_now_ms());
+                        chooser.forget_unused();
+                        listing
+                    });
+                handle.publish(&source, listing);
+            }
         };
-        watch_labeled(self.engine.clone(), &[HOST, POOL], publish).await;
+        let watch_engine = watch_labeled(self.engine.clone(), &[HOST, POOL], |list| drop(sender.send_replace(list)));
+        tokio::select! {
+            () = watch_engine => {}
+            () = publish_changes => {}
+        }
     }
 
-    /// Returns the instance of a container; `None`: it does not run, and claims nothing.
-    fn to_instance(&self, container: &LabeledContainer, own: &OwnPeer) -> Option<ListedInstance> {
+    /// Returns the instance of a container; `None`: it is a job, or it does not run and claims nothing.
+    fn to_instance(
+        &self,
+        container: &LabeledContainer,
+        own: &OwnPeer,
+        chooser: &mut AddressChooser,
+    ) -> Option<ListedInstance> {
+        if container.labels.get(COMPOSE_JOB).is_some_and(|text| text.eq_ignore_ascii_case("true")) {
+            return None;
+        }
         // Containers of different engines may have the same name.
         let id = to_name(&format!("{}-{}", container.name, container.id.get(..6).unwrap_or(&container.id))).ok()?;
-        let place = self.read_labels(container, own);
+        let place = self.read_labels(container, own, |addresses| chooser.choose(&container.id, addresses));
         (container.is_running || place.as_ref().is_ok_and(|of| of.site.is_some()))
             .then_some(ListedInstance { id, place })
     }
 
-    fn read_labels(&self, container: &LabeledContainer, own: &OwnPeer) -> Result<Place, String> {
+    /// Returns the place of a container. The function `choose` returns the one of its addresses that this peer uses.
+    fn read_labels(
+        &self,
+        container: &LabeledContainer,
+        own: &OwnPeer,
+        choose: impl FnOnce(Vec<SocketAddr>) -> Option<SocketAddr>,
+    ) -> Result<Place, String> {
         let label = |name: &str| container.labels.get(name).map(|text| text.trim());
         let site = label(HOST).map(|hosts| self.read_site(hosts, container)).transpose()?;
         let pool = match (label(POOL), &site) {
@@ -88,7 +123,8 @@ impl DockerSource {
         if !container.is_running || container.is_healthy == Some(false) {
             return Ok(place);
         }
-        let (address, is_local) = self.find_address(container, own)?;
+        let (addresses, is_local) = self.find_addresses(container, own)?;
+        let address = choose(addresses).ok_or("it has neither an address nor a published port")?;
         Ok(Place { address: Some(address.into()), is_local, ..place })
     }
 
@@ -115,18 +151,19 @@ impl DockerSource {
         })
     }
 
-    /// Returns the address of a container, and true if only this peer can reach it there.
-    fn find_address(&self, container: &LabeledContainer, own: &OwnPeer) -> Result<(SocketAddr, bool), String> {
+    /// Returns the possible addresses of a container, the best first, and true if only this peer can reach it there.
+    fn find_addresses(&self, container: &LabeledContainer, own: &OwnPeer) -> Result<(Vec<SocketAddr>, bool), String> {
         let exposed: BTreeSet<u16> = container.ports.iter().map(|port| port.inner).collect();
         let port = match container.labels.get(PORT) {
             Some(text) => text.trim().parse().ok().filter(|port| *port != 0),
-            None => exposed.first().copied().filter(|_| exposed.len() == 1),
+            // The only port of a shared network may be that of its owner.
+            None => exposed.first().copied().filter(|_| exposed.len() == 1 && container.network_owner.is_none()),
         };
         let port = port.ok_or_else(|| format!("its port is unknown; set the label {PORT} to a number"))?;
         let shared = self.address.or(own.address);
         let loopback = IpAddr::V4(Ipv4Addr::LOCALHOST);
         if container.has_host_network {
-            return Ok((SocketAddr::new(shared.unwrap_or(loopback), port), false));
+            return Ok((vec![SocketAddr::new(shared.unwrap_or(loopback), port)], false));
         }
         let published = container.ports.iter().filter(|of| of.inner == port).filter_map(|of| of.published);
         let mut published = published.filter_map(|at| match shared.unwrap_or(loopback) {
@@ -136,12 +173,11 @@ impl DockerSource {
         // A peer without a cluster may run in a container itself, where the ports of the machine are not on loopback.
         let for_all = published.clone().find(|at| shared.is_some() && !own.is_local(at.ip()));
         let inner = match container.labels.get(NETWORK) {
-            Some(name) => Some(container.networks.get(name).ok_or(format!("it is not on the network in {NETWORK}"))?),
-            None => container.networks.values().next(),
+            Some(name) => vec![container.networks.get(name).ok_or(format!("it is not on the network in {NETWORK}"))?],
+            None => container.networks.values().collect(),
         };
-        let for_own = inner.map(|ip| SocketAddr::new(*ip, port)).or_else(|| published.next());
-        let address = for_all.map(|at| (at, false)).or(for_own.map(|at| (at, own.address.is_some())));
-        address.ok_or_else(|| "it has neither an address nor a published port".to_owned())
+        let for_own = inner.into_iter().map(|ip| SocketAddr::new(*ip, port)).chain(published.next());
+        Ok(for_all.map_or_else(|| (for_own.collect(), own.address.is_some()), |at| (vec![at], false)))
     }
 }
 
@@ -187,7 +223,8 @@ mod tests {
             let own = OwnPeer { peer: "p1".parse().unwrap(), region: None, address: own.parse().ok() };
             let describe =
                 |of: Place| format!("{} {}{}", of.pool, of.address.unwrap(), if of.is_local { " local" } else { "" });
-            assert_eq!(source.read_labels(&container, &own).map_or_else(|error| error, describe), expected);
+            let place = source.read_labels(&container, &own, |addresses| addresses.first().copied());
+            assert_eq!(place.map_or_else(|error| error, describe), expected);
         }
     }
 

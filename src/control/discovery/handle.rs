@@ -165,6 +165,13 @@ impl DiscoveryHandle {
         self.change_table(|table| table.put(listing, sys::now()))
     }
 
+    /// Returns the addresses in the current listing of a source.
+    #[cfg(feature = "docker")]
+    pub(super) fn listed_addresses(&self, source: &Source) -> Vec<crate::model::NodeAddress> {
+        let instances = list_instances(&self.own.peer, &self.lock_table().leases(sys::now()));
+        instances.into_iter().filter(|of| of.source == *source).filter_map(|of| of.address).collect()
+    }
+
     /// Returns true if a node exists, and is not known to be down.
     pub(super) fn passes_checks(&self, id: &NodeId) -> bool {
         self.context.view.load().node(id).is_some_and(|(_, node)| node.may_work())

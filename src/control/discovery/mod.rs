@@ -18,6 +18,8 @@ mod instance;
 mod lease;
 mod merge;
 mod part;
+#[cfg(feature = "docker")]
+mod reachable;
 mod registered;
 #[cfg(test)]
 mod released;

@@ -41,7 +41,7 @@ pub use named_file::{NamedFile, read_bounded};
 pub use node_connection::{
     NodeSocketRules, connect_and_close, connect_to_node, exclude_api_socket, set_node_socket_rules,
 };
-pub use node_processes::{ProcessMonitor, is_local_address};
+pub use node_processes::{ProcessMonitor, is_local_address, is_own_listener};
 pub use obstacle::Obstacle;
 pub use own_process::ProcessUsage;
 pub use packet_filter::{PacketWord, keep_packets, pause_connections};

@@ -233,6 +233,16 @@ pub fn is_local_address(ip: IpAddr) -> bool {
     ip.to_canonical().is_loopback() || reaches().is_ok_and(|from| from.ip() == ip)
 }
 
+/// Returns true if this process listens at the address. It reads many files of the kernel.
+pub fn is_own_listener(address: SocketAddr) -> bool {
+    let is_open = |socket: &str| {
+        let files = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
+        files.filter_map(|file| fs::read_link(file.path()).ok()).any(|target| target.as_os_str() == socket)
+    };
+    let mut sockets = ["/proc/net/tcp", "/proc/net/tcp6"].into_iter().flat_map(read_listening_sockets);
+    is_local_address(address.ip()) && sockets.any(|(at, socket)| at.port() == address.port() && is_open(&socket))
+}
+
 /// Looks up the processes that listen at these addresses.
 fn find_listeners(addresses: Vec<SocketAddr>) -> Vec<(SocketAddr, ListenerGroup)> {
     if addresses.is_empty() {

@@ -1,4 +1,5 @@
 //! Responses of a Docker engine, with the fields that the driver reads. The names are those of the API of the engine.
+//! Aliases are the words of Podman.
 
 use std::collections::HashMap;
 
@@ -47,14 +48,16 @@ pub(super) struct ContainerState {
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum ContainerStatus {
-    #[serde(rename = "")]
+    #[serde(rename = "", alias = "unknown")]
     Unknown,
+    #[serde(alias = "configured", alias = "initialized")]
     Created,
     Running,
     Paused,
     Restarting,
     Stopping,
     Removing,
+    #[serde(alias = "stopped")]
     Exited,
     Dead,
 }
@@ -70,8 +73,10 @@ pub(super) struct ContainerHealth {
 pub(super) enum ContainerHealthStatus {
     #[serde(rename = "none", alias = "")]
     NoCheck,
+    #[serde(alias = "reset")]
     Starting,
     Healthy,
+    #[serde(alias = "stopped")]
     Unhealthy,
 }
 

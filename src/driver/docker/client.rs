@@ -37,6 +37,8 @@ const PRINTED_BYTES_MAX: usize = 64 * 1024;
 /// Maximum number of lines at the end of a container's log that are shown, and of their characters in total.
 const LOG_LINES_MAX: usize = 8;
 const LOG_CHARS_MAX: usize = 800;
+/// The events of the start, end and removal of a container. The filters of Podman know only `died` and `remove`.
+pub(super) const LIFE_EVENTS: [&str; 5] = ["start", "die", "died", "destroy", "remove"];
 /// The highest type of a stream in the output of a program.
 const STDERR: u8 = 2;
 
@@ -44,6 +46,7 @@ const STDERR: u8 = 2;
 pub(super) struct DockerClient<'a, S = NodeScope<'a>> {
     wire: &'a DockerTransport,
     version: (u32, u32),
+    pub(super) is_podman: bool,
     scope: S,
 }
 
@@ -94,13 +97,13 @@ impl<'a, S: Sync> DockerClient<'a, S> {
     /// Connects to an engine and selects the newest API version that both support. Nothing is cached, so the engine may
     /// be upgraded at any time.
     pub(super) async fn connect(wire: &'a DockerTransport, scope: S) -> Result<Self, DockerError> {
-        let client = Self { wire, version: API_VERSION_MAX, scope };
-        let version = client.with_timeout(READ_TIMEOUT, client.negotiate_version()).await?;
-        Ok(Self { version, ..client })
+        let client = Self { wire, version: API_VERSION_MAX, is_podman: false, scope };
+        let (version, is_podman) = client.with_timeout(READ_TIMEOUT, client.negotiate_version()).await?;
+        Ok(Self { version, is_podman, ..client })
     }
 
-    /// Returns the newest API version that both sides support. A ping needs no version itself.
-    async fn negotiate_version(&self) -> Result<(u32, u32), BoxError> {
+    /// Returns the newest API version that both sides support, and true for Podman. A ping needs no version itself.
+    async fn negotiate_version(&self) -> Result<((u32, u32), bool), BoxError> {
         let response = self.wire.send_request(Method::GET, "/_ping", None, None).await?;
         let status = response.status();
         if !status.is_success() {
@@ -109,7 +112,7 @@ impl<'a, S: Sync> DockerClient<'a, S> {
         }
         let version = response.headers().get("api-version").and_then(|version| parse_version(version.to_str().ok()?));
         let version = version.ok_or("its API version is missing; check that a Docker engine listens there")?;
-        Ok(version.min(API_VERSION_MAX))
+        Ok((version.min(API_VERSION_MAX), response.headers().contains_key("libpod-api-version")))
     }
 
     /// Returns the containers in any state that match the filters.
@@ -176,12 +179,12 @@ impl DockerClient<'_> {
     /// Streams the starts, ends and removals of the containers of nodes. An event without a container is `None`. The
     /// stream ends with an error.
     pub(super) fn events(&self) -> impl Stream<Item = Result<Option<ContainerEvent>, DockerError>> {
-        let filters = json!({ "type": ["container"], "label": [NODE_LABEL], "event": ["start", "die", "destroy"] });
+        let filters = json!({ "type": ["container"], "label": [NODE_LABEL], "event": LIFE_EVENTS });
         self.stream_events(format!("filters={}", encode_filters(&filters))).map_ok(|event| {
             event["Actor"]["ID"].as_str().map(|id| ContainerEvent {
                 id: id.to_owned(),
                 has_ended: event["Action"] == "die",
-                is_removed: event["Action"] == "destroy",
+                is_removed: event["Action"] == "destroy" || event["Action"] == "remove",
             })
         })
     }

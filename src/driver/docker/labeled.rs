@@ -7,23 +7,28 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::{sleep, sleep_until};
 
-use super::api_types::{ContainerStatus, ContainerSummary};
-use super::client::{DockerClient, DockerError, encode_filters};
+use super::api_types::{ContainerInspectResponse, ContainerStatus, ContainerSummary, HostConfig, NetworkSettings};
+use super::client::{DockerClient, DockerError, LIFE_EVENTS, encode_filters};
 use super::container::{NODE_LABEL, is_container_id, read_health, read_name};
 use super::settings::EngineAddress;
 use super::wire::DockerTransport;
+use crate::http_client::percent_encode;
 use crate::sys::{self, NameResolver};
 
 /// Interval at which the containers are listed without an event.
 const LIST_INTERVAL: Duration = Duration::from_secs(10);
+/// Interval at which the containers of Podman are inspected. It has no event for the beginning of a stop, and that of a
+/// health check comes before its result. A list would write a line into its journal for each container.
+const INSPECT_INTERVAL: Duration = Duration::from_secs(1);
 const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 /// Time after which a container that has survived its stop signal counts as running again.
 const STOPPING_MAX: Duration = Duration::from_secs(300);
-/// The events after which the list may be different.
-const EVENTS: [&str; 8] = ["start", "kill", "die", "destroy", "pause", "unpause", "rename", "health_status"];
+/// Further events after which the list may be different.
+const STATE_EVENTS: [&str; 5] = ["kill", "pause", "unpause", "rename", "health_status"];
 /// Signals that reload most programs and stop some, by their names and numbers.
 const RELOAD_SIGNALS: [(&str, &str); 4] = [("HUP", "1"), ("USR1", "10"), ("USR2", "12"), ("WINCH", "28")];
 
@@ -49,6 +54,8 @@ pub struct LabeledContainer {
     pub is_healthy: Option<bool>,
     /// True if the container uses the network of its machine.
     pub has_host_network: bool,
+    /// The container whose network this one uses, and whose addresses and ports it has.
+    pub network_owner: Option<String>,
     /// Address of the container by the name of each of its networks.
     pub networks: BTreeMap<String, IpAddr>,
     /// The TCP ports that the container exposes or publishes, sorted.
@@ -64,22 +71,22 @@ pub struct ContainerPort {
     pub published: Option<SocketAddr>,
 }
 
+impl ContainerPort {
+    fn new(inner: u16, ip: Option<String>, public: Option<u16>) -> Self {
+        // Podman names no address if the port is published on all of them.
+        let ip = ip.and_then(|ip| ip.parse().ok()).unwrap_or(IpAddr::from([0; 4]));
+        Self { inner, published: public.filter(|port| *port != 0).map(|port| SocketAddr::new(ip, port)) }
+    }
+}
+
 impl LabeledContainer {
     /// Reads an entry of the list; `None`: a driver is responsible for the container.
     fn from_summary(summary: ContainerSummary) -> Option<Self> {
         let id = summary.id.filter(|id| is_container_id(id))?;
-        let networks = summary.network_settings.and_then(|settings| settings.networks).unwrap_or_default();
-        let networks = networks.into_iter().filter_map(|(name, of)| {
-            Some((name, [of.ip_address, of.global_ipv6_address].iter().flatten().find_map(|ip| ip.parse().ok())?))
-        });
+        let mode = read_network_mode(summary.host_config);
         let ports = summary.ports.unwrap_or_default().into_iter();
-        let ports = ports.filter(|port| matches!(port.protocol.as_deref(), None | Some("" | "tcp"))).map(|port| {
-            // Podman names no address if the port is published on all of them.
-            let ip = port.ip.and_then(|ip| ip.parse().ok()).unwrap_or(IpAddr::from([0; 4]));
-            let public = port.public_port.filter(|port| *port != 0);
-            ContainerPort { inner: port.private_port, published: public.map(|port| SocketAddr::new(ip, port)) }
-        });
-        let mut ports: Vec<_> = ports.collect();
+        let ports = ports.filter(|port| matches!(port.protocol.as_deref(), None | Some("" | "tcp")));
+        let mut ports: Vec<_> = ports.map(|of| ContainerPort::new(of.private_port, of.ip, of.public_port)).collect();
         ports.sort_unstable();
         Some(Self {
             name: read_name(summary.names, &id),
@@ -89,11 +96,46 @@ impl LabeledContainer {
             labels: summary.labels.filter(|labels| !labels.contains_key(NODE_LABEL))?,
             is_running: matches!(summary.state, Some(ContainerStatus::Running)),
             is_healthy: read_health(summary.health, summary.status.as_deref()),
-            has_host_network: summary.host_config.and_then(|config| config.network_mode).as_deref() == Some("host"),
-            networks: networks.collect(),
+            has_host_network: mode == "host",
+            network_owner: mode.strip_prefix("container:").map(str::to_owned),
+            networks: read_networks(&summary.network_settings.unwrap_or_default()),
             ports,
         })
     }
+
+    /// Adds what the list lacks about the network, from the details of this container or of the owner of its network.
+    fn add_network(&mut self, details: ContainerInspectResponse) {
+        self.has_host_network = read_network_mode(details.host_config) == "host";
+        let settings = details.network_settings.unwrap_or_default();
+        if self.networks.is_empty() {
+            self.networks = read_networks(&settings);
+        }
+        if self.ports.iter().any(|port| port.published.is_some()) {
+            return;
+        }
+        for (name, bindings) in settings.ports.unwrap_or_default() {
+            let Some(inner) = name.strip_suffix("/tcp").and_then(|port| port.parse().ok()) else { continue };
+            let bindings =
+                bindings.into_iter().flatten().map(|of| (of.host_ip, of.host_port.and_then(|of| of.parse().ok())));
+            self.ports.extend(bindings.chain([(None, None)]).map(|(ip, public)| ContainerPort::new(inner, ip, public)));
+        }
+        self.ports.sort_unstable();
+        self.ports.dedup();
+    }
+}
+
+fn read_network_mode(config: Option<HostConfig>) -> String {
+    config.and_then(|config| config.network_mode).unwrap_or_default()
+}
+
+fn read_networks(settings: &NetworkSettings) -> BTreeMap<String, IpAddr> {
+    let networks = settings.networks.iter().flatten().filter_map(|(name, of)| {
+        Some((
+            name.clone(),
+            [&of.ip_address, &of.global_ipv6_address].into_iter().flatten().find_map(|ip| ip.parse().ok())?,
+        ))
+    });
+    networks.collect()
 }
 
 /// Publishes the containers that have one of `labels` whenever they may have changed, or the error of the engine, while
@@ -118,7 +160,8 @@ async fn watch_engine(
 ) -> Result<Infallible, DockerError> {
     let client = DockerClient::connect(wire, ()).await?;
     // The engine may respond to the request for events after the first list, and must include those in between.
-    let filters = encode_filters(&json!({ "type": ["container"], "event": EVENTS }));
+    let actions = [LIFE_EVENTS, STATE_EVENTS].concat();
+    let filters = encode_filters(&json!({ "type": ["container"], "event": actions }));
     let mut events = pin!(client.stream_events(format!("since={}&filters={filters}", sys::wall_now_ms() / 1_000)));
     let mut stopping: HashMap<String, Instant> = HashMap::new();
     let mut containers = list_containers(&client, labels, &Containers::new()).await?;
@@ -130,6 +173,7 @@ async fn watch_engine(
             ..of.clone()
         };
         publish(Ok(containers.values().map(current).collect()));
+        let inspects_at = sys::now() + INSPECT_INTERVAL;
         loop {
             let event = tokio::select! {
                 biased;
@@ -146,9 +190,14 @@ async fn watch_engine(
                         continue;
                     }
                 },
+                () = sleep_until(inspects_at.into()), if client.is_podman => {
+                    add_podman_details(&client, &mut containers).await?;
+                    break;
+                }
             };
             let (id, attributes) = (event["Actor"]["ID"].as_str().unwrap_or_default(), &event["Actor"]["Attributes"]);
-            if !is_container_id(id) || labels.iter().all(|label| attributes[label].is_null()) {
+            let is_owner = containers.values().any(|of| of.network_owner.as_deref() == Some(id));
+            if !is_container_id(id) || (!is_owner && labels.iter().all(|label| attributes[label].is_null())) {
                 continue;
             }
             lists_at = lists_at.min(sys::now());
@@ -181,12 +230,38 @@ async fn list_containers(
             None => read_config(client, &container.id, "Image").await?,
         };
     }
+    for container in containers.values_mut().filter(|container| container.is_running) {
+        let Some(owner) = &container.network_owner else { continue };
+        let details: ContainerInspectResponse = read_details(client, owner).await?;
+        container.network_owner = details.id.clone().or(container.network_owner.take());
+        container.add_network(details);
+    }
+    if client.is_podman {
+        add_podman_details(client, &mut containers).await?;
+    }
     Ok(containers)
 }
 
-/// Returns true if the signal in an event begins the stop of a container.
+/// Updates the state of the running containers, and adds what the list of Podman lacks.
+async fn add_podman_details(client: &DockerClient<'_, ()>, containers: &mut Containers) -> Result<(), DockerError> {
+    for container in containers.values_mut().filter(|container| container.is_running) {
+        let mut details: ContainerInspectResponse = read_details(client, &container.id).await?;
+        let Some(state) = details.state.take() else { continue };
+        container.is_running = matches!(state.status, Some(ContainerStatus::Running));
+        container.is_healthy = read_health(state.health, None);
+        if container.network_owner.is_none() {
+            container.add_network(details);
+        }
+    }
+    Ok(())
+}
+
+/// Returns true if the signal in an event begins the stop of a container. Podman names no signal, and its stops have no
+/// such event.
 async fn is_stop_signal(client: &DockerClient<'_, ()>, id: &str, signal: &Value) -> bool {
-    let Some((name, number)) = RELOAD_SIGNALS.iter().find(|(_, number)| signal == number) else { return true };
+    let Some((name, number)) = RELOAD_SIGNALS.iter().find(|(_, number)| signal == number) else {
+        return !signal.is_null();
+    };
     // An engine that takes no requests is shutting down.
     let Ok(stop_signal) = read_config(client, id, "StopSignal").await else { return true };
     [*name, *number].contains(&stop_signal.to_ascii_uppercase().trim_start_matches("SIG"))
@@ -194,9 +269,16 @@ async fn is_stop_signal(client: &DockerClient<'_, ()>, id: &str, signal: &Value)
 
 /// Returns a text of the configuration of a container. It is empty if it is not set, or if the container is gone.
 async fn read_config(client: &DockerClient<'_, ()>, id: &str, key: &str) -> Result<String, DockerError> {
-    match client.read::<Value>(&format!("/containers/{id}/json")).await {
-        Ok(details) => Ok(details["Config"][key].as_str().unwrap_or_default().to_owned()),
-        Err(error) if error.is_not_found() => Ok(String::new()),
-        Err(error) => Err(error),
+    Ok(read_details::<Value>(client, id).await?["Config"][key].as_str().unwrap_or_default().to_owned())
+}
+
+/// Returns the details of the container with this id or name. They are empty if the container is gone.
+async fn read_details<T: Default + DeserializeOwned>(
+    client: &DockerClient<'_, ()>,
+    id: &str,
+) -> Result<T, DockerError> {
+    match client.read(&format!("/containers/{}/json", percent_encode(id))).await {
+        Err(error) if error.is_not_found() => Ok(T::default()),
+        result => result,
     }
 }

@@ -1,11 +1,10 @@
-//! Containers with labels, on two peers with a real Docker engine each.
+//! Containers with labels, on two peers with a real engine each.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster_tests::cluster::{Cluster, ClusterOptions};
-use cluster_tests::docker::Engine;
-use cluster_tests::host_engine::HostEngine;
+use cluster_tests::host_engine::{EngineKind, HostEngine, IMAGE};
 use cluster_tests::load::{Load, failures};
 use cluster_tests::report;
 use cluster_tests::turns::run_beside_others;
@@ -21,12 +20,13 @@ fn settings(peer: usize) -> String {
 }
 
 /// Starts a container of a service, which claims a host.
-fn run(engine: &HostEngine, image: &str, name: &str, host: &str, options: &[&str]) {
+fn run(engine: &HostEngine, name: &str, host: &str, options: &[&str]) {
     let service = name.split('-').next().unwrap_or(name);
     let labels = [format!("host={host}"), format!("service={service}"), "port=8000".to_owned()];
     let labels = labels.map(|label| format!("--label=evenkeel.{label}"));
     let start = ["run", "--detach", "--restart=unless-stopped", "--name", name];
-    let node = [image, "--name", name, "--listen", "0.0.0.0:8000", "--finish-ms", "500"];
+    // Podman has no event for the beginning of a stop, so a peer needs up to a second to notice it.
+    let node = [IMAGE, "--name", name, "--listen", "0.0.0.0:8000", "--finish-ms", "2000"];
     engine.run(&[&start, &labels.each_ref().map(String::as_str)[..], options, &node].concat());
 }
 
@@ -46,79 +46,88 @@ fn refusals(cluster: &Cluster, peer: usize) -> Vec<String> {
 }
 
 #[test]
-fn containers_of_two_engines_get_traffic_while_they_run() {
-    run_beside_others(|| {
-        let Some(main) = Engine::here() else { return };
-        let catalog = "[[pool]]\nname = \"wiki.example.com\"\nstrategy = \"round_robin\"\nslow_start = \"0s\"\n\
+fn containers_of_two_docker_engines_get_traffic_while_they_run() {
+    run_beside_others(|| follow_containers(EngineKind::Docker));
+}
+
+#[test]
+fn containers_of_two_podman_engines_get_traffic_while_they_run() {
+    run_beside_others(|| follow_containers(EngineKind::Podman));
+}
+
+fn follow_containers(kind: EngineKind) {
+    let catalog = "[[pool]]\nname = \"wiki.example.com\"\nstrategy = \"round_robin\"\nslow_start = \"0s\"\n\
             health = { type = \"http\", interval = \"250ms\" }\n\
             [[route]]\nname = \"others\"\npriority = 65535\nthen = { answer = { status = 404 } }\n";
-        let options = ClusterOptions { sections: Some(settings), catalog, ..ClusterOptions::default() };
-        let Some(cluster) = start_cluster(2, options) else { return };
-        let start = |peer| HostEngine::start(cluster.network().host(peer), file(&peer.to_string()), &main);
-        let (Some(first), Some(mut second), image) = (start(0), start(1), main.image()) else { return };
+    let options = ClusterOptions { sections: Some(settings), catalog, ..ClusterOptions::default() };
+    let Some(cluster) = start_cluster(2, options) else { return };
+    let start = |peer| HostEngine::start(kind, cluster.network().host(peer), file(&peer.to_string()));
+    let (Some(first), Some(mut second)) = (start(0), start(1)) else { return };
 
-        run(&first, image, "wiki-1", WIKI, &["--publish=8000"]);
-        let took = wait_for_nodes(&cluster, &[0, 1], 1);
-        report::figure("from `docker run` until a container is up at both peers", format_args!("{took:.2?}"));
-        let problems = cluster.json(0, "/api/v1/problems").to_string();
-        assert!(!problems.contains("pool_without_usable_nodes"), "{problems}");
-        let loads = [0, 1].map(|peer| start_load(&cluster, peer, WIKI));
-        for (engine, name) in [(&first, "wiki-2"), (&first, "wiki-3"), (&second, "wiki-4"), (&second, "wiki-5")] {
-            run(engine, image, name, WIKI, &["--publish=8000"]);
-        }
-        wait_for_traffic(&loads, &["wiki-1", "wiki-2", "wiki-3", "wiki-4", "wiki-5"]);
+    run(&first, "wiki-1", WIKI, &["--publish=8000"]);
+    let took = wait_for_nodes(&cluster, &[0, 1], 1);
+    report::figure(
+        &format!("from `run` until a container of {kind:?} is up at both peers"),
+        format_args!("{took:.2?}"),
+    );
+    let problems = cluster.json(0, "/api/v1/problems").to_string();
+    assert!(!problems.contains("pool_without_usable_nodes"), "{problems}");
+    let loads = [0, 1].map(|peer| start_load(&cluster, peer, WIKI));
+    for (engine, name) in [(&first, "wiki-2"), (&first, "wiki-3"), (&second, "wiki-4"), (&second, "wiki-5")] {
+        run(engine, name, WIKI, &["--publish=8000"]);
+    }
+    wait_for_traffic(&loads, &["wiki-1", "wiki-2", "wiki-3", "wiki-4", "wiki-5"]);
 
-        // Creation times are whole seconds.
-        pause(Duration::from_secs(1));
-        run(&second, image, "blog-1", WIKI, &["--publish=8000"]);
-        run(&second, image, "bank-1", "bank.example.org", &["--publish=8000"]);
-        run(&second, image, "notes-1", "notes.example.com", &[]);
-        wait_until("the reasons", || [0, 1].map(|peer| refusals(&cluster, peer).len()) == [3, 2]);
-        for (peer, expected) in [
-            (0, "was created earlier and has the host wiki.example.com"),
-            (1, "was created earlier and has the host wiki.example.com"),
-            (0, "bank.example.org is not in `hosts`"),
-            (0, "only peer p2 can reach it"),
-            (1, "docker at p2, only for this peer"),
-        ] {
-            let text = nodes_text(&cluster, peer);
-            assert!(text.contains(expected), "{expected} is not in\n{text}");
-        }
-        wait_until("the local container", || get(&cluster, 1, "/", "Host: notes.example.com").status == 200);
-        for (peer, host, status) in [(0, "notes.example.com", 503), (1, "bank.example.org", 404)] {
-            assert_eq!(get(&cluster, peer, "/", &format!("Host: {host}")).status, status, "{host}");
-        }
+    // Creation times are whole seconds.
+    pause(Duration::from_secs(1));
+    run(&second, "blog-1", WIKI, &["--publish=8000"]);
+    run(&second, "bank-1", "bank.example.org", &["--publish=8000"]);
+    run(&second, "notes-1", "notes.example.com", &[]);
+    wait_until("the reasons", || [0, 1].map(|peer| refusals(&cluster, peer).len()) == [3, 2]);
+    for (peer, expected) in [
+        (0, "was created earlier and has the host wiki.example.com"),
+        (1, "was created earlier and has the host wiki.example.com"),
+        (0, "bank.example.org is not in `hosts`"),
+        (0, "only peer p2 can reach it"),
+        (1, "docker at p2, only for this peer"),
+    ] {
+        let text = nodes_text(&cluster, peer);
+        assert!(text.contains(expected), "{expected} is not in\n{text}");
+    }
+    wait_until("the local container", || get(&cluster, 1, "/", "Host: notes.example.com").status == 200);
+    for (peer, host, status) in [(0, "notes.example.com", 503), (1, "bank.example.org", 404)] {
+        assert_eq!(get(&cluster, peer, "/", &format!("Host: {host}")).status, status, "{host}");
+    }
 
-        first.run(&["kill", "--signal=WINCH", "wiki-3"]);
-        first.run(&["stop", "wiki-1"]);
-        wait_for_traffic(&loads, &["wiki-2", "wiki-3", "wiki-4", "wiki-5"]);
-        second.restart(cluster.network().host(1));
-        wait_for_nodes(&cluster, &[0], 4);
-        let count = loads[0].count();
-        wait_until("requests after the restart", || loads[0].count() > count + 60);
-        wait_for_traffic(&loads, &["wiki-2", "wiki-3", "wiki-4", "wiki-5"]);
-        let outcomes = loads.map(Load::stop).concat();
-        assert_eq!(failures(&outcomes, 5), [""; 0]);
-        assert!(outcomes.iter().all(|outcome| outcome.node().is_some_and(|node| node.starts_with("wiki"))));
-        report::figure("requests during starts, a stop and a restart of an engine, none failed", outcomes.len());
+    first.run(&["kill", "--signal=WINCH", "wiki-3"]);
+    first.run(&["stop", "wiki-1"]);
+    wait_for_traffic(&loads, &["wiki-2", "wiki-3", "wiki-4", "wiki-5"]);
+    second.restart();
+    wait_for_nodes(&cluster, &[0], 4);
+    let count = loads[0].count();
+    wait_until("requests after the restart", || loads[0].count() > count + 60);
+    wait_for_traffic(&loads, &["wiki-2", "wiki-3", "wiki-4", "wiki-5"]);
+    let outcomes = loads.map(Load::stop).concat();
+    assert_eq!(failures(&outcomes, 5), [""; 0]);
+    assert!(outcomes.iter().all(|outcome| outcome.node().is_some_and(|node| node.starts_with("wiki"))));
+    report::figure("requests during starts, a stop and a restart of an engine, none failed", outcomes.len());
 
-        // Versions of an image are one service, also after the tag has moved and the list has only the id of one.
-        first.run(&["tag", image, "shop"]);
-        let shop = |name| {
-            let labels = ["--label=evenkeel.host=shop.example.com", "--label=evenkeel.port=8000"];
-            first.run(&[&["run", "--detach", "--name", name], &labels[..], &["shop"]].concat());
-        };
-        shop("shop-old");
-        first.run(&["commit", "--pause=false", "shop-old", "shop"]);
-        shop("shop-new");
-        wait_for_nodes(&cluster, &[0], 6);
+    // Versions of an image are one service, also after the tag has moved and the list has only the id of one.
+    first.run(&["tag", IMAGE, "shop"]);
+    let shop = |name| {
+        let labels = ["--label=evenkeel.host=shop.example.com", "--label=evenkeel.port=8000"];
+        first.run(&[&["run", "--detach", "--name", name], &labels[..], &["shop", "--listen", "0.0.0.0:8000"]].concat());
+    };
+    shop("shop-old");
+    first.run(&["commit", "--pause=false", "shop-old", "shop"]);
+    shop("shop-new");
+    wait_for_nodes(&cluster, &[0], 6);
 
-        let loads = [0, 1].map(|peer| start_load(&cluster, peer, WIKI));
-        wait_for_traffic(&loads, &["wiki-2", "wiki-3", "wiki-4", "wiki-5"]);
-        first.run(&["kill", "wiki-2"]);
-        wait_for_traffic(&loads, &["wiki-3", "wiki-4", "wiki-5"]);
-        let failed = failures(&loads.map(Load::stop).concat(), 100);
-        report::figure("failed requests when a container is killed", failed.len());
-        assert!(failed.len() <= 4, "only the active requests of the container fail: {failed:?}");
-    });
+    let loads = [0, 1].map(|peer| start_load(&cluster, peer, WIKI));
+    wait_for_traffic(&loads, &["wiki-2", "wiki-3", "wiki-4", "wiki-5"]);
+    first.run(&["kill", "wiki-2"]);
+    wait_for_traffic(&loads, &["wiki-3", "wiki-4", "wiki-5"]);
+    let failed = failures(&loads.map(Load::stop).concat(), 100);
+    report::figure("failed requests when a container is killed", failed.len());
+    assert!(failed.len() <= 4, "only the active requests of the container fail: {failed:?}");
 }
