@@ -47,6 +47,8 @@ counts! {
         requests_total,
         /// Requests rejected because they were malformed, not allowed or over a limit.
         requests_refused,
+        /// Requests whose body went to an HTTP/1.1 pool in chunks, without a length.
+        requests_chunked,
         /// Responses of this peer itself: 502, 503, 504 and rejections.
         answers_own,
         /// Bytes of bodies and relays from clients.

@@ -215,6 +215,8 @@ pub const PROXY_HEADER_BYTES_MAX: usize = 8 * 1024;
 /// Maximum size of all request bodies together that a process reads before it picks a node, in bytes. If there are
 /// more, nodes get them as they arrive.
 pub const BODY_BUFFERS_BYTES_MAX: u64 = 64 * 1024 * 1024;
+/// Maximum memory of all responses together that a process holds for clients that do not read them, in bytes.
+pub const STALLED_RESPONSES_BYTES_MAX: u64 = 128 * 1024 * 1024;
 /// Maximum size of a request body that is kept for a retry of an idempotent request, in bytes.
 pub const REPLAY_BYTES_MAX: usize = 64 * 1024;
 /// Maximum number of peers in a cluster.

@@ -140,9 +140,12 @@ section! {
         /// exceeds the limit.
         max_body: Option<u64> = BYTES.optional("unlimited"),
         /// Maximum size of a request body that is received completely before a node is selected, so that slow clients
-        /// occupy no node. Larger bodies, and those without `Content-Length` that take more than 50 ms, are forwarded
-        /// as they arrive. With 0, all are.
+        /// occupy no node. Larger bodies are forwarded as they arrive. With 0, all are.
         buffer: u64 = BYTES.default("1MB"),
+        /// Time that a request body without `Content-Length` may take to arrive in `buffer`, so that the node is told
+        /// its length. Slower ones are forwarded in chunks, which some applications take for an empty body. With
+        /// `"0s"` or `http2 = true`, the time is 50 ms, and does not apply to requests with `Expect`.
+        buffer_wait: Duration = duration("0s", "1h").default("5s"),
         /// Maximum number of idle HTTP/1.1 connections to a node from each worker. 0 keeps none.
         idle_connections: Option<u32> = integer(0, 65_536).optional("`idle_connections` of `[upstream]`"),
         /// Maximum number of requests that wait while every node has `max_connections`. Further requests get 503. With
@@ -216,6 +219,11 @@ impl Pool {
     /// Returns true if the pool has no running node, and a request starts one.
     pub fn is_asleep(&self) -> bool {
         self.scaling.as_ref().is_some_and(Scaling::sleeps) && self.nodes.iter().all(|of| of.run != RunState::Running)
+    }
+
+    /// Returns true if request bodies without a length get `buffer_wait` to end, so that nodes are told their length.
+    pub fn waits_for_body_length(&self) -> bool {
+        !self.http2 && self.buffer > 0 && !self.buffer_wait.is_zero()
     }
 
     /// Returns what identifies a session, if the pool keeps sessions on their nodes.

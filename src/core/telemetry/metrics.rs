@@ -268,6 +268,9 @@ metrics! {
         "Open upgraded connections (WebSockets).";
     LISTENER_UPGRADES = Counter "evenkeel_listener_upgrades_total" ["listener"]
         "Connections upgraded (WebSockets).";
+    LISTENER_REQUESTS_CHUNKED = Counter "evenkeel_listener_requests_chunked_total" ["listener"]
+        "Requests whose body went to an HTTP/1.1 pool in chunks, without a length: it exceeded buffer or buffer_wait \
+            or the memory for buffers, or it had trailers.";
     LISTENER_MIRRORS = Counter "evenkeel_listener_mirrors_total" ["listener"]
         "Copies of requests sent to other pools (mirroring).";
     LISTENER_GRPC_CALLS = Counter "evenkeel_listener_grpc_calls_total" ["listener", "status"]
@@ -312,6 +315,7 @@ pub const OF_LISTENER: &[(&str, Metric)] = &[
     ("http2_connections_total", LISTENER_HTTP2_CONNECTIONS),
     ("requests_total", LISTENER_REQUESTS),
     ("requests_refused", LISTENER_REQUESTS_REFUSED),
+    ("requests_chunked", LISTENER_REQUESTS_CHUNKED),
     ("answers_own", LISTENER_ANSWERS_OWN),
     ("bytes_received", LISTENER_BYTES_RECEIVED),
     ("bytes_sent", LISTENER_BYTES_SENT),

@@ -17,7 +17,7 @@ pub(super) fn find_no_retry_reason(request: &RequestHead, pool: &Pool) -> Option
         Some(NoRetryReason::Disabled)
     } else if pool.retries == 0 {
         Some(NoRetryReason::NoRetries)
-    } else if request.expects_continue && !request.may_buffer_body(pool.buffer) {
+    } else if request.expects_continue && !request.may_buffer_body(pool) {
         // The client sends its body only after 100 (Continue), so a node that does not respond has nothing of it.
         None
     } else if !is_permitted(true) {
@@ -52,6 +52,7 @@ mod tests {
             (Method::Post, Length::None, false, &usual, Some(NoRetryReason::Method)),
             (Method::Post, short, true, &usual, Some(NoRetryReason::Method)),
             (Method::Post, Length::Counted(usual.buffer + 1), true, &usual, None),
+            (Method::Post, Length::Chunked, true, &usual, Some(NoRetryReason::Method)),
             (Method::Get, Length::None, false, &pool(false, 2), Some(Disabled)),
             (Method::Get, Length::None, false, &pool(true, 0), Some(NoRetries)),
         ] {

@@ -7,14 +7,14 @@
 
 use std::future::poll_fn;
 use std::ops::ControlFlow::{self, Break, Continue};
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
 use tokio::io::sink;
 
 use super::body::{Decoder, Encoder};
-use super::body_memory::BUFFERED;
+use super::body_memory::REQUEST_BUFFERS;
 use super::client_connection::ClientConnection;
 use super::encoded_message::EncodedMessage;
 use super::exchange::{Exchange, Replay};
@@ -24,15 +24,15 @@ use super::reply::Reply;
 use super::status_reply::StatusReply;
 use super::upload::{BodyDeadlines, reply_for_body_error};
 use crate::listener_counters::increment;
-use crate::model::bounds::BODY_BUFFERS_BYTES_MAX;
+use crate::model::Pool;
 use crate::request_limits::has_few_connections_left;
 use crate::sys;
 use crate::upstream_target::UpstreamTarget;
 use crate::view::View;
 use crate::worker::Worker;
 
-/// Maximum time until the end of a body without a length. If it takes longer, it may belong to a stream whose client
-/// waits for a response.
+/// Maximum time until the end of a body without a length, in a pool without `buffer_wait`. If it takes longer, it may
+/// belong to a stream whose client waits for a response.
 const UNKNOWN_LENGTH_WAIT: Duration = Duration::from_millis(50);
 /// Maximum number of bytes for which a buffer gets memory before they arrive.
 const EXPECTED_MAX: u64 = 256 * 1024;
@@ -62,23 +62,25 @@ pub(super) async fn read_body_ahead(
     if !is_missing || grpc.is_some() || !matches!(replay, Replay::Whole) {
         return Continue(());
     }
-    let of_pool = |view: &View| view.pool(&target.pool).map(|pool| (pool.pool.buffer, pool.pool.http2));
-    let (max, is_http2) = context.worker.with_view(of_pool).unwrap_or_default();
-    if !request.may_buffer_body(max) || BUFFERED.load(Relaxed) >= BODY_BUFFERS_BYTES_MAX {
-        return Continue(());
+    let of_pool = |view: &View| view.pool(&target.pool).map(|pool| Arc::clone(&pool.pool));
+    let Some(pool) = context.worker.with_view(of_pool) else { return Continue(()) };
+    if request.may_buffer_body(&pool) && REQUEST_BUFFERS.has_room() {
+        // On the heap, so that other requests do not need the memory.
+        if request.expects_continue {
+            Box::pin(ask_for_body(connection)).await?;
+        }
+        Box::pin(read_body(connection, &pool)).await?;
+        let ClientConnection { client, exchange, .. } = connection;
+        let Exchange { request, upload, .. } = exchange;
+        // Some applications know no chunks, and take a body without a length for an empty one.
+        if request.length == Length::Chunked && upload.is_done() && upload.trailers().is_empty() {
+            request.set_length(upload.bytes_moved());
+        }
+        exchange.stop_upload(client);
     }
-    // On the heap, so that other requests do not need the memory.
-    if request.expects_continue {
-        Box::pin(ask_for_body(connection)).await?;
+    if connection.exchange.request.length == Length::Chunked && !pool.http2 {
+        increment(&connection.context.listener.counts.requests_chunked);
     }
-    Box::pin(read_body(connection, usize::try_from(max).unwrap_or(usize::MAX), is_http2)).await?;
-    let ClientConnection { client, exchange, .. } = connection;
-    // Some applications know no chunks, and take a body without a length for an empty one.
-    if exchange.request.length == Length::Chunked && exchange.upload.is_done() && exchange.upload.trailers().is_empty()
-    {
-        exchange.request.set_length(exchange.upload.bytes_moved());
-    }
-    exchange.stop_upload(client);
     Continue(())
 }
 
@@ -91,9 +93,10 @@ async fn ask_for_body(connection: &mut ClientConnection<'_>) -> ControlFlow<Repl
     if message.send_without_end(&mut connection.client.io).await { Continue(()) } else { Break(Reply::ClientGone) }
 }
 
-/// Reads the body of the request, until it ends or has more than `max` bytes, or there is no memory left for it. The
-/// node gets the rest as it arrives. `is_http2`: the node gets it over HTTP/2.
-async fn read_body(connection: &mut ClientConnection<'_>, max: usize, is_http2: bool) -> ControlFlow<Reply> {
+/// Reads the body of the request, until it ends or exceeds the `buffer` of its pool, or there is no time or memory
+/// left for it. The node gets the rest as it arrives.
+async fn read_body(connection: &mut ClientConnection<'_>, pool: &Pool) -> ControlFlow<Reply> {
+    let max = usize::try_from(pool.buffer).unwrap_or(usize::MAX);
     let ClientConnection { context, client, timer, exchange } = connection;
     let Exchange { request, routed, upload, body_memory, .. } = exchange;
     let (settings, began) = (context.settings, sys::now());
@@ -101,10 +104,11 @@ async fn read_body(connection: &mut ClientConnection<'_>, max: usize, is_http2: 
     // A copy that grows step by step would take up to twice the memory.
     let (expected, until) = match request.length {
         Length::Counted(length) => (length.min(EXPECTED_MAX), None),
+        _ if pool.waits_for_body_length() => (0, Some(began + pool.buffer_wait)),
         _ => (0, Some(began + UNKNOWN_LENGTH_WAIT)),
     };
     upload.start_replay_copy(usize::try_from(expected).unwrap_or(0));
-    let copies = if is_http2 || routed.keeps_body_copy(request) { 2 } else { 1 };
+    let copies = if pool.http2 || routed.keeps_body_copy(request) { 2 } else { 1 };
     let mut deadlines = BodyDeadlines::new(began, None);
     poll_fn(|cx| {
         loop {
@@ -120,7 +124,8 @@ async fn read_body(connection: &mut ClientConnection<'_>, max: usize, is_http2: 
                 Poll::Ready(Ok(())) | Poll::Pending => return Poll::Ready(Continue(())),
             }
             deadlines.record_progress(upload.progress(), upload.waits_for(), now);
-            timer.set_deadline(until.unwrap_or_else(|| deadlines.next_check(settings, upload, None)));
+            let next_check = deadlines.next_check(settings, upload, None);
+            timer.set_deadline(until.map_or(next_check, |until| until.min(next_check)));
             if timer.poll(cx).is_pending() {
                 return Poll::Pending;
             }

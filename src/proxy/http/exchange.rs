@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use super::body::{Decoder, Encoder};
-use super::body_memory::BodyMemory;
+use super::body_memory::{BodyMemory, REQUEST_BUFFERS};
 use super::grpc::GrpcCall;
 use super::message::{Length, RequestHead, ResponseHead};
 use super::routing::RoutingResult;
@@ -45,7 +45,7 @@ impl Exchange {
             response: ResponseHead::default(),
             routed: RoutingResult::default(),
             replay: Replay::Whole,
-            body_memory: BodyMemory::default(),
+            body_memory: BodyMemory::new(&REQUEST_BUFFERS),
             upload: Pump::new(Decoder::Ended, Encoder::Plain),
             download: Pump::new(Decoder::Ended, Encoder::Plain),
             grpc: None,
@@ -96,7 +96,7 @@ impl Exchange {
         self.response.clear_and_shrink();
         self.routed = RoutingResult::default();
         self.replay = Replay::Whole;
-        self.body_memory = BodyMemory::default();
+        self.body_memory.release();
         self.upload.reset();
         self.download.reset();
     }

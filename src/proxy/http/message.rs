@@ -114,12 +114,12 @@ impl RequestHead {
         self.length = if bytes == 0 { Length::None } else { Length::Counted(bytes) };
     }
 
-    /// Returns true if the body may be read into a buffer of this size before a node is picked.
-    pub(crate) fn may_buffer_body(&self, buffer: u64) -> bool {
+    /// Returns true if the body may be read before a node of this pool is picked.
+    pub(crate) fn may_buffer_body(&self, pool: &Pool) -> bool {
         match self.length {
             _ if self.upgrade => false,
-            Length::Counted(length) => length <= buffer,
-            _ => !self.expects_continue,
+            Length::Counted(length) => length <= pool.buffer,
+            _ => !self.expects_continue || pool.waits_for_body_length(),
         }
     }
 

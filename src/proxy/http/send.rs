@@ -8,7 +8,6 @@ use std::ops::ControlFlow;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use super::body_memory::BodyMemory;
 use super::client_connection::ClientConnection;
 use super::exchange::{Exchange, UpstreamRequest};
 use super::forward;
@@ -166,7 +165,7 @@ impl RequestSender<'_, '_> {
                 self.silence = silence;
                 self.upload = UploadState::Ended(now);
                 if !upload.has_replay_copy() {
-                    exchange.body_memory = BodyMemory::default();
+                    exchange.body_memory.release();
                 }
             }
             Poll::Ready(Err(PumpError::Write(_))) => {
