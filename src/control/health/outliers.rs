@@ -169,7 +169,8 @@ fn is_busy(pool: &PoolView) -> bool {
         let nodes = pool.instances.iter().filter(|node| node.node.backup == backup);
         let serving = nodes.filter(|node| node.is_usable() && !node.live.is_avoided());
         serving.fold((0_u64, 0_u64), |(in_use, places), node| {
-            (in_use + u64::from(node.live.slots_in_use()), places + u64::from(node.slots_max()))
+            let limit = node.slots_max().saturating_sub(node.live.exempt_slots());
+            (in_use + u64::from(node.live.limited_slots()), places + u64::from(limit))
         })
     };
     let (in_use, places) = match connections(false) {

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::atomic::Ordering::{Relaxed, Release};
+use std::sync::atomic::Ordering::{Relaxed, Release, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -45,6 +45,10 @@ pub struct NodeActivity {
 struct PickCounters {
     /// Requests and connections that occupy a slot now.
     in_flight: AtomicU32,
+    /// Those of `in_flight` that are relays: upgraded connections, and those of `tcp` and `proxy` listeners.
+    relays: AtomicU32,
+    /// True if relays do not count against `max_connections`.
+    exempts_relays: AtomicBool,
     /// Requests and connections in flight from other peers, by their latest reports. On the same cache line, so that
     /// reading it costs a picker nothing more.
     elsewhere: AtomicU32,
@@ -72,7 +76,7 @@ struct PickCounters {
 }
 
 impl NodeActivity {
-    /// Returns the number of requests and connections that occupy a slot now, which `max_connections` limits.
+    /// Returns the number of requests and connections that occupy a slot now.
     pub fn slots_in_use(&self) -> u32 {
         self.picking.in_flight.load(Relaxed)
     }
@@ -80,9 +84,38 @@ impl NodeActivity {
     /// Returns the number of slots that this peer may use, of a node with this `max_connections`.
     pub fn slots_max(&self, max_connections: u32) -> u32 {
         match self.picking.places.load(Relaxed) {
-            0 => max_connections,
+            0 => max_connections.saturating_add(self.exempt_slots()),
             places => places.min(max_connections),
         }
+    }
+
+    /// Returns the number of slots in use that do not count against `max_connections`.
+    pub fn exempt_slots(&self) -> u32 {
+        if self.picking.exempts_relays.load(Relaxed) { self.picking.relays.load(Relaxed) } else { 0 }
+    }
+
+    /// Returns the number of slots in use that count against `max_connections`.
+    pub fn limited_slots(&self) -> u32 {
+        self.slots_in_use().saturating_sub(self.exempt_slots())
+    }
+
+    /// Sets whether relays are exempt from `max_connections`, also those that are open already.
+    pub fn set_exempts_relays(&self, is_exempt: bool) {
+        if self.picking.exempts_relays.load(Relaxed) != is_exempt {
+            self.picking.exempts_relays.store(is_exempt, Relaxed);
+        }
+    }
+
+    /// Counts a slot in use as that of a relay. Returns true if this makes room for another request.
+    pub fn begin_relay(&self) -> bool {
+        // Like the release of a slot, this must be ordered before the look at the queue.
+        self.picking.relays.fetch_add(1, SeqCst);
+        self.picking.exempts_relays.load(Relaxed)
+    }
+
+    /// Reverts [`Self::begin_relay`], before the slot is released.
+    pub fn end_relay(&self) {
+        self.picking.relays.fetch_sub(1, SeqCst);
     }
 
     /// Returns true if this peer may use another slot, of a node with this `max_connections`.

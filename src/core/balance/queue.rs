@@ -43,6 +43,8 @@ struct SharedQueue {
 struct QueueState {
     waiting: BTreeMap<u64, Waiter>,
     ticket_next: u64,
+    /// No request before this ticket is [`WaiterState::Fresh`], so that a search for one can skip a long queue.
+    fresh_from: u64,
     /// Number of turns in use.
     turns: usize,
     /// Number of slots that were released so far while requests waited. A change of the usable nodes counts as one.
@@ -159,6 +161,7 @@ impl RequestQueue {
             state.unclaimed = state.releases;
         }
         state.waiting.values_mut().for_each(Waiter::allow_another_try);
+        state.fresh_from = 0;
         let waker = state.give_turn_to_untried();
         drop(state);
         wake(waker);
@@ -216,6 +219,7 @@ impl QueuePosition {
         let mut state = self.queue.lock();
         if let Some(waiter) = state.waiting.get_mut(&self.ticket) {
             waiter.allow_another_try();
+            state.fresh_from = state.fresh_from.min(self.ticket);
         }
         let waker = state.give_turn_to_untried();
         drop(state);
@@ -321,7 +325,9 @@ impl QueueState {
     /// Gives a turn for this slot to the first request without one that may use it. The search begins at the ticket
     /// `from`, and ends with the requests before it.
     fn give_next_turn(&mut self, from: u64, offer: Option<SlotOffer>) -> Option<Waker> {
-        let mut in_order = self.waiting.range(from..).chain(self.waiting.range(..from));
+        let first = if offer.is_some() { 0 } else { self.find_fresh()? };
+        let from = from.max(first);
+        let mut in_order = self.waiting.range(from..).chain(self.waiting.range(first..from));
         let next = in_order.find(|(_, waiter)| waiter.may_get_turn(offer)).map(|(&ticket, _)| ticket);
         if let Some(next) = next {
             return self.give_turn(next, offer);
@@ -347,9 +353,16 @@ impl QueueState {
         if self.turns > 0 {
             return None;
         }
-        let fresh = self.waiting.iter().find(|(_, waiter)| waiter.state == WaiterState::Fresh);
-        let ticket = fresh.map(|(&ticket, _)| ticket)?;
+        let ticket = self.find_fresh()?;
         self.give_turn(ticket, None)
+    }
+
+    /// Returns the ticket of the first request that has not tried yet.
+    fn find_fresh(&mut self) -> Option<u64> {
+        let fresh = self.waiting.range(self.fresh_from..).find(|(_, waiter)| waiter.state == WaiterState::Fresh);
+        let ticket = fresh.map(|(&ticket, _)| ticket);
+        self.fresh_from = ticket.unwrap_or(self.ticket_next);
+        ticket
     }
 }
 

@@ -11,7 +11,7 @@ use super::address::NodeAddress;
 use super::server::LABELS;
 use super::slot::Revision;
 use crate::model::{NodeId, RegionName, ServerId};
-use crate::settings::{Bool, Custom, Field, SectionReader, SettingType, defaults, integer, section};
+use crate::settings::{Bool, Custom, Field, SectionReader, SettingType, defaults, inline, integer, section};
 
 /// The share of traffic of a node relative to the other nodes of its pool: 1 to 1000.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -157,10 +157,13 @@ section! {
         /// demand. Each peer keeps at least one place, and idle connections only while it has more places than workers.
         max_connections_total: Option<NonZeroU32> = integer(1, 1_000_000).optional("unlimited"),
         /// Maximum number of concurrent requests or connections from each peer. More requests wait in the queue of the
-        /// pool. With `max_connections_total`, the default is that value.
+        /// pool. With `max_connections_total`, the default is that value. If neither key is set, WebSockets and the
+        /// connections of `tcp` and `proxy` listeners do not count against this limit.
         max_connections: NonZeroU32 = integer(1, 1_000_000)
             .derived_default(max_connections_total.flatten().unwrap_or(CONNECTIONS_DEFAULT), "1024")
             .map(move |max| max_connections_total.flatten().map_or(max, |total| max.min(total))),
+        /// True if the settings name `max_connections`, even with its default value.
+        is_max_connections_set: bool = inline(|s| Some(s.is_set("max_connections"))),
         /// Port for the first health check of the pool, if each node has a different one.
         check_port: Option<NonZeroU16> = integer(1, 65_535).optional("the `port` of the check"),
         /// Labels of your choice, shown by the API.
@@ -188,6 +191,14 @@ impl Node {
             let why = "a Unix socket or a service with SRV records has no server of its own";
             s.error("server", why, "remove \"server\", or write the address of a single machine");
         }
+    }
+
+    /// Returns true if relays count against `max_connections`: upgraded connections, and those of `tcp` and `proxy`
+    /// listeners. Only a limit that somebody has chosen applies to them, because most are idle and last for hours.
+    pub fn limits_relays(&self) -> bool {
+        self.is_max_connections_set
+            || self.max_connections != CONNECTIONS_DEFAULT
+            || self.max_connections_total.is_some()
     }
 
     /// Returns true if other peers cannot reach this node. Behind a Unix socket, each has a program of its own.

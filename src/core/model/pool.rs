@@ -150,7 +150,7 @@ section! {
         idle_connections: Option<u32> = integer(0, 65_536).optional("`idle_connections` of `[upstream]`"),
         /// Maximum number of requests that wait while every node has `max_connections`. Further requests get 503. With
         /// 0, no request waits.
-        queue: u32 = integer(0, 1_000_000).default(1_024),
+        queue: u32 = integer(0, 1_000_000).default(16_384),
         /// Time for which a request may wait in the queue. A connection for writes to PostgreSQL may wait as long for a
         /// primary.
         queue_timeout: Duration = duration("10ms", "1h").default("5s"),

@@ -42,11 +42,16 @@ impl View {
     }
 
     /// Returns the number of requests and connections at a node, at the peer that has the most there. If the host name
-    /// of the node stands for several instances, returns that of the instance with the most.
+    /// of the node stands for several instances, returns that of the instance with the most. Only those count
+    /// to which `max_connections` applies.
     pub fn highest_in_flight_at_one_peer(&self, node: &NodeView) -> u32 {
         let Some((pool, _)) = self.node_by_key(node.key) else { return node.live.in_flight() };
         let alive = self.observers.alive(&self.members);
         let highest = |instance: &NodeView| {
+            // The reports of other peers do not tell relays from requests.
+            if !instance.node.limits_relays() {
+                return instance.live.limited_slots();
+            }
             let place = self.index.keys.get(&instance.key).copied();
             let others = alive.iter().filter(|slot| *slot != OWN);
             let at_others = others.filter_map(|slot| Some(self.observers.in_flight(slot, place?)));

@@ -41,6 +41,7 @@ pub(super) fn build_pool(
     now: Instant,
 ) -> PoolView {
     let leaves_at = update_instances_from_nodes(&mut nodes, pool.nodes.len(), now).then(|| now + LEAVING_STEP);
+    nodes.iter().for_each(|node| node.live.set_exempts_relays(!node.node.limits_relays()));
     let expires_at = NodeAssessor::new(&pool, observers.counting, near).assess_all(&mut nodes, judged, now);
     let ramps_at = update_weights(&pool, &mut nodes, now).then(|| now + RAMP_STEP);
     update_nodes_from_instances(&mut nodes, pool.nodes.len());

@@ -56,7 +56,8 @@ impl ExitSearch<'_> {
         let (mut attempts, mut last) = (Attempts::default(), None::<(ProxyError, AttemptError)>);
         loop {
             let picked = self.pick_exit(&mut pick_request, &mut attempts).await;
-            let picked = picked.map_err(|error| last.map_or(error, |(error, _)| error))?;
+            let mut picked = picked.map_err(|error| last.map_or(error, |(error, _)| error))?;
+            picked.begin_relay();
             if let Some((error, failure)) = last
                 && attempts.decide_and_count_retry(&picked, failure, &pick_request, sys::now()) == RetryDecision::No
             {

@@ -31,8 +31,9 @@ impl Drop for UpgradeGuard<'_> {
 pub(super) async fn relay_tunnel(
     mut connection: ClientConnection<'_>,
     mut node: BufferedStream<Stream>,
-    picked: PickedNode,
+    mut picked: PickedNode,
 ) {
+    picked.begin_relay();
     let ConnectionContext { worker, listener, settings, .. } = connection.context;
     increment(&listener.counts.upgrades_total);
     let _open = UpgradeGuard::new(&listener.counts.upgrades_open);

@@ -54,6 +54,7 @@ async fn connect_to_pool(
     let mut attempts = Attempts::default();
     let mut picked = pick_or_wait(worker, listener, pick_request, attempts.nodes(), || false).await.ok()?;
     loop {
+        picked.begin_relay();
         let error =
             match connect_to_node(worker, listener, &picked, (pick_request, &attempts), (info, is_passthrough)).await {
                 Ok(connection) => return Some((picked, connection)),
