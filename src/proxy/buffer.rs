@@ -67,6 +67,11 @@ impl InputBuffer {
         self.start == self.end
     }
 
+    /// Returns the memory that the input buffer holds, in bytes.
+    pub(crate) fn capacity(&self) -> usize {
+        self.bytes.len()
+    }
+
     /// Consumes the first `count` bytes of the input buffer.
     pub(crate) fn consume(&mut self, count: usize) {
         debug_assert!(count <= self.len(), "only bytes that are there can be used");

@@ -19,6 +19,8 @@ use super::stream::{BufferedStream, Framed};
 const COPY_BYTES_MAX: usize = 2 * 1024;
 /// Size of the pending output from which on the output is written.
 const OUT_BYTES_MAX: usize = 16 * 1024;
+/// Maximum size of the rest of a body that is read although the sink accepts nothing.
+const SHORT_REST_BYTES_MAX: u64 = 64 * 1024;
 /// Number of consecutive reads that fill the input buffer, while all bytes are written immediately, after which a
 /// larger buffer is used.
 const BULK_READS: u8 = 2;
@@ -250,33 +252,7 @@ impl Pump {
         B: AsyncWrite + Framed + Unpin,
     {
         loop {
-            let mut wants_input = false;
-            while self.state == State::Moving && self.direct == 0 && self.out.len() < OUT_BYTES_MAX {
-                match self.decoder.decode_next(from.input.filled(), &mut self.trailers)? {
-                    DecodeStep::Data { skip, len } => {
-                        from.input.consume(skip);
-                        self.has_read = true;
-                        self.add_to_output(from, len, replay_bytes_max).map_err(PumpError::Compress)?;
-                    }
-                    DecodeStep::More { skip } => {
-                        from.input.consume(skip);
-                        self.has_read |= skip > 0;
-                        wants_input = true;
-                        break;
-                    }
-                    DecodeStep::End { skip } => {
-                        from.input.consume(skip);
-                        self.has_read |= skip > 0;
-                        if self.drops_trailers {
-                            self.trailers.clear();
-                        }
-                        self.run_codec(Codec::finish).map_err(PumpError::Compress)?;
-                        self.codec = None;
-                        self.encoder.write_end(&self.trailers, &mut self.out);
-                        self.state = State::Flushing;
-                    }
-                }
-            }
+            let wants_input = self.decode_input(from, OUT_BYTES_MAX, replay_bytes_max)?;
             if self.out_written < self.out.len() || self.direct > 0 {
                 self.waits_for = PumpSide::Sink;
                 match self.poll_write(cx, from, to) {
@@ -312,24 +288,101 @@ impl Pump {
                     } else if self.bytes_moved >= COPY_BYTES_MAX as u64 {
                         from.input.resize_if_empty(BufferSize::Large, buffers);
                     }
-                    let Poll::Ready(filled) = from.poll_fill(cx, buffers) else {
+                    if self.poll_input(cx, from, buffers)?.is_pending() {
                         // The data so far is useful to the client while the source is silent.
                         if self.codec.as_ref().is_some_and(|codec| codec.has_pending_output()) {
                             self.run_codec(Codec::flush).map_err(PumpError::Compress)?;
                             continue;
                         }
                         return Poll::Pending;
-                    };
-                    if filled.map_err(PumpError::Read)? == 0 {
-                        self.decoder.end_input()?;
-                        self.has_read = true;
-                        from.io.take_trailers(&mut self.trailers)?;
                     }
                     self.full_reads = if from.input.is_full() { self.full_reads.saturating_add(1) } else { 0 };
                 }
                 State::Moving => {}
             }
         }
+    }
+
+    /// Returns true if the rest of the body may be so short that [`Pump::read_short_rest`] takes it.
+    pub(crate) fn may_have_short_rest(&self) -> bool {
+        let unwritten = (self.out.len() + self.direct) as u64;
+        self.decoder.remaining().map_or(self.bytes_moved, |left| left.saturating_add(unwritten)) <= SHORT_REST_BYTES_MAX
+    }
+
+    /// Reads what has arrived of a short body, although the sink accepts nothing. Returns true if the body has ended,
+    /// so that the pump needs its source no longer.
+    pub(crate) fn read_short_rest<A: AsyncRead + Framed + Unpin>(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: &mut BufferedStream<A>,
+        buffers: &BufferPool,
+    ) -> Result<bool, PumpError> {
+        while self.state == State::Moving && self.may_have_short_rest() {
+            if self.direct > 0 {
+                self.out.extend_from_slice(&from.input.filled()[..self.direct]);
+                from.input.consume(std::mem::take(&mut self.direct));
+                self.encoder.write_suffix(&mut self.out);
+            }
+            if self.decode_input(from, usize::MAX, 0)? && self.poll_input(cx, from, buffers)?.is_pending() {
+                break;
+            }
+        }
+        Ok(self.state != State::Moving)
+    }
+
+    /// Returns the memory for output that waits for the sink, in bytes.
+    pub(crate) fn output_capacity(&self) -> usize {
+        self.out.capacity()
+    }
+
+    /// Decodes the input buffer, until the output has `out_bytes_max` bytes. Returns true if more input is needed.
+    fn decode_input<A>(
+        &mut self,
+        from: &mut BufferedStream<A>,
+        out_bytes_max: usize,
+        replay_bytes_max: usize,
+    ) -> Result<bool, PumpError> {
+        while self.state == State::Moving && self.direct == 0 && self.out.len() < out_bytes_max {
+            match self.decoder.decode_next(from.input.filled(), &mut self.trailers)? {
+                DecodeStep::Data { skip, len } => {
+                    from.input.consume(skip);
+                    self.has_read = true;
+                    self.add_to_output(from, len, replay_bytes_max).map_err(PumpError::Compress)?;
+                }
+                DecodeStep::More { skip } => {
+                    from.input.consume(skip);
+                    self.has_read |= skip > 0;
+                    return Ok(true);
+                }
+                DecodeStep::End { skip } => {
+                    from.input.consume(skip);
+                    self.has_read |= skip > 0;
+                    if self.drops_trailers {
+                        self.trailers.clear();
+                    }
+                    self.run_codec(Codec::finish).map_err(PumpError::Compress)?;
+                    self.codec = None;
+                    self.encoder.write_end(&self.trailers, &mut self.out);
+                    self.state = State::Flushing;
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// Fills the input buffer, and handles the end of the source.
+    fn poll_input<A: AsyncRead + Framed + Unpin>(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: &mut BufferedStream<A>,
+        buffers: &BufferPool,
+    ) -> Poll<Result<(), PumpError>> {
+        if ready!(from.poll_fill(cx, buffers)).map_err(PumpError::Read)? == 0 {
+            self.decoder.end_input()?;
+            self.has_read = true;
+            from.io.take_trailers(&mut self.trailers)?;
+        }
+        Poll::Ready(Ok(()))
     }
 
     /// Adds the first `len` bytes of the input buffer to the output, compressed and framed as necessary. Long data is

@@ -131,6 +131,8 @@ counts! {
         lags_cut,
         /// Connections closed to rebalance them, because their node had more than its share.
         connections_moved,
+        /// Responses ended because their client did not read them, and their node or their memory was needed.
+        stalled_readers_cut,
         /// Clients that disconnected before their response was complete.
         clients_gone,
     }

@@ -294,7 +294,8 @@ pub(crate) fn has_few_connections_left(listener: &OpenListener, cap: &ProcessCon
         || cap.is_near_limit()
 }
 
-fn is_node_in_demand(picked: &PickedNode) -> bool {
+/// Returns true if other requests need the slot at this node.
+pub(crate) fn is_node_in_demand(picked: &PickedNode) -> bool {
     let (pool, node) = (picked.pool(), picked.node());
     if pool.pool.queue > 0 {
         return !pool.live.queue.is_empty();

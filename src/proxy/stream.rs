@@ -115,6 +115,8 @@ impl Framed for Stream {
 
 impl Framed for tokio::io::Sink {}
 
+impl Framed for tokio::io::Empty {}
+
 /// A connection that can be closed so that the other side does not mistake an abort for a normal end.
 pub(crate) trait AbortOnClose {
     /// Makes the connection reset when it is closed.

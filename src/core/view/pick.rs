@@ -132,26 +132,47 @@ pub struct PickedNode {
     index: usize,
     /// Strategy that picked the node; `None` if something else decided, such as session affinity.
     strategy: Option<Strategy>,
-    is_declined: bool,
-    is_relay: bool,
+    permit: Permit,
+}
+
+/// The state of the permit of a picked node.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Permit {
+    Request,
+    Relay,
+    Released,
 }
 
 impl PickedNode {
     pub(super) fn new(pool: &Arc<PoolView>, index: usize) -> Self {
-        Self { pool: Arc::clone(pool), index, strategy: None, is_declined: false, is_relay: false }
+        Self { pool: Arc::clone(pool), index, strategy: None, permit: Permit::Request }
     }
 
     /// Releases the permit of a node that is not used after all. Wakes no queued request: each of them would pick,
     /// decline and wake the others again.
     pub(super) fn release_unused(mut self) {
-        self.is_declined = true;
+        self.pool.live.release_unused_slot(&self.node().live);
+        self.permit = Permit::Released;
+    }
+
+    /// Releases the permit before this is dropped, because the node has done its work.
+    pub fn release(&mut self) {
+        match std::mem::replace(&mut self.permit, Permit::Released) {
+            Permit::Request => {}
+            Permit::Relay => self.node().live.end_relay(),
+            Permit::Released => return,
+        }
+        self.pool.live.release_slot(&self.node().live);
     }
 
     /// Marks the permit as that of a relay, which counts against `max_connections` only if the node
     /// [limits relays](crate::model::Node::limits_relays).
     pub fn begin_relay(&mut self) {
-        if !std::mem::replace(&mut self.is_relay, true) && self.node().live.begin_relay() {
-            self.pool.live.queue.wake_one_for(&self.node().live);
+        if self.permit == Permit::Request {
+            self.permit = Permit::Relay;
+            if self.node().live.begin_relay() {
+                self.pool.live.queue.wake_one_for(&self.node().live);
+            }
         }
     }
 
@@ -197,11 +218,7 @@ impl PickedNode {
 
 impl Drop for PickedNode {
     fn drop(&mut self) {
-        let live = &self.node().live;
-        if self.is_relay {
-            live.end_relay();
-        }
-        if self.is_declined { self.pool.live.release_unused_slot(live) } else { self.pool.live.release_slot(live) }
+        self.release();
     }
 }
 

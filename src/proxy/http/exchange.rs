@@ -79,8 +79,8 @@ impl Exchange {
 
     /// Returns true if the response does not continue because of the node, and not because the client reads or sends
     /// nothing.
-    pub(super) fn is_waiting_for_node(&self, upstream: &UpstreamRequest) -> bool {
-        let sends_body = !self.upload.is_done() && !upstream.upload_broken;
+    pub(super) fn is_waiting_for_node(&self, upload_broken: bool) -> bool {
+        let sends_body = !self.upload.is_done() && !upload_broken;
         self.download.waits_for() == PumpSide::Source && !(sends_body && self.upload.waits_for() == PumpSide::Source)
     }
 

@@ -61,6 +61,7 @@ mod route_request;
 pub(crate) mod routing;
 pub(crate) mod send;
 pub(crate) mod silent_nodes;
+mod stalled_reader;
 pub(crate) mod static_files;
 pub(crate) mod status_reply;
 pub(crate) mod subrequest;

@@ -6,7 +6,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 use std::time::Instant;
 
+use tokio::io::empty;
+
 use super::body::Encoder;
+use super::body_memory::STALLED_RESPONSES;
 use super::body_reader::drain_body;
 use super::client_connection::{ClientConnection, ConnectionAction, ConnectionContext};
 use super::exchange::{Exchange, UpstreamRequest, count_response};
@@ -17,14 +20,17 @@ use super::invalid_responses::{log_rejected_response, log_tolerated_response};
 use super::message::Length;
 use super::reply::Reply;
 use super::response_head::start_response;
+use super::stalled_reader::Stall;
 use super::status_reply::StatusReply;
 use super::upload::reply_for_body_error;
+use super::upstream_connection::UpstreamConnection;
 use crate::access_log::ExchangeEnd;
 use crate::client_disconnect::{ClientPresence, HALF_CLOSED_TIMEOUT, LOOK_INTERVAL};
 use crate::copy::{PumpError, PumpSide};
 use crate::drains::count_closed_by_drain;
 use crate::listener_counters::increment;
-use crate::stream::AbortOnClose;
+use crate::request_limits::is_node_in_demand;
+use crate::stream::{AbortOnClose, BufferedStream};
 use crate::sys;
 use crate::view::PickedNode;
 
@@ -39,6 +45,8 @@ enum ForwardingResult {
     ClientFault(StatusReply),
     /// No bytes moved in either direction for `stream_idle_timeout`.
     Idle,
+    /// The client does not read the response, and its node or its memory is needed.
+    Stalled,
     /// The node was drained, and the time limit for its active requests has expired.
     Drained,
 }
@@ -50,7 +58,7 @@ impl ForwardingResult {
             Self::Whole => ExchangeEnd::Whole,
             Self::Cut(_) => ExchangeEnd::NodeCut,
             Self::ClientGone | Self::ClientFault(_) => ExchangeEnd::ClientGone,
-            Self::Idle => ExchangeEnd::Idle,
+            Self::Idle | Self::Stalled => ExchangeEnd::Idle,
             Self::Drained => ExchangeEnd::Drained,
         }
     }
@@ -60,7 +68,7 @@ impl ForwardingResult {
 /// client has got none of it, or gets the status of a gRPC call after it.
 pub(super) async fn forward_response(
     connection: &mut ClientConnection<'_>,
-    mut upstream: UpstreamRequest,
+    UpstreamRequest { picked, connection: node, upload_broken }: UpstreamRequest,
 ) -> Result<ConnectionAction, Reply> {
     let ClientConnection { context, exchange, .. } = &mut *connection;
     let upload_open = !exchange.upload.is_done();
@@ -68,7 +76,8 @@ pub(super) async fn forward_response(
     let may_persist = exchange.request.persistent
         && context.keeps_connection()
         && !(upload_open && exchange.request.expects_continue);
-    let decoder = upstream.connection.body_decoder(&upstream.picked, &exchange.response, exchange.request.is_http2);
+    let decoder = node.body_decoder(&picked, &exchange.response, exchange.request.is_http2);
+    let mut upstream = ResponseSource { picked, connection: Some(node), upload_broken };
     let now = sys::now();
     let plan = start_response(context, exchange, decoder, may_persist, now);
     // With a `Content-Length`, chunks or frames, the client detects by itself that a response is incomplete.
@@ -80,6 +89,7 @@ pub(super) async fn forward_response(
             progress: 0,
             progressed: now,
             checked_at: now,
+            stall: None,
             client_ended: false,
             must_reset: !cut_shows,
         };
@@ -93,14 +103,9 @@ pub(super) async fn forward_response(
     connection.exchange.record(|note| note.end = result.exchange_end());
     let error = match result {
         ForwardingResult::Whole => {
-            if let Some(error) = connection.exchange.download.tolerated_error() {
-                log_tolerated_response(&upstream.picked, error);
-                // The node may see the end of this response elsewhere, so no further response is read from this
-                // connection.
-                connection.exchange.response.persistent = false;
-            }
+            upstream.release(&connection.context, &connection.exchange, ended);
             grpc::record_status(&mut connection.exchange);
-            return Ok(finish_request(connection, upstream, plan, ended).await);
+            return Ok(finish_request(connection, plan).await);
         }
         ForwardingResult::Cut(error) => {
             let is_malformed = matches!(error, PumpError::Body(fault) if fault != ProtocolError::Incomplete);
@@ -117,6 +122,10 @@ pub(super) async fn forward_response(
         }
         ForwardingResult::ClientGone => return Err(Reply::ClientGone),
         ForwardingResult::ClientFault(reply) => reply,
+        ForwardingResult::Stalled => {
+            increment(&connection.context.listener.failures.stalled_readers_cut);
+            return Ok(ConnectionAction::Abort);
+        }
         ForwardingResult::Drained => {
             count_closed_by_drain(connection.context.listener, &upstream.picked.node().live);
             StatusReply::DRAINED
@@ -125,7 +134,9 @@ pub(super) async fn forward_response(
             increment(&connection.context.listener.failures.timeouts_stream_idle);
             // A response without a length may be a stream that has nothing to send.
             let exchange = &connection.exchange;
-            if matches!(exchange.response.length, Length::Counted(_)) && exchange.is_waiting_for_node(&upstream) {
+            if matches!(exchange.response.length, Length::Counted(_))
+                && exchange.is_waiting_for_node(upstream.upload_broken)
+            {
                 let counts = &upstream.picked.node().live.counts;
                 increment(&counts.timeouts);
                 counts.count_incomplete_response(exchange.response.status);
@@ -142,26 +153,13 @@ pub(super) async fn forward_response(
     Ok(if cut_shows { ConnectionAction::Close } else { ConnectionAction::Abort })
 }
 
-/// Ends a request whose response was forwarded completely. Keeps both connections open where possible.
-async fn finish_request(
-    connection: &mut ClientConnection<'_>,
-    upstream: UpstreamRequest,
-    plan: ResponsePlan,
-    ended: Instant,
-) -> ConnectionAction {
+/// Ends a request whose response was forwarded completely. Keeps the client connection open where possible.
+async fn finish_request(connection: &mut ClientConnection<'_>, plan: ResponsePlan) -> ConnectionAction {
     let ClientConnection { context, client, exchange, .. } = &mut *connection;
-    let upload_done = exchange.upload.is_done();
-    let UpstreamRequest { picked, connection: node, .. } = upstream;
-    if upload_done && exchange.response.persistent {
-        node.keep(context.worker, &picked, ended, exchange.response.may_precede_stray_body(&exchange.request));
-    } else {
-        drop(node);
-    }
-    drop(picked);
     if !plan.persistent || !exchange.request.persistent {
         return ConnectionAction::Close;
     }
-    if upload_done {
+    if exchange.upload.is_done() {
         return ConnectionAction::Request;
     }
     // The response is complete before the whole request body was sent, so the rest of the body is not needed.
@@ -185,13 +183,43 @@ fn count_bytes(context: &ConnectionContext<'_>, exchange: &Exchange, picked: &Pi
     }
 }
 
+/// The node from which a response comes.
+struct ResponseSource {
+    picked: PickedNode,
+    /// `None` once the whole response was read.
+    connection: Option<UpstreamConnection>,
+    /// True if the node no longer reads the request body.
+    upload_broken: bool,
+}
+
+impl ResponseSource {
+    /// Frees the node for other requests after the whole response was read. Keeps its connection open where possible.
+    fn release(&mut self, context: &ConnectionContext<'_>, exchange: &Exchange, now: Instant) {
+        let Some(node) = self.connection.take() else { return };
+        let Exchange { request, response, upload, download, .. } = exchange;
+        match download.tolerated_error() {
+            None if upload.is_done() && response.persistent => {
+                node.keep(context.worker, &self.picked, now, response.may_precede_stray_body(request));
+            }
+            // After an error, the node may see the end of this response elsewhere.
+            error => {
+                drop(node);
+                error.into_iter().for_each(|error| log_tolerated_response(&self.picked, error));
+            }
+        }
+        self.picked.release();
+    }
+}
+
 struct ResponseForwarder<'s, 'a> {
     connection: &'s mut ClientConnection<'a>,
-    upstream: &'s mut UpstreamRequest,
+    upstream: &'s mut ResponseSource,
     progress: u64,
     progressed: Instant,
-    /// Time of the last check whether the client is still connected, while the node reads nothing of the request body.
+    /// Time of the last check of a client that reads nothing, or whose request body the node does not read.
     checked_at: Instant,
+    /// `None` unless the response waits for the client.
+    stall: Option<Stall>,
     client_ended: bool,
     /// True if the client connection must be reset when this value is dropped early, because the peer stops and drops
     /// its tasks. Otherwise the client could take an incomplete response for a complete one.
@@ -213,26 +241,40 @@ impl ResponseForwarder<'_, '_> {
         result
     }
 
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ForwardingResult> {
-        if self.connection.context.worker.is_drain_expired(&self.upstream.picked.node().live) {
-            return Poll::Ready(ForwardingResult::Drained);
-        }
+    /// Moves both bodies as far as possible. Returns the state of the response, or why the request ends before it.
+    fn poll_bodies(&mut self, cx: &mut Context<'_>) -> Result<Poll<Result<(), PumpError>>, ForwardingResult> {
         let ClientConnection { context, client, exchange, .. } = &mut *self.connection;
         let Exchange { request, upload, download, .. } = exchange;
         let buffers = &context.worker.buffers;
-        let stream = &mut self.upstream.connection.stream;
+        let Some(UpstreamConnection { stream, .. }) = &mut self.upstream.connection else {
+            return Ok(download.poll(cx, &mut BufferedStream::new(empty()), &mut client.io, buffers, 0));
+        };
+        if context.worker.is_drain_expired(&self.upstream.picked.node().live) {
+            return Err(ForwardingResult::Drained);
+        }
         if !upload.is_done() && !self.upstream.upload_broken {
             match upload.poll(cx, client, &mut stream.io, buffers, 0) {
                 // A node that has responded may stop reading the request. Its response is still valid.
                 Poll::Ready(Err(PumpError::Write(_))) => self.upstream.upload_broken = true,
                 Poll::Ready(Err(error)) => {
                     let reply = reply_for_body_error(context, &error);
-                    return Poll::Ready(reply.map_or(ForwardingResult::ClientGone, ForwardingResult::ClientFault));
+                    return Err(reply.map_or(ForwardingResult::ClientGone, ForwardingResult::ClientFault));
                 }
                 Poll::Ready(Ok(())) | Poll::Pending => {}
             }
         }
         let mut downloaded = download.poll(cx, stream, &mut client.io, buffers, 0);
+        let is_blocked = downloaded.is_pending() && download.waits_for() == PumpSide::Sink;
+        if is_blocked && upload.is_done() && download.may_have_short_rest() && STALLED_RESPONSES.has_room() {
+            match download.read_short_rest(cx, stream, buffers) {
+                Ok(true) => {
+                    self.upstream.release(context, exchange, sys::now());
+                    return Ok(Poll::Pending);
+                }
+                Ok(false) => {}
+                Err(error) => downloaded = Poll::Ready(Err(error)),
+            }
+        }
         // A node that closes its connection without reading the whole request body resets it. That does not make a
         // response incomplete whose end is the end of the connection.
         if let Poll::Ready(Err(PumpError::Read(error))) = &downloaded
@@ -243,6 +285,41 @@ impl ResponseForwarder<'_, '_> {
         {
             downloaded = download.poll(cx, stream, &mut client.io, buffers, 0);
         }
+        Ok(downloaded)
+    }
+
+    /// Begins or ends the stall of the response, after it has moved as far as possible.
+    fn update_stall(&mut self) {
+        let ClientConnection { context, exchange: Exchange { download, .. }, .. } = &*self.connection;
+        let (is_blocked, written) = (download.waits_for() == PumpSide::Sink, download.bytes_written());
+        self.stall.take_if(|stall| !is_blocked || stall.is_over(written));
+        if is_blocked {
+            let stall = self.stall.get_or_insert_with(|| Stall::new(sys::now(), written, context.settings));
+            // No limit of a node bounds the number of these responses, so they count at once.
+            if self.upstream.connection.is_none() {
+                stall.count_memory(download.output_capacity());
+            }
+        }
+    }
+
+    /// Returns true if the response has to end because its client does not read it.
+    fn must_end_stall(&mut self, now: Instant) -> bool {
+        let Some(stall) = &mut self.stall else { return false };
+        let ClientConnection { context, client, exchange, .. } = &*self.connection;
+        let ResponseSource { picked, connection: node, .. } = &*self.upstream;
+        let bytes = exchange.download.output_capacity() + node.as_ref().map_or(0, UpstreamConnection::input_capacity);
+        // An HTTP/1 connection has one response, so the limit of connections bounds the memory.
+        (client.io.is_http2() && stall.lacks_memory(bytes, now))
+            || (node.is_some() && stall.must_give_way(context.settings, now) && is_node_in_demand(picked))
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ForwardingResult> {
+        let downloaded = match self.poll_bodies(cx) {
+            Ok(downloaded) => downloaded,
+            Err(result) => return Poll::Ready(result),
+        };
+        let ClientConnection { context, client, exchange: Exchange { upload, .. }, .. } = &mut *self.connection;
+        let buffers = &context.worker.buffers;
         match downloaded {
             Poll::Ready(Ok(())) => return Poll::Ready(ForwardingResult::Whole),
             Poll::Ready(Err(PumpError::Write(_))) => return Poll::Ready(ForwardingResult::ClientGone),
@@ -265,6 +342,7 @@ impl ResponseForwarder<'_, '_> {
                 }
             }
         }
+        self.update_stall();
         loop {
             let ClientConnection { context, client, timer, exchange } = &mut *self.connection;
             let progress = exchange.upload.progress() + exchange.download.progress();
@@ -278,6 +356,7 @@ impl ResponseForwarder<'_, '_> {
             let idle_timeout = if may_be_gone { idle_timeout.min(HALF_CLOSED_TIMEOUT) } else { idle_timeout };
             let deadline = self.progressed + idle_timeout;
             let look_at = holds_client_up.then(|| self.progressed.max(self.checked_at) + LOOK_INTERVAL);
+            let look_at = self.stall.as_ref().map(|stall| stall.next_check(self.checked_at)).or(look_at);
             timer.set_deadline(look_at.map_or(deadline, |look_at| look_at.min(deadline)));
             if timer.poll(cx).is_pending() {
                 return Poll::Pending;
@@ -295,6 +374,9 @@ impl ResponseForwarder<'_, '_> {
                 ClientPresence::Gone => return Poll::Ready(ForwardingResult::ClientGone),
                 ClientPresence::Ended => self.client_ended = true,
                 ClientPresence::Here => {}
+            }
+            if self.must_end_stall(now) {
+                return Poll::Ready(ForwardingResult::Stalled);
             }
         }
     }

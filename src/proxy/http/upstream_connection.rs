@@ -12,6 +12,7 @@ use super::invalid_responses::log_rejected_response;
 use super::message::{Length, RequestHead, ResponseHead};
 use super::retry::AttemptError;
 use crate::buffer::BufferPool;
+use crate::model::bounds::H2_STREAM_WINDOW_BYTES;
 use crate::stream::{BufferedStream, Stream};
 use crate::upstream_pool::{ConnectionSetup, NodeConnection};
 use crate::view::PickedNode;
@@ -76,6 +77,11 @@ impl UpstreamConnection {
         }
         log_rejected_response(picked, ProtocolError::Incomplete);
         AttemptError::Broken
+    }
+
+    /// Returns the memory that this connection can fill with data of the node that nobody reads, in bytes.
+    pub(super) fn input_capacity(&self) -> usize {
+        self.stream.input.capacity() + if self.stream.io.is_http2() { H2_STREAM_WINDOW_BYTES as usize } else { 0 }
     }
 
     /// Returns the first error that was tolerated in the heads of responses so far.
