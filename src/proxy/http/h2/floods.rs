@@ -2,12 +2,17 @@
 //! PING, and those that make a stream fail.
 //!
 //! Ordinary programs send idle frames too, and the more data they receive, the more of them: gRPC sends PING to measure
-//! the connection while data arrives. So each frame of a message that they get raises the limit.
+//! the connection while data arrives. So each frame of a message that they get raises the limit. They also cancel
+//! requests that take too long, which is no idle frame.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::frame::ErrorCode;
 use crate::model::bounds::{H2_IDLE_FRAMES_MAX, H2_IDLE_FRAMES_PER_RESPONSE_FRAME, H2_IDLE_FRAMES_PER_S};
+
+/// Time after which a client that cancels a request has waited for it. Together with the limit of streams, this bounds
+/// the rate of such requests.
+pub(super) const WAITED_AFTER: Duration = Duration::from_millis(20);
 
 /// The number of idle frames that the other side may still send.
 #[derive(Debug)]

@@ -1,8 +1,11 @@
 //! Handles the frames that carry no message: flow control, resets, settings, pings and the end of the connection.
 
+use std::time::Instant;
+
 use super::receive::Effect;
 use super::{Phase, Role, SHUTDOWN_PING, Session, StreamError};
 use crate::http::h1::error::ProtocolError;
+use crate::http::h2::floods::WAITED_AFTER;
 use crate::http::h2::frame::{ErrorCode, Frame, PAYLOAD_BYTES_MAX, U31_MAX, flag, kind, setting};
 use crate::model::bounds::H2_STREAMS_MAX;
 
@@ -29,12 +32,12 @@ impl Session {
         Ok(Effect::Useful)
     }
 
-    pub(super) fn receive_reset(&mut self, frame: Frame<'_>) -> Result<(), ErrorCode> {
+    pub(super) fn receive_reset(&mut self, frame: Frame<'_>, now: Instant) -> Result<Effect, ErrorCode> {
         let is_refused = u32::from_be_bytes(frame.fixed_payload()?) == ErrorCode::RefusedStream as u32;
-        if let Some(slot) = self.find_stream(frame.id) {
-            self.close_stream(slot, Some(if is_refused { StreamError::Unprocessed } else { StreamError::Reset }));
-        }
-        Ok(())
+        let Some(slot) = self.find_stream(frame.id) else { return Ok(Effect::Idle) };
+        self.close_stream(slot, Some(if is_refused { StreamError::Unprocessed } else { StreamError::Reset }));
+        let has_waited = self.slots[slot].opened_at.is_some_and(|opened_at| now >= opened_at + WAITED_AFTER);
+        Ok(if has_waited { Effect::Useful } else { Effect::Idle })
     }
 
     pub(super) fn receive_settings(&mut self, frame: Frame<'_>) -> Result<(), ErrorCode> {

@@ -7,6 +7,7 @@ use super::{Phase, Role, Session, StreamError};
 use crate::http::h1::error::ProtocolError;
 use crate::http::h1::framing;
 use crate::http::h2::block::HeaderBlock;
+use crate::http::h2::floods::IdleFrameAllowance;
 use crate::http::h2::frame::{ErrorCode, Frame, PREFACE, flag, kind};
 use crate::model::bounds::{H2_CONNECTION_WINDOW_BYTES, H2_STREAMS_MAX, HEAD_BYTES_MAX, INTERIM_ANSWERS_MAX};
 
@@ -23,7 +24,7 @@ pub(super) struct PartialBlock {
 
 /// The effect of a received frame.
 pub(super) enum Effect {
-    /// It has carried a part of a message, or permits more of one.
+    /// It has carried a part of a message, permits more of one, or cancels a request that has taken long.
     Useful,
     /// It has only cost work.
     Idle,
@@ -42,14 +43,27 @@ impl Session {
         }
         while let Some(frame) = Frame::take(&mut rest)? {
             self.batch_at_input = self.batch;
-            if let Effect::Idle = self.receive_frame(frame)? {
-                self.idle_frames.count(now)?;
+            if let Effect::Idle = self.receive_frame(frame, now)? {
+                self.count_idle_frame(frame, now)?;
             }
         }
         Ok(input.len() - rest.len())
     }
 
-    fn receive_frame(&mut self, frame: Frame<'_>) -> Result<Effect, ErrorCode> {
+    /// Counts an idle frame. A client that only cancels too many requests is asked to use another connection, and gets
+    /// one more allowance with which its open streams can finish.
+    fn count_idle_frame(&mut self, frame: Frame<'_>, now: Instant) -> Result<(), ErrorCode> {
+        let counted = self.idle_frames.count(now);
+        let may_finish = self.role == Role::Server && self.is_open() && self.open_streams > 0;
+        if counted.is_err() && frame.kind == kind::RST_STREAM && may_finish {
+            self.idle_frames = IdleFrameAllowance::new();
+            self.announce_shutdown();
+            return Ok(());
+        }
+        counted
+    }
+
+    fn receive_frame(&mut self, frame: Frame<'_>, now: Instant) -> Result<Effect, ErrorCode> {
         let is_known_stream = frame.id % 2 == 1 && frame.id <= self.last_id;
         let is_in_place = match frame.kind {
             _ if self.phase == Phase::Settings => {
@@ -70,9 +84,9 @@ impl Session {
         }
         match frame.kind {
             kind::DATA => return self.receive_data(frame),
-            kind::HEADERS | kind::CONTINUATION => return self.receive_fragment(frame),
+            kind::HEADERS | kind::CONTINUATION => return self.receive_fragment(frame, now),
             kind::WINDOW_UPDATE => return self.receive_window_update(frame),
-            kind::RST_STREAM => self.receive_reset(frame)?,
+            kind::RST_STREAM => return self.receive_reset(frame, now),
             kind::SETTINGS => self.receive_settings(frame)?,
             kind::PING => self.receive_ping(frame)?,
             kind::GOAWAY => self.receive_goaway(frame)?,
@@ -136,11 +150,11 @@ impl Session {
     }
 
     /// Handles HEADERS and CONTINUATION.
-    fn receive_fragment(&mut self, frame: Frame<'_>) -> Result<Effect, ErrorCode> {
+    fn receive_fragment(&mut self, frame: Frame<'_>, now: Instant) -> Result<Effect, ErrorCode> {
         let (mut block, fragment) = match self.partial_block.take() {
             Some(block) => (block, frame.payload),
             None if frame.has(flag::END_HEADERS) => {
-                return self.receive_block(frame.id, frame.content()?, frame.has(flag::END_STREAM));
+                return self.receive_block(frame.id, frame.content()?, frame.has(flag::END_STREAM), now);
             }
             None => {
                 let block = PartialBlock { id: frame.id, ends_stream: frame.has(flag::END_STREAM), bytes: Vec::new() };
@@ -152,18 +166,18 @@ impl Session {
             return Err(ErrorCode::EnhanceYourCalm);
         }
         if frame.has(flag::END_HEADERS) {
-            return self.receive_block(block.id, &block.bytes, block.ends_stream);
+            return self.receive_block(block.id, &block.bytes, block.ends_stream, now);
         }
         self.partial_block = Some(block);
         Ok(Effect::Idle)
     }
 
     /// Handles a complete header block. It is decoded even if its stream is closed, because it may change the table.
-    fn receive_block(&mut self, id: u32, encoded: &[u8], ends_stream: bool) -> Result<Effect, ErrorCode> {
+    fn receive_block(&mut self, id: u32, encoded: &[u8], ends_stream: bool, now: Instant) -> Result<Effect, ErrorCode> {
         let mut block = self.spare_blocks.pop().unwrap_or_default();
         block.ends_stream = ends_stream;
         self.decoder.decode(encoded, |name, value| block.add(name, value)).ok_or(ErrorCode::Compression)?;
-        let slot = if id > self.last_id { self.receive_new_stream(id) } else { self.find_stream(id) };
+        let slot = if id > self.last_id { self.receive_new_stream(id, now) } else { self.find_stream(id) };
         let Some(slot) = slot else { return Ok(Effect::Idle) };
         if let Err(error) = self.add_block(slot, block) {
             return Ok(self.reject_stream(slot, ErrorCode::Protocol, error));
@@ -173,7 +187,7 @@ impl Session {
     }
 
     /// Returns the slot for a new stream of the client, unless it is refused.
-    fn receive_new_stream(&mut self, id: u32) -> Option<usize> {
+    fn receive_new_stream(&mut self, id: u32, now: Instant) -> Option<usize> {
         self.last_id = id;
         if self.phase >= Phase::Draining || self.open_streams >= H2_STREAMS_MAX || self.requests >= 2 * H2_STREAMS_MAX {
             self.write_frame(kind::RST_STREAM, 0, id, &(ErrorCode::RefusedStream as u32).to_be_bytes());
@@ -181,6 +195,7 @@ impl Session {
         }
         self.last_accepted_id = id;
         let slot = self.add_stream(id);
+        self.slots[slot].opened_at = Some(now);
         self.accepted.push_back(slot);
         Some(slot)
     }

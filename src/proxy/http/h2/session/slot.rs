@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::task::{Context, Waker};
+use std::time::Instant;
 
 use crate::http::h1::error::ProtocolError;
 use crate::http::h2::block::HeaderBlock;
@@ -38,6 +39,8 @@ pub(crate) struct Slot {
     /// True until the request of the stream is finished.
     pub(super) has_request: bool,
     pub(crate) error: Option<StreamError>,
+    /// The time at which a client has opened the stream.
+    pub(super) opened_at: Option<Instant>,
     /// The task of the request.
     waker: Option<Waker>,
 
