@@ -63,6 +63,8 @@ pub(super) struct Session {
     /// The highest id of any stream so far, and the highest one that this side has accepted.
     last_id: u32,
     last_accepted_id: u32,
+    /// The highest id of a stream that this side has reset. Frames for ids up to it may have crossed a reset.
+    last_reset_id: u32,
     /// The slots of new requests that have no handler yet.
     accepted: VecDeque<usize>,
 
@@ -122,6 +124,7 @@ impl Session {
             requests: 0,
             last_id: 0,
             last_accepted_id: 0,
+            last_reset_id: 0,
             accepted: VecDeque::new(),
             streams_max: H2_STREAMS_MAX,
             initial_window: WINDOW_DEFAULT.into(),
@@ -285,7 +288,7 @@ impl Session {
 
     fn reset_stream(&mut self, slot: usize, code: ErrorCode, error: StreamError) {
         if self.ids[slot] != 0 {
-            self.write_frame(kind::RST_STREAM, 0, self.ids[slot], &(code as u32).to_be_bytes());
+            self.write_reset(self.ids[slot], code);
         }
         self.close_stream(slot, Some(error));
     }
@@ -327,6 +330,11 @@ impl Session {
             block.clear();
             self.spare_blocks.push(block);
         }
+    }
+
+    fn write_reset(&mut self, id: u32, code: ErrorCode) {
+        self.last_reset_id = self.last_reset_id.max(id);
+        self.write_frame(kind::RST_STREAM, 0, id, &(code as u32).to_be_bytes());
     }
 
     fn write_goaway(&mut self, last_id: u32, code: ErrorCode) {

@@ -52,6 +52,7 @@ impl Session {
                 (setting::MAX_CONCURRENT_STREAMS, streams) => self.streams_max = streams.min(H2_STREAMS_MAX),
                 (setting::INITIAL_WINDOW_SIZE, bytes) => initial_window = checked_window(bytes.into())?,
                 (setting::ENABLE_PUSH, 2..) => return Err(ErrorCode::Protocol),
+                (setting::ENABLE_PUSH, 1) if self.role == Role::Client => return Err(ErrorCode::Protocol),
                 (setting::MAX_FRAME_SIZE, bytes) if !(PAYLOAD_BYTES_MAX..1 << 24).contains(&(bytes as usize)) => {
                     return Err(ErrorCode::Protocol);
                 }

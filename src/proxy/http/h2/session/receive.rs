@@ -91,6 +91,7 @@ impl Session {
             kind::PING => self.receive_ping(frame)?,
             kind::GOAWAY => self.receive_goaway(frame)?,
             // Priorities are deprecated, and unknown frames must be ignored (RFC 9113 sections 5.3.2 and 5.5).
+            kind::PRIORITY => frame.fixed_payload::<5>().map(drop)?,
             _ => {}
         }
         Ok(Effect::Idle)
@@ -111,8 +112,13 @@ impl Session {
             self.write_frame(kind::WINDOW_UPDATE, 0, 0, &more.to_be_bytes());
         }
         let effect = if data.is_empty() { Effect::Idle } else { Effect::Useful };
-        // The other side may have sent this before it got the reset of the stream.
-        let Some(slot) = self.find_stream(frame.id) else { return Ok(effect) };
+        let Some(slot) = self.find_stream(frame.id) else {
+            if frame.id <= self.last_reset_id {
+                return Ok(effect);
+            }
+            self.write_reset(frame.id, ErrorCode::StreamClosed);
+            return Ok(Effect::Idle);
+        };
         let stream = &mut self.slots[slot];
         if stream.has_received_end {
             return Ok(self.reject_stream(slot, ErrorCode::StreamClosed, ProtocolError::Frames));
@@ -178,7 +184,14 @@ impl Session {
         block.ends_stream = ends_stream;
         self.decoder.decode(encoded, |name, value| block.add(name, value)).ok_or(ErrorCode::Compression)?;
         let slot = if id > self.last_id { self.receive_new_stream(id, now) } else { self.find_stream(id) };
-        let Some(slot) = slot else { return Ok(Effect::Idle) };
+        let Some(slot) = slot else {
+            // The ids of new streams must grow (RFC 9113 section 5.1.1).
+            let is_reused = self.role == Role::Server && id > self.last_reset_id;
+            return if is_reused { Err(ErrorCode::Protocol) } else { Ok(Effect::Idle) };
+        };
+        if self.slots[slot].has_received_end {
+            return Ok(self.reject_stream(slot, ErrorCode::StreamClosed, ProtocolError::Frames));
+        }
         if let Err(error) = self.add_block(slot, block) {
             return Ok(self.reject_stream(slot, ErrorCode::Protocol, error));
         }
@@ -190,7 +203,7 @@ impl Session {
     fn receive_new_stream(&mut self, id: u32, now: Instant) -> Option<usize> {
         self.last_id = id;
         if self.phase >= Phase::Draining || self.open_streams >= H2_STREAMS_MAX || self.requests >= 2 * H2_STREAMS_MAX {
-            self.write_frame(kind::RST_STREAM, 0, id, &(ErrorCode::RefusedStream as u32).to_be_bytes());
+            self.write_reset(id, ErrorCode::RefusedStream);
             return None;
         }
         self.last_accepted_id = id;
@@ -207,7 +220,7 @@ impl Session {
             if block.is_too_large() {
                 return Err(ProtocolError::TrailerTooLong);
             }
-            if stream.has_received_end || !block.is_trailer_section() {
+            if !block.is_trailer_section() {
                 return Err(ProtocolError::Trailer);
             }
             stream.trailers = Some(block);
