@@ -18,8 +18,8 @@ use super::body_memory::REQUEST_BUFFERS;
 use super::client_connection::ClientConnection;
 use super::encoded_message::EncodedMessage;
 use super::exchange::{Exchange, Replay};
-use super::forward::write_interim_head;
-use super::message::{Length, ResponseHead};
+use super::forward::write_continue;
+use super::message::Length;
 use super::reply::Reply;
 use super::status_reply::StatusReply;
 use super::upload::{BodyDeadlines, reply_for_body_error};
@@ -84,12 +84,10 @@ pub(super) async fn read_body_ahead(
     Continue(())
 }
 
-/// Sends 100 (Continue) to a client that waits for it. The node is then not asked for one.
+/// Sends 100 (Continue) to a client that waits for it.
 async fn ask_for_body(connection: &mut ClientConnection<'_>) -> ControlFlow<Reply> {
     let request = &mut connection.exchange.request;
-    request.expects_continue = false;
-    let response = ResponseHead { status: 100, reason: b"Continue".to_vec(), ..ResponseHead::default() };
-    let message = EncodedMessage::new(|out| write_interim_head(request, &response, out), &[], Encoder::Plain);
+    let message = EncodedMessage::new(|out| write_continue(request, out), &[], Encoder::Plain);
     if message.send_without_end(&mut connection.client.io).await { Continue(()) } else { Break(Reply::ClientGone) }
 }
 

@@ -242,6 +242,14 @@ pub(crate) fn write_interim_head(request: &RequestHead, response: &ResponseHead,
     out.end();
 }
 
+/// Writes 100 (Continue) of this peer itself for a client that waits for it. No node is asked for one afterwards.
+pub(super) fn write_continue(request: &mut RequestHead, out: &mut Vec<u8>) {
+    request.expects_continue = false;
+    let mut out = HeadWriter::new(request.is_http2, out);
+    out.status_line(100, b"Continue");
+    out.end();
+}
+
 /// Writes the head of the response that changes the protocol: 101, or 200 in HTTP/2 (RFC 8441 section 5).
 pub(crate) fn write_upgrade_head(
     request: &RequestHead,

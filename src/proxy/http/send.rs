@@ -28,6 +28,11 @@ use crate::request_limits::is_near_capacity;
 use crate::sys;
 use crate::view::PickedNode;
 
+/// Time that a node has for 100 (Continue). Some never send it, so the peer does after this time.
+const CONTINUE_WAIT: Duration = Duration::from_secs(1);
+/// The same time while a check finds out whether the node is frozen. The request can leave it only before its body.
+const CONTINUE_WAIT_AT_SILENT_NODE: Duration = Duration::from_secs(3);
+
 /// The result of sending a request.
 pub(crate) enum SendResult {
     /// The head of a final response was received.
@@ -62,8 +67,9 @@ pub(super) async fn send_request(
     prepare_upload(&connection.context, &mut connection.exchange, upstream);
     upstream.picked.count_request();
     let response_timeout = upstream.picked.pool().pool.response_timeout;
-    let continue_by = connection.exchange.request.expects_continue.then(|| started + response_timeout);
+    let continue_by = connection.exchange.request.expects_continue.then(|| started + CONTINUE_WAIT);
     let mut sending = RequestSender {
+        started,
         response_timeout,
         clock: BodyDeadlines::new(started, continue_by),
         upload: UploadState::Running,
@@ -102,6 +108,7 @@ struct RequestSender<'s, 'a> {
     first: Option<Box<HedgedRequest>>,
     connection: &'s mut ClientConnection<'a>,
     upstream: &'s mut UpstreamRequest,
+    started: Instant,
     response_timeout: Duration,
     clock: BodyDeadlines,
     upload: UploadState,
@@ -357,9 +364,8 @@ impl RequestSender<'_, '_> {
         match waits_for {
             _ if is_client_blocking && (is_continue_late || is_idle) => Some(SendResult::ClientGone),
             _ if is_continue_late => {
-                increment(&counts.timeouts_response);
-                increment(&self.upstream.picked.node().live.counts.timeouts);
-                Some(SendResult::Failed(AttemptError::Timeout, StatusReply::TIMEOUT))
+                self.handle_late_continue(now);
+                None
             }
             _ if is_slow && self.enforces_body_rate() => {
                 increment(&counts.timeouts_body_rate);
@@ -380,6 +386,18 @@ impl RequestSender<'_, '_> {
                 self.connection.timer.set_deadline(deadline);
                 None
             }
+        }
+    }
+
+    /// Asks the client for the body, because the node has not done so in time.
+    fn handle_late_continue(&mut self, now: Instant) {
+        let latest = self.started + CONTINUE_WAIT_AT_SILENT_NODE;
+        if self.silence.is_some() && self.upstream.picked.node().live.is_silent() && now < latest {
+            self.clock.continue_by = Some(latest);
+        } else {
+            forward::write_continue(&mut self.connection.exchange.request, &mut self.interim);
+            self.clock.restart(now);
+            self.silence = None;
         }
     }
 
