@@ -22,6 +22,7 @@ use tokio::sync::{Notify, Semaphore};
 
 use super::buffer::BufferPool;
 use super::http::compress::CodecLimiter;
+use super::http::failure_log::FailureThrottles;
 use super::listen::OpenListener;
 use super::log_limit::LogThrottle;
 use super::relay::RelayEnd;
@@ -62,6 +63,8 @@ pub(crate) struct Worker {
     pub(crate) folders_missing: LogThrottle,
     /// Limits the log messages about static files that this process may not read.
     pub(crate) files_forbidden: LogThrottle,
+    /// Limits the log messages about requests to which this peer responds with an error.
+    pub(crate) requests_failed: RefCell<FailureThrottles>,
     phase: Cell<TrafficPhase>,
     view: RefCell<ViewCache>,
     /// Nodes whose drain deadline has passed. Nearly always empty.
@@ -110,6 +113,7 @@ impl Worker {
             exits_failed: LogThrottle::default(),
             folders_missing: LogThrottle::default(),
             files_forbidden: LogThrottle::default(),
+            requests_failed: RefCell::default(),
             phase: Cell::new(phase),
             over: RefCell::default(),
             is_any_over: Cell::new(false),

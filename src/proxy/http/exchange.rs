@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use super::body::{Decoder, Encoder};
 use super::body_memory::{BodyMemory, REQUEST_BUFFERS};
+use super::failure_log::FailedAt;
 use super::grpc::GrpcCall;
 use super::message::{Length, RequestHead, ResponseHead};
 use super::routing::RoutingResult;
@@ -31,6 +32,8 @@ pub(crate) struct Exchange {
     pub(crate) download: Pump,
     /// The state of a gRPC call; `None`: the request is none.
     pub(super) grpc: Option<GrpcCall>,
+    /// The place of the last failed attempt, for the log.
+    pub(super) failed_at: Option<Box<FailedAt>>,
     /// Time at which the head of the request was complete.
     pub(crate) began: Instant,
     /// Data for the access log and traces. `None` if neither is enabled.
@@ -49,6 +52,7 @@ impl Exchange {
             upload: Pump::new(Decoder::Ended, Encoder::Plain),
             download: Pump::new(Decoder::Ended, Encoder::Plain),
             grpc: None,
+            failed_at: None,
             began: now,
             note: is_recorded.then(Box::default),
         }
@@ -97,6 +101,7 @@ impl Exchange {
         self.routed = RoutingResult::default();
         self.replay = Replay::Whole;
         self.body_memory.release();
+        self.failed_at = None;
         self.upload.reset();
         self.download.reset();
     }

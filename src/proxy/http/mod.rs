@@ -32,6 +32,7 @@ pub(crate) mod encoded_message;
 pub(crate) mod error_pages;
 pub(crate) mod exchange;
 pub(crate) mod external_auth;
+pub(crate) mod failure_log;
 mod fallback;
 pub(crate) mod fields;
 pub(crate) mod forward;

@@ -5,6 +5,7 @@ use super::body_reader::{DRAIN_BYTES_MAX, drain_body};
 use super::client_connection::{ClientConnection, ConnectionAction};
 use super::encoded_message::EncodedMessage;
 use super::exchange::{Exchange, Replay, UpstreamRequest, count_response};
+use super::failure_log::{FailedAt, log_failure};
 use super::forward;
 use super::grpc;
 use super::h2::websocket;
@@ -69,6 +70,9 @@ pub(super) async fn send_reply(connection: &mut ClientConnection<'_>, mut reply:
             }
             Reply::ClientGone => None,
         };
+        if let Some(LocalReply::Status(reply)) = &local {
+            log_failure(&connection.context, *reply, exchange.failed_at.as_deref());
+        }
         let local = match exchange.grpc {
             Some(call) => call.reply_after_deadline(sys::now()).or(local.map(grpc::convert_reply)),
             None => local,
@@ -98,6 +102,7 @@ fn replace_false_websocket(exchange: &mut Exchange, reply: Reply) -> Reply {
     }
     if let Reply::Node(upstream) = &reply {
         exchange.record_discarded_response(&upstream.picked);
+        exchange.failed_at = Some(FailedAt::node(&upstream.picked, Some(format!("it has status {status}"))));
     }
     StatusReply::NOT_WEBSOCKET.into()
 }

@@ -13,6 +13,7 @@ use super::body_memory::STALLED_RESPONSES;
 use super::body_reader::drain_body;
 use super::client_connection::{ClientConnection, ConnectionAction, ConnectionContext};
 use super::exchange::{Exchange, UpstreamRequest, count_response};
+use super::failure_log::FailedAt;
 use super::forward::ResponsePlan;
 use super::grpc;
 use super::h1::error::ProtocolError;
@@ -113,12 +114,13 @@ pub(super) async fn forward_response(
             increment(if is_malformed { &counts.answers_malformed } else { &counts.answers_cut });
             upstream.picked.node().live.counts.count_incomplete_response(connection.exchange.response.status);
             tracing::debug!(node = %upstream.picked.node().node.id, %error, "A response was cut off.");
-            match error {
-                PumpError::Body(error) => log_rejected_response(&upstream.picked, error),
-                PumpError::Read(_) => log_rejected_response(&upstream.picked, ProtocolError::Incomplete),
-                PumpError::Write(_) | PumpError::Compress(_) => {}
-            }
-            if is_malformed { StatusReply::MALFORMED } else { StatusReply::BROKEN }
+            let cause = match error {
+                PumpError::Body(error) => Some(error),
+                PumpError::Read(_) => upstream.connection.as_ref().map(UpstreamConnection::read_error),
+                PumpError::Write(_) | PumpError::Compress(_) => None,
+            };
+            cause.into_iter().for_each(|cause| log_rejected_response(&upstream.picked, cause));
+            cause.map_or(StatusReply::BROKEN, StatusReply::for_response_error)
         }
         ForwardingResult::ClientGone => return Err(Reply::ClientGone),
         ForwardingResult::ClientFault(reply) => reply,
@@ -148,6 +150,7 @@ pub(super) async fn forward_response(
         }
     };
     if connection.exchange.download.bytes_written() == 0 || connection.exchange.grpc.is_some() {
+        connection.exchange.failed_at = Some(FailedAt::node(&upstream.picked, None));
         return Err(Reply::Last(error));
     }
     Ok(if cut_shows { ConnectionAction::Close } else { ConnectionAction::Abort })

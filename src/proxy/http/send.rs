@@ -467,11 +467,14 @@ impl RequestSender<'_, '_> {
             increment(&context.listener.failures.answers_malformed);
             return SendResult::Failed(failure, StatusReply::MALFORMED);
         }
+        if failure == AttemptError::Unprocessed {
+            return SendResult::Failed(failure, StatusReply::UNPROCESSED);
+        }
         let UpstreamConnection { idle_time, stream, .. } = &self.upstream.connection;
         if let (AttemptError::StaleConnection, Some(idle_time), false) = (failure, *idle_time, stream.io.is_http2()) {
             context.worker.idle.borrow_mut().record_unexpected_close(&self.upstream.picked.node().live, idle_time);
         }
-        SendResult::Failed(failure, StatusReply::BROKEN)
+        SendResult::Failed(failure, StatusReply::for_response_error(self.upstream.connection.read_error()))
     }
 
     fn reject_response(&self, error: ProtocolError) -> SendResult {

@@ -1,5 +1,6 @@
 //! The statuses with which this peer itself responds, and their texts.
 
+use super::h1::error::ProtocolError;
 use super::message::RequestError;
 use crate::login::PasswordError;
 
@@ -36,6 +37,10 @@ impl StatusReply {
         Self { status: 502, reason: "cannot connect to the upstream server", retry_after_s: None };
     pub(crate) const BROKEN: Self =
         Self { status: 502, reason: "the connection to the upstream server was lost", retry_after_s: None };
+    pub(crate) const RESET: Self =
+        Self { status: 502, reason: "the upstream server reset the stream", retry_after_s: None };
+    pub(crate) const UNPROCESSED: Self =
+        Self { status: 502, reason: "the upstream server did not accept the request", retry_after_s: None };
     pub(crate) const MALFORMED: Self =
         Self { status: 502, reason: "the upstream server sent an invalid response", retry_after_s: None };
     pub(crate) const TIMEOUT: Self =
@@ -82,6 +87,21 @@ impl StatusReply {
     /// Returns the reply for a route that rejects requests with this status.
     pub(crate) const fn for_blocked_request(status: u16) -> Self {
         Self { status, reason: "blocked by a routing rule", retry_after_s: None }
+    }
+
+    /// Returns the reply for a response of a node that ends or is rejected because of this error.
+    pub(crate) fn for_response_error(error: ProtocolError) -> Self {
+        match error {
+            ProtocolError::Incomplete => Self::BROKEN,
+            ProtocolError::Reset => Self::RESET,
+            _ => Self::MALFORMED,
+        }
+    }
+
+    /// Returns true if the reply reports a failure, and not a mistake of the client or something that operators want.
+    pub(crate) fn is_failure(self) -> bool {
+        let is_intended = self == Self::WAKING || self == Self::for_blocked_request(self.status);
+        matches!(self.status, 500 | 502..=504 | 508) && !is_intended
     }
 }
 

@@ -18,6 +18,7 @@ use super::body::Decoder;
 use super::body_reader::drain_body;
 use super::client_connection::ClientConnection;
 use super::exchange::{Exchange, UpstreamRequest};
+use super::failure_log::FailedAt;
 use super::hang_probe::probe_hanging_node;
 use super::hedging::HedgedRequests;
 use super::message::ResponseHead;
@@ -64,8 +65,11 @@ pub(super) async fn forward_with_retries(
         Some(picked) => picked,
         None => match request.pick_node(connection).await {
             Some(Ok(picked)) => picked,
-            // Nothing was sent, as after a failed attempt to connect.
-            Some(Err(none)) => return PoolOutcome::Failed(AttemptError::Connect, reply_for_pick_error(none)),
+            Some(Err(none)) => {
+                connection.exchange.failed_at = Some(FailedAt::pool(&target.pool));
+                // Nothing was sent, as after a failed attempt to connect.
+                return PoolOutcome::Failed(AttemptError::Connect, reply_for_pick_error(none));
+            }
             None => return PoolOutcome::Reply(Reply::ClientGone),
         },
     };
@@ -140,6 +144,7 @@ async fn try_node(
         }
         SendResult::Failed(failure, reply) => {
             connection.exchange.stop_upload(&mut connection.client);
+            connection.exchange.failed_at = Some(FailedAt::node(&upstream.picked, None));
             drop(upstream.connection);
             return Box::pin(request.decide_after_failure(connection, upstream.picked, failure, reply)).await;
         }

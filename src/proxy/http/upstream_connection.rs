@@ -50,7 +50,10 @@ impl UpstreamConnection {
             self.has_received |= polled.is_ok();
             return Poll::Ready(polled.map_err(|error| match error {
                 StreamError::Unprocessed if !self.has_received => AttemptError::Unprocessed,
-                StreamError::Unprocessed | StreamError::Reset => AttemptError::Broken,
+                StreamError::Unprocessed | StreamError::Reset => {
+                    log_rejected_response(picked, ProtocolError::Reset);
+                    AttemptError::Broken
+                }
                 StreamError::Lost => self.report_loss(picked),
                 StreamError::Malformed(error) => reject_response(picked, error),
             }));
@@ -77,6 +80,16 @@ impl UpstreamConnection {
         }
         log_rejected_response(picked, ProtocolError::Incomplete);
         AttemptError::Broken
+    }
+
+    /// Returns the reason why the response cannot be read to its end.
+    pub(super) fn read_error(&self) -> ProtocolError {
+        let Stream::Http2(stream) = &self.stream.io else { return ProtocolError::Incomplete };
+        match stream.error() {
+            Some(StreamError::Reset | StreamError::Unprocessed) => ProtocolError::Reset,
+            Some(StreamError::Malformed(error)) => error,
+            Some(StreamError::Lost) | None => ProtocolError::Incomplete,
+        }
     }
 
     /// Returns the memory that this connection can fill with data of the node that nobody reads, in bytes.

@@ -59,6 +59,8 @@ pub(crate) enum ProtocolError {
     Trailer,
     TrailerTooLong,
     Incomplete,
+    /// The other side has reset the HTTP/2 stream.
+    Reset,
     /// A frame of HTTP/2 that is not allowed at this point of its stream.
     Frames,
     /// A request body that exceeds `max_body`.
@@ -102,6 +104,7 @@ impl ProtocolError {
             Self::Trailer => "malformed trailer section",
             Self::TrailerTooLong => "trailer section is too long",
             Self::Incomplete => "the connection ended before the end of the message",
+            Self::Reset => "the HTTP/2 stream was reset before the end of the message",
             Self::Frames => "an HTTP/2 frame is not allowed at this point of the stream",
             Self::BodyTooLarge => "the body is too large",
             Self::UnsupportedCoding => "Transfer-Encoding contains another coding than chunked",

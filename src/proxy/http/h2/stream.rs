@@ -51,6 +51,11 @@ impl H2Stream {
         Poll::Ready(Ok(parsed))
     }
 
+    /// Returns the reason why the stream has failed, if it has.
+    pub(crate) fn error(&self) -> Option<StreamError> {
+        self.session.borrow().slots[self.slot].error
+    }
+
     /// Returns true if the response is complete and the client is still sending its request.
     pub(super) fn is_answered_early(&self) -> bool {
         let stream = &self.session.borrow().slots[self.slot];
