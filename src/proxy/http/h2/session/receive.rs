@@ -151,6 +151,10 @@ impl Session {
             return self.reject_stream(slot, ErrorCode::Protocol, ProtocolError::Length);
         }
         stream.has_received_end = true;
+        // If the response is complete before the request, curl 7 notices the end of both only with a further frame.
+        if self.role == Role::Server && stream.has_sent_end {
+            self.write_frame(kind::PING, 0, 0, &[0; 8]);
+        }
         self.close_stream_if_complete(slot);
         Effect::Useful
     }
