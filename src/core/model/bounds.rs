@@ -169,13 +169,13 @@ pub const HEAD_BYTES_MAX: usize = 32 * 1024;
 /// Maximum number of headers in a message, and of fields in a trailer section. Some applications send a `Set-Cookie` or
 /// `Link` header for each item, and nginx has no such limit.
 pub const HEAD_FIELDS_MAX: usize = 256;
-/// Maximum number of concurrent streams of an HTTP/2 connection.
+/// Maximum number of concurrent streams of an HTTP/2 connection to a node, and the default for those of clients.
 pub const H2_STREAMS_MAX: u32 = 100;
 /// Flow-control window of an HTTP/2 stream, in bytes: what a client may send before the peer has processed it. An
 /// upload gets at most one window per round trip.
 pub const H2_STREAM_WINDOW_BYTES: u32 = 256 * 1024;
-/// Flow-control window of an HTTP/2 connection, in bytes. It is large enough for all streams, so that streams with a
-/// slow node do not block the others.
+/// Flow-control window of an HTTP/2 connection, in bytes. It is raised as data arrives, so that streams with a slow node
+/// do not block the others.
 pub const H2_CONNECTION_WINDOW_BYTES: u32 = H2_STREAMS_MAX * H2_STREAM_WINDOW_BYTES;
 /// Maximum size of the data of an HTTP/2 stream that waits while earlier frames are written, in bytes.
 pub const H2_SEND_BUFFER_BYTES: usize = 64 * 1024;

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use evenkeel_core::settings::{
     BYTES, Bool, Choice, Field, OneOf, OneOrMore, SectionReader, SettingType, Text, ValueError, defaults, duration,
-    inline, is_one_of, optional_table, quote, section,
+    inline, integer, is_one_of, optional_table, quote, section,
 };
 
 use super::folder::StaticFolder;
-use crate::model::bounds::LOGIN_NAMES_MAX;
+use crate::model::bounds::{H2_STREAMS_MAX, LOGIN_NAMES_MAX};
 use crate::model::{Cidr, FieldName, ListenerRole, SecurityHeaders, TextPattern};
 use crate::{Compression, ErrorPages};
 
@@ -84,6 +84,9 @@ section! {
         /// Lets clients use HTTP/2: over TLS by ALPN, without TLS by prior knowledge. For nodes, see `http2` of the
         /// pool.
         http2: bool = Bool.default(true),
+        /// Maximum number of concurrent requests on one HTTP/2 connection. Further ones wait at the client, so raise it
+        /// for gRPC clients with many open streams. Each request may hold 256 KiB of its body.
+        http2_max_streams: u32 = integer(1, 10_000).default(H2_STREAMS_MAX.into()),
         /// Gives requests to nodes a `Via` header (RFC 9110 section 7.6.3), which ends loops of load balancers. nginx
         /// as a node does not compress responses to requests with this header, unless its `gzip_proxied` allows it.
         via: bool = Bool.default(true),

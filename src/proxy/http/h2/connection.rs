@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use super::frame::ErrorCode;
 use super::handlers::Handlers;
-use super::session::Role;
+use super::session::{Role, Session};
 use super::stream::H2Stream;
 use super::transport::Transport;
 use crate::deadline_timer::DeadlineTimer;
@@ -48,7 +48,7 @@ pub(crate) async fn serve(
         worker,
         listener,
         settings,
-        transport: Transport::new(Role::Server, client),
+        transport: Transport::new(Session::new(Role::Server, settings.http2_max_streams), client),
         handlers: Handlers::new(worker, listener, origin, info.clone()),
         had_request: false,
         was_busy: false,

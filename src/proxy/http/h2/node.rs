@@ -16,6 +16,7 @@ use tokio::task::spawn_local;
 use super::session::{Role, Session};
 use super::stream::H2Stream;
 use super::transport::Transport;
+use crate::model::bounds::H2_STREAMS_MAX;
 use crate::stream::{BufferedStream, Stream};
 use crate::worker::Worker;
 
@@ -38,7 +39,7 @@ impl SharedConnection {
             // Best effort: a Unix socket has no such option.
             let _ = SockRef::from(tcp).set_tcp_user_timeout(Some(UNCONFIRMED_MAX));
         }
-        let mut transport = Transport::new(Role::Client, BufferedStream::new(socket));
+        let mut transport = Transport::new(Session::new(Role::Client, H2_STREAMS_MAX), BufferedStream::new(socket));
         poll_fn(|cx| match transport.poll(cx, &worker.buffers) {
             Poll::Ready(_) => Poll::Ready(Err(io::Error::other("the node does not respond with HTTP/2"))),
             Poll::Pending if transport.session.borrow().has_settings() => Poll::Ready(Ok(())),

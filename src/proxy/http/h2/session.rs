@@ -68,6 +68,8 @@ pub(super) struct Session {
     /// The slots of new requests that have no handler yet.
     accepted: VecDeque<usize>,
 
+    /// Number of concurrent streams that the other side may open.
+    accepted_max: u32,
     /// The limits that the other side has set.
     streams_max: u32,
     initial_window: i64,
@@ -98,14 +100,15 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// Creates the state of a new connection. Its output begins with the settings of this side.
-    pub(super) fn new(role: Role) -> Self {
+    /// Creates the state of a new connection. Its output begins with the settings of this side, which permit
+    /// `accepted_max` concurrent streams.
+    pub(super) fn new(role: Role, accepted_max: u32) -> Self {
         let (mut output, phase, of_role) = match role {
             Role::Server => (Vec::new(), Phase::Preface, (setting::ENABLE_CONNECT_PROTOCOL, 1)),
             Role::Client => (frame::PREFACE.to_vec(), Phase::Settings, (setting::ENABLE_PUSH, 0)),
         };
         let settings = [
-            (setting::MAX_CONCURRENT_STREAMS, H2_STREAMS_MAX),
+            (setting::MAX_CONCURRENT_STREAMS, accepted_max),
             (setting::INITIAL_WINDOW_SIZE, H2_STREAM_WINDOW_BYTES),
             (setting::MAX_HEADER_LIST_SIZE, u32::try_from(HEAD_BYTES_MAX).unwrap_or(u32::MAX)),
             of_role,
@@ -126,6 +129,7 @@ impl Session {
             last_accepted_id: 0,
             last_reset_id: 0,
             accepted: VecDeque::new(),
+            accepted_max,
             streams_max: H2_STREAMS_MAX,
             initial_window: WINDOW_DEFAULT.into(),
             send_window: WINDOW_DEFAULT.into(),

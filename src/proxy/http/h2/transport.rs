@@ -15,7 +15,7 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::frame::ErrorCode;
-use super::session::{Role, Session};
+use super::session::Session;
 use crate::buffer::BufferPool;
 use crate::stream::{BufferedStream, Stream};
 use crate::sys;
@@ -38,8 +38,8 @@ pub(super) struct Transport {
 
 impl Transport {
     /// Begins HTTP/2 on a connection. `socket` contains the bytes that were already read.
-    pub(super) fn new(role: Role, socket: BufferedStream<Stream>) -> Self {
-        let session = Rc::new(RefCell::new(Session::new(role)));
+    pub(super) fn new(session: Session, socket: BufferedStream<Stream>) -> Self {
+        let session = Rc::new(RefCell::new(session));
         Self { session, socket, batch: Vec::new(), written: 0, is_writing: false, bytes_written: 0 }
     }
 

@@ -9,7 +9,7 @@ use crate::http::h1::framing;
 use crate::http::h2::block::HeaderBlock;
 use crate::http::h2::floods::IdleFrameAllowance;
 use crate::http::h2::frame::{ErrorCode, Frame, PREFACE, flag, kind};
-use crate::model::bounds::{H2_CONNECTION_WINDOW_BYTES, H2_STREAMS_MAX, HEAD_BYTES_MAX, INTERIM_ANSWERS_MAX};
+use crate::model::bounds::{H2_CONNECTION_WINDOW_BYTES, HEAD_BYTES_MAX, INTERIM_ANSWERS_MAX};
 
 /// Maximum size of an encoded header block in bytes. Up to this size, a head that is too large fails only its request.
 const BLOCK_BYTES_MAX: usize = 4 * HEAD_BYTES_MAX;
@@ -206,7 +206,10 @@ impl Session {
     /// Returns the slot for a new stream of the client, unless it is refused.
     fn receive_new_stream(&mut self, id: u32, now: Instant) -> Option<usize> {
         self.last_id = id;
-        if self.phase >= Phase::Draining || self.open_streams >= H2_STREAMS_MAX || self.requests >= 2 * H2_STREAMS_MAX {
+        if self.phase >= Phase::Draining
+            || self.open_streams >= self.accepted_max
+            || self.requests >= 2 * self.accepted_max
+        {
             self.write_reset(id, ErrorCode::RefusedStream);
             return None;
         }

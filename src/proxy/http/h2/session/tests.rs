@@ -15,7 +15,7 @@ fn deliver(from: &mut Session, to: &mut Session) -> Vec<(u8, u8)> {
 
 /// Returns a client and a server that have exchanged their settings.
 fn connect() -> (Session, Session) {
-    let (mut client, mut server) = (Session::new(Role::Client), Session::new(Role::Server));
+    let (mut client, mut server) = [Role::Client, Role::Server].map(|role| Session::new(role, H2_STREAMS_MAX)).into();
     deliver(&mut client, &mut server);
     deliver(&mut server, &mut client);
     deliver(&mut client, &mut server);
