@@ -125,7 +125,8 @@ impl HttpCheck {
         Self { path: path.into(), ..defaults(Self::read) }
     }
 
-    /// Creates an HTTP health check that any response passes. It sends `OPTIONS *`, which requests no resource.
+    /// Creates an HTTP health check that any response passes. It sends `OPTIONS *`, which requests no resource, or
+    /// over HTTP/2 a PING.
     pub fn any_response() -> Self {
         Self::of("*")
     }

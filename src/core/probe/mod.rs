@@ -11,6 +11,7 @@ mod http;
 mod identity;
 mod mqtt;
 mod mysql;
+mod ping;
 mod postgres;
 mod report;
 mod reported_health;
@@ -43,6 +44,9 @@ pub async fn run_check(target: &CheckTarget, check: &Check, tls: &NodeTls) -> Pr
     let is_bare = target.transport == Transport::Plain && target.proxy_protocol.is_none();
     // Boxed, so that the task of a small check has no room for the largest one.
     let exchange: Pin<Box<dyn Future<Output = CheckOutcome> + Send>> = match &check.kind {
+        CheckKind::Http(http) if check.http2 && http.accepts_any_response() => {
+            Box::pin(ping::check(target, tls, deadline, &mut seen))
+        }
         CheckKind::Http(http) => Box::pin(http::check(target, (http, check.http2), tls, deadline, &mut seen)),
         CheckKind::Tcp(tcp) if *tcp == connection && is_bare => Box::pin(tcp::check_port(target, deadline, &mut seen)),
         CheckKind::Tcp(tcp) => Box::pin(tcp::check(target, tcp, tls, deadline, &mut seen)),
