@@ -15,7 +15,7 @@ pub(crate) fn check_frames(bytes: &[u8]) {
 
 /// Returns the output of a session that gets these frames after the settings, in pieces of `piece_length` bytes.
 fn receive(role: Role, frames: &[u8], piece_length: usize) -> Vec<u8> {
-    let (mut session, now) = (Session::new(role, H2_STREAMS_MAX), sys::now());
+    let (mut session, now) = (Session::new(role, crate::model::bounds::H2_STREAMS_MAX), sys::now());
     let mut input = if role == Role::Server { frame::PREFACE.to_vec() } else { Vec::new() };
     frame::write(kind::SETTINGS, 0, 0, &[], &mut input);
     assert_eq!(session.receive(&std::mem::take(&mut input), now).map(drop), Ok(()));
