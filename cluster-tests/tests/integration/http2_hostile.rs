@@ -4,14 +4,14 @@
 use std::time::Duration;
 
 use cluster_tests::frames::{
-    CONTINUATION, DATA, END_HEADERS, END_STREAM, ENHANCE_YOUR_CALM, Frame, Frames, GOAWAY, HEADERS, PING,
+    CONTINUATION, DATA, END_HEADERS, END_STREAM, ENHANCE_YOUR_CALM, Frame, Frames, GOAWAY, HEADERS, PING, PRIORITY,
     PROTOCOL_ERROR, RST_STREAM, SETTINGS, WINDOW_UPDATE, fields,
 };
 use cluster_tests::node::{Behavior, TestNode};
 use cluster_tests::peer::Peer;
 use cluster_tests::procfs;
-use cluster_tests::settings::Settings;
-use cluster_tests::wait::wait_until;
+use cluster_tests::settings::{Pool, Settings};
+use cluster_tests::wait::{pause, wait_until};
 
 const GET: [(&str, &str); 4] = [(":method", "GET"), (":scheme", "http"), (":path", "/"), (":authority", "x.test")];
 
@@ -272,4 +272,76 @@ fn an_invalid_preface_or_frame_closes_the_connection() {
     assert!(frames.send(&[Frame::new(DATA, 0, 0, *b"x")]));
     assert_eq!(outcome(&mut frames, 1), Outcome::GoAway(PROTOCOL_ERROR));
     wait_until("two faults to be counted", || counter(&peer, "http2_faults") == 2);
+}
+
+fn cancel(stream: u32) -> Frame {
+    Frame::new(RST_STREAM, 0, stream, [0, 0, 0, 8])
+}
+
+/// Sends a PING, and returns the first frame that is its response or ends a stream or the connection.
+fn ping(frames: &mut Frames) -> Frame {
+    assert!(frames.send(&[Frame::new(PING, 0, 0, [3; 8])]));
+    frames.find(|frame| matches!(frame.kind, PING | RST_STREAM | GOAWAY)).expect("an open connection")
+}
+
+#[test]
+fn the_listener_sets_the_number_of_streams_and_requests_that_have_waited_may_be_canceled() {
+    const STREAMS: u32 = 1_700;
+    let node = TestNode::start("a");
+    let pool = Pool::new("web").unchecked().line("queue_timeout = \"1m\"");
+    let pool = pool.node(&node.address().to_string(), &["max_connections = 1"]);
+    let peer = Peer::start(&Settings::default().serve("http", pool).listener_line("http2_max_streams = 1700"));
+    let mut frames = Frames::connect(peer.listener("web"));
+    let settings = frames.find(|frame| frame.kind == SETTINGS).expect("a SETTINGS frame");
+    assert!(settings.payload.chunks(6).any(|setting| setting == [0, 3, 0, 0, 0x06, 0xa4]), "{settings:?}");
+    let ids = (0..STREAMS).map(|number| 1 + 2 * number);
+    let frozen = [GET[0], GET[1], (":path", "/freeze"), GET[3]];
+    assert!(ids.clone().chain([2 * STREAMS + 1]).all(|id| frames.head(id, true, &frozen)));
+    let refused = frames.find(|frame| frame.kind == RST_STREAM).expect("an open connection");
+    assert_eq!((refused.stream, refused.error()), (2 * STREAMS + 1, Some(7)));
+    pause(Duration::from_millis(50));
+    assert!(frames.send(&ids.skip(1).map(cancel).collect::<Vec<_>>()));
+    assert_eq!(ping(&mut frames).kind, PING);
+}
+
+#[test]
+fn open_streams_finish_after_too_many_cancellations() {
+    let (_node, peer) = start_node_and_peer();
+    let mut frames = Frames::connect(peer.listener("web"));
+    assert!(frames.head(1, false, &[(":method", "POST"), GET[1], GET[2], GET[3], ("content-length", "2")]));
+    let request = |id| [Frame::new(HEADERS, END_HEADERS | END_STREAM, id, fields(&GET)), cancel(id)];
+    assert!(frames.send(&(1..1_500).flat_map(|number| request(1 + 2 * number)).collect::<Vec<_>>()));
+    assert_eq!(outcome(&mut frames, 1), Outcome::GoAway(0));
+    assert!(frames.send(&[Frame::new(DATA, END_STREAM, 1, *b"hi")]));
+    assert_eq!(outcome(&mut frames, 1), Outcome::Head(STATUS_200));
+}
+
+#[test]
+fn frames_on_closed_streams_get_the_errors_of_rfc_9113() {
+    const STREAM_CLOSED: u32 = 5;
+    const FRAME_SIZE_ERROR: u32 = 6;
+    let (_node, peer) = start_node_and_peer();
+    let frozen = fields(&[GET[0], GET[1], (":path", "/freeze"), GET[3]]);
+    let head = |id| Frame::new(HEADERS, END_HEADERS | END_STREAM, id, frozen.clone());
+    let data = |id| Frame::new(DATA, END_STREAM, id, *b"late");
+    let malformed = Frame::new(HEADERS, END_HEADERS, 5, fields(&GET[..2]));
+    for (name, sent, expected) in [
+        ("HEADERS after the end", vec![head(5), head(5)], (RST_STREAM, STREAM_CLOSED)),
+        ("DATA after the end", vec![head(5), data(5)], (RST_STREAM, STREAM_CLOSED)),
+        ("DATA after a reset", vec![head(5), cancel(5), data(5)], (RST_STREAM, STREAM_CLOSED)),
+        ("HEADERS after a reset", vec![head(5), cancel(5), head(5)], (GOAWAY, PROTOCOL_ERROR)),
+        ("a lower id", vec![head(9), head(7)], (GOAWAY, PROTOCOL_ERROR)),
+        ("a short PRIORITY", vec![head(5), Frame::new(PRIORITY, 0, 5, [0; 3])], (GOAWAY, FRAME_SIZE_ERROR)),
+    ] {
+        let mut frames = Frames::connect(peer.listener("web"));
+        assert!(frames.send(&sent));
+        let found = frames.find(|frame| frame.error().is_some()).map(|frame| (frame.kind, frame.error()));
+        assert_eq!(found, Some((expected.0, Some(expected.1))), "{name}");
+    }
+    // Frames that cross a reset of the peer are no error.
+    let mut frames = Frames::connect(peer.listener("web"));
+    let trailers = Frame::new(HEADERS, END_HEADERS | END_STREAM, 5, fields(&[("x-sum", "1")]));
+    assert!(frames.send(&[malformed, Frame::new(DATA, 0, 5, *b"late"), trailers]));
+    assert_eq!(outcome(&mut frames, 5), Outcome::Reset(PROTOCOL_ERROR));
+    assert_eq!(ping(&mut frames).kind, PING);
 }

@@ -140,13 +140,14 @@ static RESET: AtomicU32 = AtomicU32::new(0);
 
 /// The path of a POST, the response of the node, the result, and whether another stream of the connection is unharmed.
 #[rustfmt::skip]
-const SCRIPTS: [(&str, Script, Outcome, bool); 21] = [
+const SCRIPTS: [(&str, Script, Outcome, bool); 23] = [
     ("/interim", |id| vec![status(id, 0, "103"), head(id, END_STREAM, &[])], Outcome::Status(200), true),
     ("/refused-once", |id| once(id, &REFUSED, reset(id, 7)), Outcome::Status(200), true),
     ("/goaway", |id| once(id, &GONE_AWAY, Frame::new(GOAWAY, 0, 0, [(id - 1).to_be_bytes(), [0; 4]].concat())), Outcome::Status(200), true),
     ("/refused-always", |id| vec![reset(id, 7)], Outcome::Status(502), true),
     // The second attempt would succeed, but the node may have processed the first one.
     ("/reset-once", |id| vec![if RESET.fetch_add(1, Relaxed) < 2 { reset(id, 2) } else { head(id, END_STREAM, &[]) }], Outcome::Status(502), true),
+    ("/reset-always", |id| vec![reset(id, 8)], Outcome::Status(502), true),
     ("/reset-later", |id| vec![head(id, 0, &[]), Frame::new(DATA, 0, id, *b"part"), reset(id, 0)], Outcome::Incomplete, true),
     ("/too-short", |id| vec![head(id, 0, &[("content-length", "5")]), Frame::new(DATA, END_STREAM, id, *b"part")], Outcome::Incomplete, true),
     ("/no-data", |id| vec![head(id, END_STREAM, &[("content-length", "5")])], Outcome::Incomplete, true),
@@ -162,6 +163,7 @@ const SCRIPTS: [(&str, Script, Outcome, bool); 21] = [
     ("/pings", |_| vec![Frame::new(PING, 0, 0, [0; 8]); 2_000], Outcome::Status(502), false),
     ("/endless-head", |id| [vec![Frame::new(HEADERS, 0, id, [])], vec![Frame::new(CONTINUATION, 0, id, [0x88; 1_000]); 200]].concat(), Outcome::Status(502), false),
     ("/push", |id| vec![Frame::new(5, END_HEADERS, id, [0, 0, 0, 2])], Outcome::Status(502), false),
+    ("/enable-push", |_| vec![Frame::new(SETTINGS, 0, 0, [0, 2, 0, 0, 0, 1])], Outcome::Status(502), false),
     ("/unknown-stream", |id| vec![head(id + 100, END_STREAM, &[])], Outcome::Status(502), false),
 ];
 
@@ -210,5 +212,41 @@ fn a_node_that_breaks_http_2_fails_one_request_or_its_own_connection() {
         let _ = upload.send_data(bytes::Bytes::new(), true);
         let other = client.run(http2::whole(other)).map(|response| response.text());
         assert_eq!(other.ok().as_deref(), is_other_unharmed.then_some("done"), "the other stream beside {path}");
+    }
+}
+
+#[test]
+fn each_error_of_the_peer_is_logged_with_its_reason_at_a_limited_rate() {
+    let (scripts, node) = (tcp_server::start(serve_scripts), TestNode::start("a"));
+    let pool = |name| Pool::new(name).unchecked().line("retries = 0");
+    let mut peer = Peer::start(
+        &settings(pool("web"), [scripts])
+            .serve("http", pool("old").nodes([node.address()]))
+            .serve("http", pool("slow").line("response_timeout = \"50ms\"").nodes([node.address()]))
+            .serve("http", pool("gone").nodes([ports::free()]))
+            .serve("http", pool("empty")),
+    );
+    // The next request finds an idle connection, which the node closes.
+    assert_eq!(RawClient::connect(peer.listener("old")).get("/").status, 200);
+    let cases = [
+        ("web", "/reset-always", "502: the upstream server reset the stream", "node=web-1"),
+        ("web", "/refused-always", "502: the upstream server did not accept the request", "node=web-1"),
+        ("old", "/close", "502: the connection to the upstream server was lost", "node=old-1"),
+        ("slow", "/freeze", "504: the upstream server did not respond in time", "node=slow-1"),
+        ("gone", "/", "502: cannot connect to the upstream server", "refused"),
+        ("empty", "/", "503: no upstream server is available", "pool=empty"),
+    ];
+    for (listener, path, reason, _) in cases {
+        for _ in 0..3 {
+            let request = format!("POST {path} HTTP/1.1\r\nHost: test\r\nContent-Length: 0\r\n\r\n");
+            let text = RawClient::connect(peer.listener(listener)).request(request).expect("a response").text();
+            assert!(text.contains(&reason[5..]), "{path}: {text}");
+        }
+    }
+    peer.process().wait_log("the last error", WAIT_TIMEOUT, |log| log.contains(cases[5].2).then_some(()));
+    let log = peer.log();
+    for (_, _, reason, place) in cases {
+        let lines: Vec<&str> = log.lines().filter(|line| line.contains(reason)).collect();
+        assert!(matches!(lines[..], [line] if line.contains(place)), "{reason}: {log}");
     }
 }

@@ -36,6 +36,7 @@ mod live_api;
 mod manual;
 mod network;
 mod new_cluster;
+mod node_slots;
 mod node_tls;
 mod openapi;
 mod originals;

@@ -1,20 +1,23 @@
 //! Tests of uploads: slow uploads, empty ones, and responses that arrive before the upload ends.
 
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener};
 use std::thread;
 use std::time::Duration;
 
 use cluster_tests::certificates::Authority;
-use cluster_tests::frames::{DATA, END_HEADERS, END_STREAM, Frame, Frames, HEADERS, fields};
+use cluster_tests::frames::{DATA, END_HEADERS, END_STREAM, Frame, Frames, HEADERS, PING, fields};
 use cluster_tests::http2::{self, Http2};
 use cluster_tests::node::{Behavior, BodyRead, TestNode, Then};
 use cluster_tests::pattern::Pattern;
 use cluster_tests::peer::Peer;
+use cluster_tests::process::Spawn;
 use cluster_tests::raw::{End, RawClient};
 use cluster_tests::settings::{Pool, Settings};
-use cluster_tests::wait::{pause, wait_until};
+use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_until};
+use cluster_tests::{need, ports, tcp_server};
 use http::Request;
+use rustix::process::Signal;
 
 #[test]
 fn an_http_2_upload_is_read_to_its_end_after_an_early_response() {
@@ -272,4 +275,90 @@ fn slow_uploads_keep_nobody_else_from_their_node() {
         assert_eq!(response.status, 200);
         assert!(response.text().starts_with("20 "), "{}", response.text());
     }
+}
+
+/// Uploads 700 and then 800 bytes in chunks, with a pause between them, and returns the text of the response.
+fn upload_in_chunks(listener: SocketAddr, expects_continue: bool) -> String {
+    let mut client = RawClient::connect(listener);
+    let expect = if expects_continue { "Expect: 100-continue\r\n" } else { "" };
+    client.send(format!("POST / HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\n{expect}\r\n")).expect("open");
+    if expects_continue {
+        assert_eq!(client.head().expect("an interim response").status(), Ok(100));
+    }
+    client.send(format!("2bc\r\n{}\r\n", "x".repeat(700))).expect("the peer reads the first chunk");
+    pause(Duration::from_millis(300));
+    client.send(format!("320\r\n{}\r\n0\r\n\r\n", "y".repeat(800))).expect("the peer reads the second chunk");
+    client.read_response("POST").expect("a response").text()
+}
+
+#[test]
+fn django_gets_a_slow_body_without_a_length() {
+    let Some(gunicorn) = need::program("gunicorn") else { return };
+    let (address, apps) = (ports::free(), concat!(env!("CARGO_MANIFEST_DIR"), "/apps"));
+    let arguments = ["--pythonpath", apps, "--bind", &address.to_string(), "--preload", "django_app"];
+    let spawn = Spawn::new("gunicorn", &gunicorn, Signal::TERM).env("PYTHONDONTWRITEBYTECODE", "1").args(arguments);
+    let mut django = spawn.start(tempfile::tempdir().expect("a folder"));
+    django.wait_log("a worker", WAIT_TIMEOUT, |log| log.contains("Booting worker").then_some(()));
+    let peer = Peer::start(&Settings::default().serve("http", Pool::new("web").unchecked().nodes([address])));
+    for expects_continue in [false, true] {
+        assert_eq!(upload_in_chunks(peer.listener("web"), expects_continue), "1500", "Expect: {expects_continue}");
+    }
+    let client = Http2::connect(peer.listener("web"));
+    let (response, mut stream) = client.begin(http2::request("POST", "/"));
+    client.run(http2::send_all(&mut stream, &[1; 30], false)).unwrap();
+    pause(Duration::from_millis(300));
+    client.run(http2::send_all(&mut stream, &[2; 12], true)).unwrap();
+    assert_eq!(client.run(async { http2::whole(response.await?).await }).unwrap().text(), "42", "over HTTP/2");
+}
+
+#[test]
+fn a_body_that_exceeds_buffer_or_buffer_wait_goes_in_chunks_and_is_counted() {
+    let node = TestNode::start("a");
+    let pools = [("fits", "buffer = 1500"), ("large", "buffer = 600"), ("late", "buffer_wait = \"10ms\"")];
+    let peer = Peer::start(&pools.into_iter().fold(Settings::default(), |settings, (name, line)| {
+        settings.serve("http", Pool::new(name).unchecked().line(line).nodes([node.address()]))
+    }));
+    for (name, length, count) in [("fits", Some("1500"), 0), ("large", None, 1), ("late", None, 1)] {
+        upload_in_chunks(peer.listener(name), true);
+        let seen = node.seen().requests.pop_back().expect("a request");
+        assert_eq!((seen.field("content-length"), seen.body_bytes), (length, 1_500), "{name}");
+        let line = format!("evenkeel_listener_requests_chunked_total{{listener=\"{name}\"}} {count}");
+        assert!(peer.get("/metrics").text().contains(&line), "{line}");
+    }
+}
+
+#[test]
+fn the_peer_asks_for_a_large_body_if_its_node_ignores_expect() {
+    let node = tcp_server::start(|mut stream| {
+        let mut reader = BufReader::new(stream.try_clone()?);
+        reader.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty()).for_each(drop);
+        reader.read_exact(&mut [0; 3_000])?;
+        // This one is too late for the client.
+        stream.write_all(b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 201 Created\r\nConnection: close\r\n\r\n")
+    });
+    let peer = Peer::start(
+        &Settings::default().serve("http", Pool::new("web").unchecked().line("buffer = 100").nodes([node])),
+    );
+    let mut client = RawClient::connect(peer.listener("web"));
+    client.send("PUT / HTTP/1.1\r\nHost: test\r\nExpect: 100-continue\r\nContent-Length: 3000\r\n\r\n").unwrap();
+    assert_eq!(client.head().expect("an interim response").status(), Ok(100));
+    client.send([7; 3_000]).unwrap();
+    let response = client.read_response("PUT").expect("a response");
+    assert_eq!((response.status, response.interim), (201, vec![]));
+}
+
+#[test]
+fn a_frame_follows_the_end_of_an_http_2_upload_that_was_answered_early() {
+    let node = TestNode::start("a");
+    let peer = Peer::start(&Settings::one("web", "http", [node.address()]).pool_line("buffer = 0"));
+    let mut frames = Frames::connect(peer.listener("web"));
+    assert!(frames.head(
+        1,
+        false,
+        &[(":method", "PUT"), (":scheme", "http"), (":path", "/early"), (":authority", "x")]
+    ));
+    frames.find(|frame| frame.stream == 1 && frame.flags & END_STREAM != 0).expect("a whole response");
+    assert!(frames.send(&[Frame::new(DATA, END_STREAM, 1, *b"late")]));
+    // curl 7 waits for this frame.
+    assert_eq!(frames.find(|_| true).map(|frame| frame.kind), Some(PING));
 }

@@ -719,3 +719,22 @@ async fn invalid_postgres_responses_fail_the_check_in_time() {
     let report = run_check(&tls, &postgres(), &ClientConfigs::trusting([]).unwrap().into()).await;
     assert_eq!(report.outcome, Err(ProbeError::Tls("the server does not support TLS".into())));
 }
+
+#[tokio::test]
+async fn a_check_for_any_response_sends_only_a_ping_over_http_2() {
+    let check = Check { http2: true, ..http().to_response_check() };
+    let address = start_server(|mut stream| async move {
+        let mut greeting = [0; 24 + 9 + 9 + 8];
+        stream.read_exact(&mut greeting).await.unwrap();
+        // Without a PING after the settings, the check times out.
+        if greeting[33..42] == [0, 0, 8, 6, 0, 0, 0, 0, 0] {
+            let frames =
+                [&[0, 0, 6, 4, 0, 0, 0, 0, 0, 0, 3, 0, 0, 6, 1][..], &[0, 0, 8, 6, 1, 0, 0, 0, 0], &greeting[42..]];
+            stream.write_all(&frames.concat()).await.unwrap();
+        }
+        wait_until_closed(stream).await;
+    });
+    assert_eq!(probe(address.await, &check).await, Ok(ProbeSuccess::Connected));
+    let frozen = start_server(wait_until_closed).await;
+    assert_eq!(probe(frozen, &short(check)).await, Err(ProbeError::TimedOut(ProbePhase::Answer)));
+}
