@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::api::{self, BoundApi, ListenAddress};
-use crate::config::Settings;
+use crate::config::{Settings, find_catalog_warnings};
 use crate::peer::supervise::AddChildError;
 use crate::peer::{self, Handles, Peer, PeerSockets, ReleasedPeer};
 use crate::sys::SharedSockets;
@@ -131,7 +131,8 @@ pub(crate) async fn start_on(
     let handle = service.handle().clone();
     let service = ServiceRuntime(Some(service));
     let certificates = settings.certificates();
-    let peer = Peer::start_on(settings.peer, bound.url(), sockets).await?;
+    let peer = Peer::start_on(settings.peer.clone(), bound.url(), sockets).await?;
+    peer.handles().set_settings(&settings.peer, Vec::new(), find_catalog_warnings);
     peer.set_certificate_validity(certificates);
     peer.add(api::child(peer.handles().clone(), bound.clone(), handle)).await?;
     peer.open(allowed);

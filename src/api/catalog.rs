@@ -1,5 +1,7 @@
 //! The catalog as a whole: the desired state, the managed changes on top of it, its history, and rollbacks.
 
+use std::sync::Arc;
+
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::Uri;
@@ -15,11 +17,14 @@ use super::list::QueryParams;
 use super::timestamp::{rfc3339, rfc3339_from_ms};
 use super::visible_catalog::visible_catalog;
 use super::write::{WriteHeaders, parse_body, parse_object, with_etag, write_error, write_response};
+use crate::catalog::schema::is_about_filled_pool;
 use crate::catalog::{
     AppliedCatalog, CatalogChange, CatalogDiff, CatalogHistoryEntry, CatalogSource, Etag, JsonObject, ManagedState,
     compare_documents, encode_canonical,
 };
+use crate::model::Catalog;
 use crate::peer::Handles;
+use crate::settings::Warning;
 use crate::sys;
 
 /// Keys in the response of `GET /api/v1/catalog` other than `desired`. A `PUT` request may send them back; they are
@@ -50,7 +55,7 @@ pub(super) async fn get(
         "desired": desired,
         "managed": managed,
         "behind": unusable_revision(&applied),
-        "warnings": applied.warnings.iter().map(ToString::to_string).collect::<Vec<_>>(),
+        "warnings": format_warnings(&handles, &applied.catalog, &applied.warnings),
         "file": CatalogFileResponse::from_handles(&handles, &applied),
         "as_of": rfc3339(sys::wall_now()),
     });
@@ -101,8 +106,17 @@ pub(super) async fn diff(
     QueryParams::from_uri(&uri, &[])?;
     let desired = parse_desired(&body)?;
     // A catalog that `PUT` would reject has no difference to show.
-    handles.agreed.catalog.applied().check(&desired).map_err(write_error)?;
-    Ok(Json(difference_to_current(&handles, caller.as_deref(), &desired)).into_response())
+    let read = handles.agreed.catalog.applied().check(&desired).map_err(write_error)?;
+    let catalog = Arc::new(handles.state().discovered.add_to(&read.catalog, None).unwrap_or(read.catalog));
+    let mut shown = json!(difference_to_current(&handles, caller.as_deref(), &desired));
+    shown["warnings"] = format_warnings(&handles, &catalog, &read.warnings).into();
+    Ok(Json(shown).into_response())
+}
+
+/// Formats the warnings about a catalog: those from reading it, and those that need the settings of this peer.
+fn format_warnings(handles: &Handles, catalog: &Arc<Catalog>, of_reading: &[Warning]) -> Vec<String> {
+    let of_reading = of_reading.iter().filter(|warning| !is_about_filled_pool(warning, catalog));
+    of_reading.chain(&handles.catalog_warnings(catalog)).map(ToString::to_string).collect()
 }
 
 /// Compares a catalog with the current one. The difference has no changes of passwords if the caller may not see them:

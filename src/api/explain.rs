@@ -80,7 +80,29 @@ pub(super) async fn explain(State(handles): State<Handles>, uri: Uri) -> Result<
             "Use a peer that has such a listener.",
         ),
     })?;
-    Ok(Json(ExplainResponse::from_explanation(&answer, &handles.id)).into_response())
+    let warnings = Vec::from_iter(describe_missing_certificate(&handles, params.get("url"), &question, &answer));
+    Ok(Json(ExplainResponse { warnings, ..ExplainResponse::from_explanation(&answer, &handles.id) }).into_response())
+}
+
+/// Describes a missing certificate for the host of a request that uses HTTPS at this peer, or is redirected there.
+fn describe_missing_certificate(
+    handles: &Handles,
+    url: Option<&str>,
+    question: &ExplainRequest,
+    answer: &Explanation,
+) -> Option<String> {
+    let status = handles.settings.load_full()?;
+    let listener = status.settings.proxy.listeners.iter().find(|listener| listener.name == answer.listener)?;
+    let host_of = |url: &str| Some(encode_url(url).parse::<Uri>().ok()?.host()?.to_ascii_lowercase());
+    let host = match &answer.end {
+        _ if listener.tls.is_some() => question.server_name.as_deref()?.to_owned(),
+        ExplainedAction::Redirect(_, to) if url_scheme(to).is_secure() && listener.trusted_proxies.is_empty() => {
+            host_of(to).filter(|host| url.and_then(host_of).as_ref() == Some(host))?
+        }
+        _ => return None,
+    };
+    let reason = status.settings.describe_missing_certificate(&handles.agreed.catalog.applied().catalog, &host)?;
+    Some(format!("HTTPS fails, because {reason}"))
 }
 
 /// Returns the name that the client requests in its TLS handshake: the given one, or else the host of an HTTPS URL.
@@ -170,6 +192,9 @@ pub(super) struct ExplainResponse<'a> {
     proxy_protocol: Option<&'static str>,
     /// The nodes of the pool; empty if the request is not forwarded to a node.
     candidates: Vec<CandidateResponse<'a>>,
+    /// The reasons why the client fails although the routes are right, such as a missing certificate.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 #[derive(JsonSchema, Serialize)]
@@ -236,6 +261,7 @@ impl<'a> ExplainResponse<'a> {
             end,
             proxy_protocol: pool.and_then(|pool| pool.pool.proxy_protocol).map(ProxyVersion::name),
             candidates: chances.into_iter().map(|chance| CandidateResponse::from_candidate(chance, picked)).collect(),
+            warnings: Vec::new(),
         }
     }
 }

@@ -14,6 +14,7 @@ pub(crate) fn describe_explanation(explanation: &Value) -> Vec<String> {
         format_value(&explanation["client"]),
         format_value(&explanation["client_region"]),
     )];
+    lines.extend(as_rows(&explanation["warnings"]).iter().map(format_value));
     // Such a connection ends, or is only decrypted, before any route applies.
     if matches!(explanation["end"]["action"].as_str(), Some("close" | "decrypt" | "banned")) {
         lines.push(describe_result(explanation));

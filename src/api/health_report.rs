@@ -45,13 +45,16 @@ impl HealthArea {
         match code {
             ProblemCode::Starting
             | ProblemCode::Draining
+            | ProblemCode::ReloadRejected
             | ProblemCode::ChildRestarting
             | ProblemCode::ChildGivenUp => Self::Peer,
-            ProblemCode::ListenerWithoutPool | ProblemCode::WriterWithoutPrimary => Self::Listeners,
+            ProblemCode::ListenerWithoutPool | ProblemCode::WriterWithoutPrimary | ProblemCode::LoginWithoutUsers => {
+                Self::Listeners
+            }
             ProblemCode::PeersMissing => Self::Peers,
             ProblemCode::NobodyLeads | ProblemCode::FewElectors | ProblemCode::VotesLost => Self::Leader,
             ProblemCode::CatalogBehind => Self::Catalog,
-            ProblemCode::DiskFailing => Self::Disk,
+            ProblemCode::DiskFailing | ProblemCode::SecretsUnreadable => Self::Disk,
             _ => Self::Nodes,
         }
     }

@@ -70,6 +70,7 @@ fn observed(node: &Node, vote: Health) -> Event {
         latency: Some(Duration::from_micros(1_500)),
         last_result: "ok 200 in 1.5 ms".into(),
         checks_total: 7,
+        checks_failed: 3,
         streak: 4,
         replication: Some(ReplicationState { role: PostgresRole::Replica { lag_ms: Some(1_500) }, timeline: 3 }),
         ..Observation::default()
@@ -185,6 +186,7 @@ fn empty_handles() -> Handles {
         ),
         limiter,
         traces: tracer(),
+        settings: Arc::default(),
         view,
         history,
         started: sys::now(),

@@ -241,6 +241,9 @@ impl WriteHeaders {
         written.warnings.extend(handles.listeners_without_pool(&view).iter().map(describe_missing_pool));
         let listeners = handles.listeners.now();
         written.warnings.extend(listeners.iter().filter_map(|listener| describe_missing_role_check(listener, &view)));
+        if let Some(applied) = applied.filter(|_| is_of_file) {
+            written.warnings.extend(handles.catalog_warnings(&applied.catalog).iter().map(ToString::to_string));
+        }
         if handles.agreed.file.is_followed && is_of_file && written.changed {
             written.warnings.push(FOLLOWS_FILE.to_owned());
         }

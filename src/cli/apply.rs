@@ -12,7 +12,7 @@ use super::client::{RequestContent, block_on, get};
 use super::confirm::confirm;
 use super::options::RequestArgs;
 use super::outcome::{CliError, print_result};
-use super::write::send_write;
+use super::write::{format_warnings, send_write};
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
@@ -39,25 +39,30 @@ pub(super) fn apply(args: &ApplyArgs) -> Result<(), CliError> {
     let api = &args.request.api;
     block_on(async {
         let current = get(api, "/api/v1/catalog").await?.into_body()?;
-        let difference = fetch_difference(api, &desired).await?;
+        let (difference, warnings) = fetch_difference(api, &desired).await?;
+        let preview = format!("{difference}{}", format_warnings(&warnings));
+        let unchanged = json!({ "changed": false, "difference": difference, "warnings": warnings });
         if difference.is_empty() {
-            return print_result(&args.request, &json!({ "changed": false, "difference": difference }), || {
-                format!("{difference}No changes: the catalog matches the file\n")
+            return print_result(&args.request, &unchanged, || {
+                format!("{preview}No changes: the catalog matches the file\n")
             });
         }
         if !args.request.json {
-            write!(io::stdout(), "{difference}")?;
+            write!(io::stdout(), "{preview}")?;
         }
         if args.dry_run {
-            return print_result(&args.request, &json!({ "changed": false, "difference": difference }), String::new);
+            return print_result(&args.request, &unchanged, String::new);
         }
         if !args.yes {
             confirm(&args.request, &confirmation_prompt(&difference))?;
         }
         let mut content = RequestContent::from_json(&json!({ "desired": desired }));
         content.fields.extend(if_match_header(&current));
-        let written = send_write(api, Method::PUT, "/api/v1/catalog", content).await?;
-        let result = json!({ "changed": true, "difference": difference, "written": written });
+        let mut written = send_write(api, Method::PUT, "/api/v1/catalog", content).await?;
+        let result = json!({ "changed": true, "difference": difference, "warnings": warnings, "written": written });
+        if let Some(after) = written["warnings"].as_array_mut() {
+            after.retain(|warning| !warnings.contains(warning));
+        }
         print_result(&args.request, &result, || written_text(&written))
     })
 }

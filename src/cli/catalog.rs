@@ -77,7 +77,7 @@ pub(super) fn catalog(args: &CatalogArgs, color: bool) -> Result<(), CliError> {
         }
         CatalogCommand::Diff(DiffArgs { file, request }) => {
             let desired = read_catalog_file(file)?;
-            let difference = block_on(fetch_difference(&request.api, &desired))?;
+            let (difference, _) = block_on(fetch_difference(&request.api, &desired))?;
             print_result(request, &json!(difference), || match difference.is_empty() {
                 true => format!("{difference}No differences\n"),
                 false => difference.to_string(),

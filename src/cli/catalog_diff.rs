@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::client::{ApiResponse, RequestContent, send};
 use super::connection::ApiConnection;
+use super::format::as_rows;
 use super::outcome::CliError;
 use super::write::{describe_revision, with_warnings, write_error};
 use crate::catalog::{CatalogDiff, JsonObject};
@@ -18,8 +19,11 @@ pub(super) fn read_catalog_file(file: &Path) -> Result<JsonObject, CliError> {
     config::read_catalog_sections(file).map_err(|error| CliError::Settings(error.to_string()))
 }
 
-/// Returns the changes that would turn the current catalog into `desired`.
-pub(super) async fn fetch_difference(api: &ApiConnection, desired: &JsonObject) -> Result<CatalogDiff, CliError> {
+/// Returns the changes that would turn the current catalog into `desired`, and the warnings about that.
+pub(super) async fn fetch_difference(
+    api: &ApiConnection,
+    desired: &JsonObject,
+) -> Result<(CatalogDiff, Vec<Value>), CliError> {
     let content = RequestContent::from_json(&json!({ "desired": desired }));
     // The peer would close the connection during the upload, and the error message would not tell why.
     if content.body_length() > API_BODY_BYTES_MAX {
@@ -31,7 +35,9 @@ pub(super) async fn fetch_difference(api: &ApiConnection, desired: &JsonObject) 
     if !status.is_success() {
         return Err(write_error(&body, "/api/v1/catalog"));
     }
+    let warnings = as_rows(&body["warnings"]).to_vec();
     serde_json::from_value(body)
+        .map(|difference| (difference, warnings))
         .map_err(|error| CliError::new(error, "The peer may run another version of Evenkeel. Update the older one."))
 }
 

@@ -5,7 +5,7 @@ use hyper::Method;
 use serde_json::json;
 
 use super::client::{RequestContent, block_on, percent_encode, send};
-use super::format::{format_value, join_values};
+use super::format::{as_rows, format_value, join_values};
 use super::options::RequestArgs;
 use super::outcome::{CliError, print_result};
 
@@ -35,6 +35,11 @@ pub(super) fn rebalance(args: &RebalanceArgs) -> Result<(), CliError> {
             missing if missing.is_empty() => missing,
             missing => format!("; no response from {missing}"),
         };
-        format!("Connections closed for rebalancing: {}{missing}\n", format_value(&body["rebalanced_connections"]))
+        let skipped = as_rows(&body["skipped_pools"]).iter().map(|skipped| {
+            let (pool, reason) = (format_value(&skipped["pool"]), format_value(&skipped["reason"]));
+            format!("Skipped pool {pool}: with {reason}, its clients would return to the same nodes\n")
+        });
+        let closed = format_value(&body["rebalanced_connections"]);
+        format!("Connections closed for rebalancing: {closed}{missing}\n{}", skipped.collect::<String>())
     })
 }

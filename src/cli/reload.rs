@@ -16,6 +16,7 @@ use crate::config::{self, DocumentFault, LoadedSettings, Settings, SettingsError
 use crate::link::TrustSource;
 use crate::model::{ListenerName, PoolName};
 use crate::peer::ClusterSettings;
+use crate::problems::{Problem, ProblemCode};
 use crate::proxy::{ListenersError, OpenListener};
 use crate::{RunningPeer, dns, peer, proxy};
 
@@ -36,6 +37,8 @@ pub(super) struct SettingsReloader {
     /// as last read.
     settings: Settings,
     watch: FileWatcher,
+    /// The sections that needed a restart after the last reload that was applied.
+    restart_sections: Vec<&'static str>,
 }
 
 /// Reason why the settings are read again.
@@ -61,7 +64,7 @@ impl SettingsReloader {
             watch.store_stamp(file, stamp);
         }
         watch.watch_files(sources.file().into_iter().chain(files.iter().map(PathBuf::as_path)));
-        Self { sources, settings, watch }
+        Self { sources, settings, watch, restart_sections: Vec::new() }
     }
 
     /// Returns the settings in effect.
@@ -82,37 +85,48 @@ impl SettingsReloader {
         let loaded = load_settings(&self.sources);
         let files = loaded.as_ref().map_or_else(|refused| &refused.files, |loaded| &loaded.files);
         self.watch.watch_files(self.sources.file().into_iter().chain(files.iter().map(PathBuf::as_path)));
-        match loaded {
+        let rejection = match loaded {
             Ok(LoadedSettings { settings, warnings, values, .. }) => {
                 for warning in &warnings {
                     tracing::warn!("{warning}");
                 }
-                if let Some(sections) = self.apply(&settings, cause, running) {
-                    running.api().update_shown_settings(values, |key| {
-                        keeps_old_value(key, &sections, &self.settings, &settings)
-                    });
+                match self.apply(&settings, cause, running) {
+                    Ok(sections) => {
+                        running.api().update_shown_settings(values, |key| {
+                            keeps_old_value(key, &sections, &self.settings, &settings)
+                        });
+                        self.restart_sections = sections;
+                        describe_rejected_part(&self.settings.peer, &settings.peer)
+                    }
+                    Err(error) => {
+                        log_listener_errors(&error);
+                        error.0.first().map(ToString::to_string)
+                    }
                 }
             }
-            Err(refused) => log_settings_errors(&refused),
-        }
+            Err(refused) => {
+                log_settings_errors(&refused);
+                // The value is left out, because it may be a secret in the wrong place.
+                refused.faults.faults.first().map(|DocumentFault { origin, key, wrong, .. }| match key.as_str() {
+                    "" => format!("{origin}: {wrong}"),
+                    key => format!("{origin}: {key}: {wrong}"),
+                })
+            }
+        };
+        let problems = describe_old_settings(rejection, &self.restart_sections);
+        running.handles().set_settings(&self.settings.peer, problems, config::find_catalog_warnings);
     }
 
-    /// Applies the new settings. Returns the sections that need a restart, or `None` if nothing was applied.
+    /// Applies the new settings, or nothing if a listener cannot be bound. Returns the sections that need a restart.
     fn apply(
         &mut self,
         new_settings: &Settings,
         cause: ReloadCause,
         running: &RunningPeer,
-    ) -> Option<Vec<&'static str>> {
+    ) -> Result<Vec<&'static str>, ListenersError> {
         let has_new_listeners = self.settings.peer.proxy.listeners != new_settings.peer.proxy.listeners;
         let bound = has_new_listeners.then(|| running.peer().bind(&new_settings.peer.proxy.listeners));
-        let bound = match bound.transpose() {
-            Ok(bound) => bound,
-            Err(error) => {
-                log_listener_errors(&error);
-                return None;
-            }
-        };
+        let bound = bound.transpose()?;
         new_settings.peer.apply_node_socket_rules();
         let changed_sections = [
             self.apply_tls_profiles(new_settings, running),
@@ -155,7 +169,7 @@ impl SettingsReloader {
         if !has_changed && sections.is_empty() {
             tracing::info!("Settings reloaded: nothing changed");
         }
-        Some(sections)
+        Ok(sections)
     }
 
     /// Applies the TLS profiles for nodes. Returns true if they have changed.
@@ -346,6 +360,33 @@ fn find_listener_without_pool(new_settings: &peer::Settings) -> Option<(Listener
     let mut listeners = new_settings.proxy.listeners.iter();
     let missing = listeners.find(|listener| new_settings.catalog.pools().iter().all(|pool| pool.name != listener.pool));
     missing.map(|listener| (listener.name.clone(), listener.pool.clone()))
+}
+
+/// Describes a part of valid settings that was not applied although it needs no restart.
+fn describe_rejected_part(current: &peer::Settings, read: &peer::Settings) -> Option<String> {
+    let clusters = current.cluster.as_ref().zip(read.cluster.as_ref());
+    if current.tls != read.tls {
+        Some("its [[tls]] profiles cannot be used".to_owned())
+    } else if clusters.is_some_and(|(current, read)| cluster_keys(current) != cluster_keys(read)) {
+        Some("its keys or certificates in [cluster] cannot be used".to_owned())
+    } else {
+        let (listener, pool) = find_listener_without_pool(read).filter(|_| current.follow_file)?;
+        Some(format!("its catalog has no pool {pool} for listener {listener}"))
+    }
+}
+
+/// Describes why the settings in effect differ from the file: a reload was rejected, or sections need a restart.
+fn describe_old_settings(rejection: Option<String>, restart_sections: &[&str]) -> Vec<Problem> {
+    let rejected = rejection.map(|reason| {
+        let message = format!("This peer has rejected its changed settings file, and keeps old settings: {reason}.");
+        let advice = "Correct the file before the next restart. The log and `evenkeel check FILE` have the details.";
+        Problem::new(ProblemCode::ReloadRejected, message, advice)
+    });
+    let due = (!restart_sections.is_empty()).then(|| {
+        let message = format!("Changed settings of this peer need a restart: {}.", restart_sections.join(", "));
+        Problem::new(ProblemCode::RestartDue, message, "Run `evenkeel restart`.")
+    });
+    rejected.into_iter().chain(due).collect()
 }
 
 /// Logs why listeners cannot be started.

@@ -88,8 +88,12 @@ pub(super) fn describe_revision(written: &Value) -> String {
 
 /// Formats the result of a write, with a line for each warning.
 pub(super) fn with_warnings(written: &Value, line: &str) -> String {
-    let warnings = as_rows(&written["warnings"]).iter().map(|warning| format!("warning: {}\n", format_value(warning)));
-    format!("{line}\n{}", warnings.collect::<String>())
+    format!("{line}\n{}", format_warnings(as_rows(&written["warnings"])))
+}
+
+/// Formats warnings, one in each line.
+pub(super) fn format_warnings(warnings: &[Value]) -> String {
+    warnings.iter().map(|warning| format!("warning: {}\n", format_value(warning))).collect()
 }
 
 /// Sends a change that is no write to the catalog, and returns the response.

@@ -17,13 +17,17 @@ pub(super) fn find_problems(peer: &Settings) -> Vec<MissingPart> {
         if peer.cluster.is_none() && !peer.proxy.listeners.is_empty() {
             found.extend(find_missing_features(peer, route));
         }
-        if let Some(FinalAction::Files(files)) = &route.then.end
-            && let Some(message) = describe_missing_fallback(peer, files)
-        {
-            found.push(MissingPart::new("route", route.name.as_str(), "then.files.fallback", message));
-        }
     }
     found
+}
+
+/// Finds routes whose file for missing files is missing too. Reads the disk.
+pub(super) fn find_missing_fallbacks(peer: &Settings) -> impl Iterator<Item = MissingPart> {
+    peer.catalog.routes().iter().filter(|route| route.enabled).filter_map(|route| {
+        let Some(FinalAction::Files(files)) = &route.then.end else { return None };
+        let message = describe_missing_fallback(peer, files)?;
+        Some(MissingPart::new("route", route.name.as_str(), "then.files.fallback", message))
+    })
 }
 
 /// Finds TLS listeners for which neither a file nor the catalog in this file has a certificate.

@@ -24,8 +24,8 @@ impl MissingPart {
     }
 }
 
-/// Warns of settings that need others of this peer, such as a listener, which are missing.
-pub(super) fn warn_of_missing_peer_parts(reader: &mut DocumentReader, peer: &Settings) {
+/// Warns of settings in the catalog that need others of this peer, and the other way round.
+pub(super) fn warn_of_parts_that_catalog_needs(reader: &mut DocumentReader, peer: &Settings) {
     let found = [
         client_regions::find_problems(peer),
         node_regions::find_problems(peer),
@@ -33,6 +33,12 @@ pub(super) fn warn_of_missing_peer_parts(reader: &mut DocumentReader, peer: &Set
         listener_parts::find_problems(peer),
     ];
     found.into_iter().flatten().for_each(|part| reader.warn(&part.key, part.message));
+}
+
+/// Warns of settings that need others of this peer, such as a listener, which are missing.
+pub(super) fn warn_of_missing_peer_parts(reader: &mut DocumentReader, peer: &Settings) {
+    warn_of_parts_that_catalog_needs(reader, peer);
+    listener_parts::find_missing_fallbacks(peer).for_each(|part| reader.warn(&part.key, part.message));
     limits::warn_of_limits(reader, peer);
     let has_listeners = !peer.proxy.listeners.is_empty();
     if !peer.catalog.pools().is_empty() && !has_listeners && peer.dns.as_ref().is_none_or(|dns| dns.listen.is_empty()) {

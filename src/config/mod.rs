@@ -8,6 +8,7 @@ mod addresses;
 mod api;
 mod api_user;
 mod catalog_part;
+mod catalog_warnings;
 mod client;
 mod client_regions;
 mod cluster;
@@ -19,6 +20,7 @@ mod file;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzzing;
 mod geoip;
+mod hosts;
 mod launch;
 mod limits;
 mod listener_parts;
@@ -49,6 +51,7 @@ mod traffic;
 pub use crate::settings::{DocumentError, DocumentFault, Setting, ValueOrigin, Warning};
 pub(crate) use api_user::parse_time_or_date;
 pub(crate) use catalog_part::{FileKind, read_catalog_sections};
+pub(crate) use catalog_warnings::find_catalog_warnings;
 pub(crate) use client::{os_user_name, secret_variable, user_file_path};
 pub(crate) use launch::PREDECESSOR_VARIABLE;
 pub use loaded::{LoadedSettings, SettingsError};
@@ -119,12 +122,12 @@ fn read_text_as(
     let settings =
         sections.and_then(|sections| sections.build(&mut reader, catalog_part::catalog_document(&root).ok()?));
     if let Some(all @ Settings { peer, .. }) = &settings {
+        catalog_warnings::warn_of_catalog(&mut reader, peer);
         if kind == FileKind::Settings {
             addresses::warn_of_missing(&mut reader, all, &sources.machine);
             references::warn_of_unused_sections(&mut reader, peer);
             missing_parts::warn_of_missing_peer_parts(&mut reader, peer);
         }
-        missing_parts::warn_of_missing_catalog_parts(&mut reader, peer);
         compat::warn_of_confused_strategies(&mut reader, peer.catalog.pools(), &sources.environment);
     }
 

@@ -1,11 +1,10 @@
 //! Warnings about pools whose nodes do not support the protocol of their requests.
 
-use std::cell::LazyCell;
 use std::collections::HashSet;
 
 use super::routes::cover_listener;
-use super::traffic::TrafficSections;
 use crate::model::{Actions, CheckKind, FinalAction, Forward, ForwardTarget, Pool, PoolName, Sticky, Strategy};
+use crate::peer::Settings;
 use crate::proxy::{ListenerSettings, Protocol};
 use crate::route::Table;
 use crate::settings::DocumentReader;
@@ -29,9 +28,9 @@ const HTTP_KEYS: [&str; 9] = [
 
 /// Warns if clients cannot use the nodes of a pool, because a listener does not speak the protocol of their health
 /// checks. The checks would succeed, and every request would fail. Also warns of settings for HTTP that do not apply.
-pub(super) fn warn_of_protocol_mismatches(reader: &mut DocumentReader, traffic: &TrafficSections) {
+pub(super) fn warn_of_protocol_mismatches(reader: &mut DocumentReader, peer: &Settings, table: &Table) {
     let mut warned = HashSet::new();
-    for (listener, pool, key) in find_targets(traffic) {
+    for (listener, pool, key) in find_targets(peer, table) {
         let (name, listener_name) = (&pool.name, &listener.name);
         let has_tls = listener.tls.is_some();
         let cure = format!("remove [listener.tls], and set up TLS on the nodes of pool \"{name}\"");
@@ -73,21 +72,20 @@ pub(super) fn warn_of_protocol_mismatches(reader: &mut DocumentReader, traffic: 
             reader.warn(&key, message);
         }
     }
-    warn_of_http_settings_for_tcp(reader, traffic);
+    warn_of_http_settings_for_tcp(reader, peer);
 }
 
 /// Returns each listener with the pools that do not use HTTP/1.1 and that it leads to, and the key that says so.
-fn find_targets(traffic: &TrafficSections) -> Vec<(&ListenerSettings, &Pool, String)> {
-    let pools: Vec<&Pool> = traffic.catalog.pools.iter().filter(|pool| non_http_protocol(pool).is_some()).collect();
-    let table = LazyCell::new(|| Table::of(&traffic.catalog.routes));
+fn find_targets<'p>(peer: &'p Settings, table: &Table) -> Vec<(&'p ListenerSettings, &'p Pool, String)> {
+    let pools: Vec<&Pool> = peer.catalog.pools().iter().filter(|pool| non_http_protocol(pool).is_some()).collect();
     let mut found = Vec::new();
-    for listener in &traffic.listeners {
-        if let Some(pool) = pools.iter().find(|pool| pool.name == listener.pool && !cover_listener(&table, listener)) {
+    for listener in &peer.proxy.listeners {
+        if let Some(pool) = pools.iter().find(|pool| pool.name == listener.pool && !cover_listener(table, listener)) {
             found.push((listener, *pool, format!("listener \"{}\" pool", listener.name)));
         }
     }
     // With passthrough, the client and the node agree on a protocol.
-    for route in traffic.catalog.routes.iter().filter(|route| route.enabled && !route.then.is_passthrough()) {
+    for route in peer.catalog.routes().iter().filter(|route| route.enabled && !route.then.is_passthrough()) {
         let named = &route.when.listeners;
         let applies = |listener: &&ListenerSettings| match listener.protocol {
             Protocol::Http(_) => named.is_empty() || named.contains(&listener.name),
@@ -96,7 +94,7 @@ fn find_targets(traffic: &TrafficSections) -> Vec<(&ListenerSettings, &Pool, Str
         let has_node = |pool: &Pool| route.then.node().is_some_and(|id| pool.nodes.iter().any(|node| node.id == *id));
         for pool in pools.iter().filter(|pool| route.then.pools().any(|name| *name == pool.name) || has_node(pool)) {
             let key = format!("route \"{}\" then.{}", route.name, find_key_of_pool(&route.then, &pool.name));
-            found.extend(traffic.listeners.iter().filter(applies).map(|listener| (listener, *pool, key.clone())));
+            found.extend(peer.proxy.listeners.iter().filter(applies).map(|listener| (listener, *pool, key.clone())));
         }
     }
     found
@@ -115,12 +113,12 @@ fn find_key_of_pool(then: &Actions, pool: &PoolName) -> &'static str {
 
 /// Warns of settings for HTTP requests in pools that only `tcp` listeners use. There is no warning if a route uses the
 /// pool, because it may apply to requests.
-fn warn_of_http_settings_for_tcp(reader: &mut DocumentReader, traffic: &TrafficSections) {
+fn warn_of_http_settings_for_tcp(reader: &mut DocumentReader, peer: &Settings) {
     let (http, tcp): (Vec<_>, Vec<_>) =
-        traffic.listeners.iter().partition(|listener| matches!(listener.protocol, Protocol::Http(_)));
-    let of_routes = traffic.catalog.routes.iter().flat_map(|route| route.then.pools());
+        peer.proxy.listeners.iter().partition(|listener| matches!(listener.protocol, Protocol::Http(_)));
+    let of_routes = peer.catalog.routes().iter().flat_map(|route| route.then.pools());
     let mut seen: HashSet<&PoolName> = http.iter().map(|listener| &listener.pool).chain(of_routes).collect();
-    for pool in tcp.iter().filter(|listener| seen.insert(&listener.pool)).filter_map(|of| traffic.pool(&of.pool)) {
+    for pool in tcp.iter().filter(|listener| seen.insert(&listener.pool)).filter_map(|of| peer.catalog.pool(&of.pool)) {
         let hash = (pool.strategy == Strategy::ConsistentHash && pool.hash.is_of_requests()).then_some("hash");
         let sticky = pool.sticky_by().filter(|by| !matches!(by, Sticky::Key(key) if !key.is_of_requests()));
         for key in hash.into_iter().chain(sticky.map(|_| "sticky")).chain(HTTP_KEYS) {

@@ -2,10 +2,11 @@
 
 use std::collections::{HashMap, HashSet};
 
+use crate::discovery::is_route_of_label;
 use crate::model::{Conditions, HostPattern, ListenerName, Method, PathPattern, Route, RouteName, Scheme};
 use crate::proxy::{ListenerSettings, Protocol};
 use crate::route::{Table, UnreachableReason, is_only_for_health_path, matches_pattern};
-use crate::settings::DocumentReader;
+use crate::settings::{DocumentReader, ValueOrigin};
 
 /// Warns of routes that never match: other routes take their requests, their conditions exclude each other, or their
 /// listeners have no suitable requests or respond to them at their `health_path`. Also warns of paths that match fewer
@@ -14,15 +15,16 @@ pub(super) fn warn_of_unmatched_requests(
     reader: &mut DocumentReader,
     listeners: &[ListenerSettings],
     routes: &[Route],
+    table: &Table,
 ) {
-    let table = Table::of(routes);
     let is_http =
         |name: &ListenerName| listeners.iter().any(|of| of.name == *name && matches!(of.protocol, Protocol::Http(_)));
     let found: HashMap<&RouteName, UnreachableReason<'_>> =
         table.find_unreachable(|name| !is_http(name)).into_iter().collect();
     let paths: HashSet<&str> = routes.iter().flat_map(|route| paths(&route.when)).collect();
     let passthrough: Vec<&Route> = routes.iter().filter(|route| route.enabled && route.then.is_passthrough()).collect();
-    for route in routes {
+    // Routes of the catalog may take the host of a label on purpose.
+    for route in routes.iter().filter(|route| !is_route_of_label(route)) {
         let reason = match found.get(&route.name) {
             Some(UnreachableReason::Contradiction) => {
                 Some("its conditions exclude each other; change `when`".to_owned())
@@ -42,10 +44,23 @@ pub(super) fn warn_of_unmatched_requests(
     }
 }
 
+/// Warns of routes that name only listeners which this peer does not have. In a file, these are broken references.
+pub(super) fn warn_of_unknown_listeners(reader: &mut DocumentReader, listeners: &[ListenerSettings], routes: &[Route]) {
+    let has_none = |route: &&Route| listeners.iter().all(|listener| !route.when.listeners.contains(&listener.name));
+    for route in routes.iter().filter(|route| route.enabled).filter(has_none) {
+        let Some(name) = route.when.listeners.first() else { continue };
+        let message = format!("it never matches at this peer, which has no listener \"{name}\"; check `listener`");
+        reader.warn(&format!("route \"{}\"", route.name), message);
+    }
+}
+
 /// Describes the routes that take all requests of `route`, with a hint.
 fn describe_covering_routes(reader: &DocumentReader, route: &Route, takers: &[&Route]) -> String {
-    let named = takers.iter().map(|taker| format!("route \"{}\"", taker.name));
-    let named: Vec<String> = named.map(|name| format!("{name} ({})", reader.origin(&name))).collect();
+    let with_origin = |name: String| match reader.origin(&name) {
+        ValueOrigin::Catalog => name,
+        origin => format!("{name} ({origin})"),
+    };
+    let named: Vec<String> = takers.iter().map(|taker| with_origin(format!("route \"{}\"", taker.name))).collect();
     let (come, them) =
         if named.len() == 1 { ("comes first and takes", "that route") } else { ("come first and take", "them") };
     let is_before = takers.iter().any(|taker| taker.priority < route.priority);

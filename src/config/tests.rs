@@ -13,6 +13,7 @@ mod editors;
 mod environment;
 mod faults;
 mod hostile;
+mod hosts;
 mod missing_parts;
 mod mistakes;
 mod short_forms;

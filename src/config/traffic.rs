@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::geoip::read_geoip;
 use super::optional_parts::OptionalParts;
 use super::tls_profile::read_profile;
-use super::{addresses, protocols, routes};
+use super::{addresses, routes};
 use crate::catalog::schema::{warn_of_missing_nodes, warn_of_shared_values};
 use crate::geo::GeoDatabase;
 use crate::model::bounds::{FOLDERS_MAX, LISTENERS_MAX, TLS_PROFILES_MAX};
@@ -74,12 +74,10 @@ impl TrafficSections {
         warn_of_missing_nodes(s.reader, &traffic.catalog, with_source, |table, pool| {
             traffic.routes_cover_pool(table, pool)
         });
-        routes::warn_of_unmatched_requests(s.reader, &traffic.listeners, &traffic.catalog.routes);
-        protocols::warn_of_protocol_mismatches(s.reader, &traffic);
         Some(traffic)
     }
 
-    pub(super) fn pool(&self, name: &PoolName) -> Option<&Pool> {
+    fn pool(&self, name: &PoolName) -> Option<&Pool> {
         self.catalog.pools.iter().find(|pool| pool.name == *name)
     }
 

@@ -4,8 +4,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
+use arc_swap::ArcSwapOption;
+
 use super::bound_listeners::BoundListeners;
 use super::consensus_handles::ConsensusHandles;
+use super::settings_status::SettingsStatus;
 use crate::context::PeerContext;
 use crate::dns::DnsHandle;
 use crate::gossip::GossipCounters;
@@ -35,6 +38,8 @@ pub struct Handles {
     pub started: Instant,
     /// Open listeners of the peer.
     pub listeners: BoundListeners,
+    /// The settings in effect; `None` until they are noted.
+    pub(crate) settings: Arc<ArcSwapOption<SettingsStatus>>,
     /// TLS configuration for connections to nodes.
     pub(crate) tls: NodeTlsCell,
     /// Backend for the health checks that an operator requests.

@@ -12,7 +12,7 @@ use crate::keys::KeyRing;
 use crate::limits::{CLIENTS, ClientUpdate};
 use crate::model::NodeId;
 use crate::proxy::{CookieKeys, CookieKeysCell};
-use crate::secrets::{SecretTable, load_secrets};
+use crate::secrets::{SavedSecrets, load_secrets};
 use crate::sys::DataFolder;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub(super) struct SavedState {
     pub(super) names: Arc<SavedHostAddresses>,
     /// The alerts that this peer has raised itself.
     pub(super) alerts: Arc<ManagedAlerts>,
-    pub(super) secrets: SecretTable,
+    pub(super) secrets: SavedSecrets,
     /// The last instances that the sources of all peers have found.
     pub(super) discovered: Reports,
     /// The bans and lists of clients.

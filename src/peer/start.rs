@@ -70,6 +70,7 @@ impl Peer {
             view: context.view.clone(),
             started,
             listeners: listeners.subscribe_display(),
+            settings: Default::default(),
             tls,
             asker: control.checker.clone(),
             explainer: data.explainer(context),

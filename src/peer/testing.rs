@@ -16,7 +16,7 @@ use crate::context::PeerContext;
 use crate::driver::Executor;
 use crate::failover::failover_child;
 use crate::history::History;
-use crate::secrets::{SecretTable, Secrets};
+use crate::secrets::{SavedSecrets, Secrets};
 use crate::speed_test::{self, SpeedSetup, speed_test_child};
 use crate::supervise::ChildSpec;
 use crate::sys::{DataFolder, Rng};
@@ -38,7 +38,7 @@ pub(crate) fn consensus_handles(context: &PeerContext, folder: &Path) -> (Consen
     };
     let (speed, _) = speed_test_child(&catalog, setup, mpsc::channel(1).1);
     let (failover, _) = failover_child(&catalog, executor, tls.clone());
-    let secrets = Secrets::new(context, SecretTable::default(), Arc::new(|| true));
+    let secrets = Secrets::new(context, SavedSecrets::default(), Arc::new(|| true));
     let certificates = CertificateHandle::new(secrets, tls.clone(), Default::default(), Arc::new(Default::default));
     let alerts = AlertHandle {
         failover: failover.clone(),

@@ -148,6 +148,13 @@ fn try_pick(
         // Either this slot is visible when a view without this node is published, or that view is visible here.
         fence(SeqCst);
         if worker.with_view(|now| ptr::eq(now, by)) || worker.may_still_use(picked.node(), &pick_request.ask) {
+            tracing::debug!(
+                pool = %pick_request.pool,
+                node = %picked.node().node.id,
+                score = picked.node().health_score(),
+                in_flight = picked.node().live.in_flight(),
+                "Picked a node"
+            );
             return Ok(picked);
         }
     }

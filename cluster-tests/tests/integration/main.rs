@@ -38,6 +38,7 @@ mod network;
 mod new_cluster;
 mod node_slots;
 mod node_tls;
+mod notices;
 mod openapi;
 mod originals;
 mod own_answers;

@@ -204,9 +204,15 @@ pub(in crate::api) async fn rebalance(
     let view = handles.view.load();
     let pool = find_pool(&view, params.get("pool"))?;
     let region = find_region(&group_by_region(&view, pool.as_ref()), &country)?.0.clone();
+    let scope = RebalanceScope { region: region.clone(), pool };
+    let in_region = view.pools().filter(|pool| pool.nodes.iter().any(|node| *view.region_of(&node.node) == region));
+    let skipped: Vec<_> = in_region
+        .filter(|pool| scope.includes(&pool.pool))
+        .filter_map(|pool| Some(json!({ "pool": pool.pool.name, "reason": scope.skip_reason(&pool.pool)? })))
+        .collect();
     drop(view);
-    let (moved, missing) = handles.context().rebalance(&RebalanceScope { region: region.clone(), pool }).await;
-    let answer = json!({ "country": region, "rebalanced_connections": moved, "missing_peers": missing });
+    let (moved, missing) = handles.context().rebalance(&scope).await;
+    let answer = json!({ "country": region, "rebalanced_connections": moved, "missing_peers": missing, "skipped_pools": skipped });
     Ok(Json(answer).into_response())
 }
 

@@ -78,8 +78,13 @@ fn banner(status: HealthStatus, cards: &[ProblemCard<'_>]) -> Markup {
     let (class, symbol, word) = health_class_symbol_word(status);
     let count = |severity: Severity| cards.iter().filter(|card| card.problem.severity == severity).count();
     let (critical, warnings) = (count(Severity::Critical), count(Severity::Warning));
+    let asks_for_action =
+        |card: &ProblemCard<'_>| matches!(card.problem.code, ProblemCode::CatalogWarning | ProblemCode::RestartDue);
     let text = match (status, critical, critical + warnings) {
         (HealthStatus::Healthy, ..) if cards.is_empty() => "All nodes and peers are up.".to_owned(),
+        (HealthStatus::Healthy, _, 0) if cards.iter().any(asks_for_action) => {
+            "Traffic is served. See below.".to_owned()
+        }
         (HealthStatus::Healthy, _, 0) => "Nothing needs to be repaired.".to_owned(),
         (HealthStatus::Unhealthy, ..) => "Requests may fail. See below.".to_owned(),
         (_, _, 0) => "Traffic is served. See below.".to_owned(),

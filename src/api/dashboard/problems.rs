@@ -93,6 +93,7 @@ fn page_about_cause(problem: &Problem) -> (String, String) {
         (ProblemCode::CertificateLate, ..) => page("/ui/certificates", "Certificates"),
         (ProblemCode::Starting, ..) => page("/ui/nodes", "Nodes"),
         (ProblemCode::ListenerWithoutPool, ..) => page("/ui/listeners", "Listeners"),
+        (ProblemCode::CatalogWarning | ProblemCode::LoginWithoutUsers, ..) => page("/ui/routes", "Routes"),
         (_, _, Some(pool), _) => named("/ui/pools/", "Pool", pool.as_str()),
         (_, _, None, Some(region)) => named("/ui/regions/", "Region", region.as_str()),
         (ProblemCode::Alert, ..) => page("/ui/events", "Events"),

@@ -1,4 +1,4 @@
-//! Metrics of what the peers agree on: the leader, the catalog and the alerts.
+//! Metrics of what the peers agree on: the leader, the catalog, failover and the alerts.
 
 use super::writer::{EncodeResult, MetricsWriter};
 use crate::election::Leadership;
@@ -14,6 +14,12 @@ pub(super) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> 
     page.write_single(metrics::ELECTORS, [status.electors.as_ref().map_or(0, Electors::len)])?;
     page.write_single(metrics::CATALOG_REVISION, [applied.last_change_number().map_or(0, Revision::get)])?;
     page.write_single(metrics::CATALOG_BEHIND, [applied.behind.is_some()])?;
+
+    let events = handles.context().events.counts();
+    page.write_metric(metrics::PLANS, events.plans)?;
+    page.write_metric(metrics::SHIFTS, events.shifts)?;
+    page.write_single(metrics::RECOVERIES, [events.recoveries])?;
+    page.write_single(metrics::RECOVERY_TIME, [events.recovery_time.as_secs_f64()])?;
 
     let raised = handles.agreed.alerts.raised();
     page.write_metric(metrics::ALERTS, raised.iter().map(|raised| (alert_labels(&raised.alert.alert), true)))?;

@@ -9,7 +9,7 @@ use crate::telemetry::metrics;
 use crate::view::{LocalStatus, NodeView, PoolView};
 
 /// Counters of a node.
-const COUNTERS: [MetricReader<NodeView, u64>; 9] = [
+const COUNTERS: [MetricReader<NodeView, u64>; 10] = [
     (metrics::NODE_IN_FLIGHT, |node| node.live.in_flight().into()),
     (metrics::NODE_REQUESTS, |node| node.live.counts.requests.load(Relaxed)),
     (metrics::NODE_CONNECTIONS, |node| node.live.counts.connections.load(Relaxed)),
@@ -19,6 +19,7 @@ const COUNTERS: [MetricReader<NodeView, u64>; 9] = [
     (metrics::NODE_BYTES_SENT, |node| node.live.counts.bytes_sent.load(Relaxed)),
     (metrics::NODE_BYTES_RECEIVED, |node| node.live.counts.bytes_received.load(Relaxed)),
     (metrics::NODE_CHECKS, |node| node.observation.checks_total),
+    (metrics::NODE_FAILED_CHECKS, |node| node.observation.checks_failed),
 ];
 
 /// States of a node that are true or false. The value is `None` if it is not known.

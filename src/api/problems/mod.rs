@@ -5,6 +5,7 @@ mod earlier_outages;
 mod own;
 mod providers;
 mod response;
+mod setup;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -114,6 +115,7 @@ fn find_problems(handles: &Handles, now: Now) -> Vec<Problem> {
     found.extend(handles.agreed.addresses.problems());
     found.extend(handles.agreed.discovery.problems());
     found.extend(handles.agreed.limits.problems());
+    found.extend(setup::setup_problems(handles, &view));
     found.extend(problems::region_problems(&view, managed, now.at));
     for alert in handles.agreed.alerts.raised() {
         let subject = &alert.alert.alert.subject;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::json::{Etag, JsonObject};
 use super::managed::ManagedState;
 use super::replicated_value::CatalogBody;
+use super::schema::ParsedCatalog;
 use super::write::CatalogWriteError;
 use crate::election::{ElectionStatus, Leadership};
 use crate::model::{AlertSubject, Catalog, Revision};
@@ -105,15 +106,14 @@ impl AppliedCatalog {
         Revision::new(body.change_number_at(revision.get())).unwrap_or(revision)
     }
 
-    /// Checks a document that would replace the current desired state, and returns its warnings. Blocks.
-    pub fn check(&self, desired: &JsonObject) -> Result<Vec<Warning>, CatalogWriteError> {
-        let read = match &self.source {
+    /// Checks a document that would replace the current desired state, and returns it with its warnings. Blocks.
+    pub fn check(&self, desired: &JsonObject) -> Result<ParsedCatalog, CatalogWriteError> {
+        match &self.source {
             CatalogSource::File { desired: now } => {
                 CatalogBody { desired: (**now).clone(), ..CatalogBody::default() }.check(desired)
             }
             CatalogSource::Committed { body, .. } => body.check(desired),
-        };
-        read.map(|read| read.warnings)
+        }
     }
 
     /// Returns the changes that operators and the cluster made, or `None` if the cluster has not committed a catalog

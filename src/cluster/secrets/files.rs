@@ -1,7 +1,8 @@
 //! The files of the shared secrets: one for each entry, as JSON, which only the peer's user can read.
 
 use std::fs;
-use std::path::Path;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,19 +23,31 @@ const FILE_BYTES_MAX: usize = 3 * VALUE_BYTES_MAX;
 /// Time until a failed write is repeated.
 const WRITE_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
+/// The secrets that a peer has saved.
+#[derive(Clone, Debug, Default)]
+pub struct SavedSecrets {
+    pub(super) table: SecretTable,
+    /// The files that could not be read, or their folder.
+    pub(super) unreadable: Vec<PathBuf>,
+}
+
 /// Reads the secrets that this peer has saved. It gets those that it cannot read from other peers. Blocks.
-pub fn load_secrets(folder: &DataFolder) -> SecretTable {
+pub fn load_secrets(folder: &DataFolder) -> SavedSecrets {
     let folder = folder.path().join(FOLDER);
+    let is_closed = fs::read_dir(&folder).is_err_and(|error| error.kind() != ErrorKind::NotFound);
+    let mut unreadable = Vec::from_iter(is_closed.then(|| folder.clone()));
     let entries = saved_names(&folder).filter_map(|name| {
         let bytes = file(&folder, &name).read().ok().flatten().map(Zeroizing::new);
         // The error of the parser could quote the secret.
         let secret = bytes.and_then(|bytes| serde_json::from_slice::<Secret>(&bytes).ok());
         if secret.is_none() {
             tracing::warn!(file = %file(&folder, &name).path().display(), "Cannot read a shared secret");
+            unreadable.push(file(&folder, &name).path().to_owned());
         }
         Some((name, secret?))
     });
-    SecretTable::default().merged(entries, sys::wall_now_ms()).unwrap_or_default()
+    let table = SecretTable::default().merged(entries, sys::wall_now_ms()).unwrap_or_default();
+    SavedSecrets { table, unreadable }
 }
 
 /// Returns the child that writes changed secrets, and deletes expired ones.

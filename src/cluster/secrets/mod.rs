@@ -14,12 +14,13 @@ mod released;
 mod table;
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use tokio::sync::watch;
 
 pub use exchange::SecretsRequest;
-pub use files::load_secrets;
+pub use files::{SavedSecrets, load_secrets};
 pub use table::{Secret, SecretScope, SecretTable};
 
 use crate::context::PeerContext;
@@ -35,6 +36,8 @@ pub struct Secrets {
     /// The living peers with which an exchange was tried, and whether they keep secrets.
     met: watch::Sender<BTreeMap<PeerId, bool>>,
     has_listeners: Arc<dyn Fn() -> bool + Send + Sync>,
+    /// The files that could not be read at the start.
+    unreadable: Arc<[PathBuf]>,
 }
 
 impl std::fmt::Debug for Secrets {
@@ -45,9 +48,16 @@ impl std::fmt::Debug for Secrets {
 
 impl Secrets {
     /// Creates the secrets of a peer from those that it has saved.
-    pub fn new(context: &PeerContext, saved: SecretTable, has_listeners: Arc<dyn Fn() -> bool + Send + Sync>) -> Self {
-        let (table, met) = (watch::Sender::new(Arc::new(saved)), watch::Sender::default());
-        Self { context: context.clone(), table, met, has_listeners }
+    pub fn new(context: &PeerContext, saved: SavedSecrets, has_listeners: Arc<dyn Fn() -> bool + Send + Sync>) -> Self {
+        let (table, met) = (watch::Sender::new(Arc::new(saved.table)), watch::Sender::default());
+        Self { context: context.clone(), table, met, has_listeners, unreadable: saved.unreadable.into() }
+    }
+
+    /// Returns the files that could not be read at the start, unless they were deleted or their secrets replaced.
+    pub fn unreadable_files(&self) -> Vec<&PathBuf> {
+        let table = self.table();
+        let is_replaced = |file: &PathBuf| file.file_stem().and_then(|name| table.get(name.to_str()?)).is_some();
+        self.unreadable.iter().filter(|file| !is_replaced(file) && file.try_exists().unwrap_or(true)).collect()
     }
 
     /// Returns the children that save the secrets and exchange them with other peers.

@@ -16,6 +16,11 @@ use crate::model::{Catalog, CommandName, IdError, NodeAddress, NodeId, PeerId, P
 /// Priority of the routes of hosts. It leaves one place for a route that handles all other requests.
 const ROUTE_PRIORITY: u16 = u16::MAX - 1;
 
+/// Returns true if a route is that of a host in the label of a container.
+pub fn is_route_of_label(route: &crate::model::Route) -> bool {
+    route.priority == ROUTE_PRIORITY && route.name.as_str().starts_with("docker.")
+}
+
 /// The listings of each peer.
 pub type Reports = BTreeMap<PeerId, Vec<Listing>>;
 

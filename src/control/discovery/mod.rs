@@ -26,7 +26,7 @@ mod released;
 mod settings;
 
 pub use handle::{DISCOVERED, DiscoveryHandle, DiscoveryRequest};
-pub use instance::{Listing, Reports, Source};
+pub use instance::{Listing, Reports, Source, is_route_of_label};
 pub use merge::InstanceStatus;
 pub use registered::{Registration, RegistrationError};
 pub use settings::SourceSettings;

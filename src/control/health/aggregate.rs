@@ -56,6 +56,7 @@ pub(super) fn combine_observations(mut parts: Vec<CheckObservation<'_>>) -> Obse
         replication: observed().find_map(|observation| observation.replication),
         last_result,
         checks_total: observed().map(|observation| observation.checks_total).sum(),
+        checks_failed: observed().map(|observation| observation.checks_failed).sum(),
         streak: speaker.map_or(0, |speaker| speaker.observation.streak),
     }
 }
@@ -88,6 +89,7 @@ pub(super) fn combine_machines(machines: &[Observation]) -> Observation {
         replication: None,
         last_result,
         checks_total: machines.iter().map(|machine| machine.checks_total).sum(),
+        checks_failed: machines.iter().map(|machine| machine.checks_failed).sum(),
         streak: worst.map_or(0, |worst| worst.streak),
     }
 }

@@ -126,6 +126,7 @@ pub(super) struct CheckState {
     lag_max: Option<Duration>,
     last_result: String,
     checks_total: u64,
+    checks_failed: u64,
     streak: i32,
     /// Condition according to the last good result. `alike` counts the good results in a row with this condition.
     condition: Option<Health>,
@@ -165,6 +166,7 @@ impl CheckState {
             last_result: if periodic { "not checked yet" } else { "not checked: the pool has no health check" }
                 .to_owned(),
             checks_total: 0,
+            checks_failed: 0,
             streak: 0,
             condition: None,
             alike: 0,
@@ -194,6 +196,7 @@ impl CheckState {
             replication: saved.replication,
             last_result: saved.last_result.clone(),
             checks_total: saved.checks_total,
+            checks_failed: saved.checks_failed,
             streak: saved.streak,
             down_since: (saved.vote == Some(Health::Down)).then_some(now),
             ..fresh
@@ -220,7 +223,8 @@ impl CheckState {
         }
         let new = Self { observing: self.observing, suspected: self.suspected, ..Self::new(check) };
         let vote = new.vote.filter(|_| self.observing);
-        *self = Self { vote, reached_before: self.reached_before, checks_total: self.checks_total, ..new };
+        let Self { reached_before, checks_total, checks_failed, .. } = *self;
+        *self = Self { vote, reached_before, checks_total, checks_failed, ..new };
     }
 
     /// Records that traffic suspects the node. Returns whether a check should follow at once; a node that is down is
@@ -384,8 +388,8 @@ impl CheckState {
         if !self.observing {
             let last_result =
                 if self.is_suspected() { self.last_result.clone() } else { "observed by other peers".to_owned() };
-            let (reached_before, checks_total) = (self.reached_before, self.checks_total);
-            return Observation { reached_before, checks_total, last_result, ..Observation::default() };
+            let Self { reached_before, checks_total, checks_failed, .. } = *self;
+            return Observation { reached_before, checks_total, checks_failed, last_result, ..Observation::default() };
         }
         // Without regular checks, nothing renews the values from the time of a failure.
         let usage = if self.periodic { self.usage } else { ResourceUsage::default() };
@@ -397,6 +401,7 @@ impl CheckState {
             replication: self.replication,
             last_result: self.last_result.clone(),
             checks_total: self.checks_total,
+            checks_failed: self.checks_failed,
             streak: self.streak,
         }
     }
@@ -448,6 +453,7 @@ impl CheckState {
     /// Applies a failed check. Returns whether the node becomes suspected by it.
     fn apply_failure(&mut self, fault: CheckFailure, hinted: bool, now: Instant) -> bool {
         self.extend_streak(-1);
+        self.checks_failed = self.checks_failed.saturating_add(1);
         self.lag.reset();
         (self.condition, self.alike) = (None, 0);
         // Two peers could not connect, one after the other.

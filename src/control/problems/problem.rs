@@ -69,6 +69,11 @@ pub enum ProblemCode {
     ListenerWithoutAddress,
     DiscoveryFailing,
     ListFailing,
+    CatalogWarning,
+    ReloadRejected,
+    RestartDue,
+    SecretsUnreadable,
+    LoginWithoutUsers,
     LoginsIgnored,
     LoginWithoutProvider,
     ProviderFailing,
@@ -94,6 +99,7 @@ impl ProblemCode {
                 (Severity::Warning, None)
             }
             Self::NodesDraining | Self::RegionShifted => (Severity::Notice, None),
+            Self::CatalogWarning | Self::RestartDue => (Severity::Notice, None),
             _ => (Severity::Warning, Some(HealthStatus::Degraded)),
         }
     }

@@ -408,8 +408,7 @@ fn weight_for_draws(strategy: Strategy, exact: bool, candidate: &PickCandidate) 
         Strategy::WeightedLatency => {
             candidate.effective_weight * (200.0 - candidate.latency.map_or(LATENCY_MS_MIN, milliseconds)).max(1.0)
         }
-        // Without the connections: the two drawn candidates are compared by them, so they would count twice.
-        Strategy::HealthScore if !exact => candidate.effective_weight * f64::from(candidate.score.for_connections(0)),
+        Strategy::HealthScore if !exact => candidate.effective_weight * candidate.score.weight_factor(),
         _ => candidate.effective_weight,
     }
 }

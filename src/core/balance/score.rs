@@ -48,6 +48,12 @@ impl HealthScore {
     pub fn for_connections(self, connections: u32) -> f32 {
         self.settled + self.connections_share * connection_points(connections)
     }
+
+    /// Returns the factor for the weight of the node: 1 at 100 points, and a quarter as much for each 10 points less.
+    /// Connections do not count: picks compare them anyway, and shares that follow them would oscillate.
+    pub fn weight_factor(self) -> f64 {
+        0.25_f64.powf((100.0 - f64::from(self.for_connections(0))) / 10.0)
+    }
 }
 
 /// A factor of the health score.

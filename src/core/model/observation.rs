@@ -98,6 +98,8 @@ pub struct Observation {
     pub last_result: String,
     /// Number of checks so far.
     pub checks_total: u64,
+    /// Number of these checks that have failed.
+    pub checks_failed: u64,
     /// Number of equal results in a row: positive for successful checks, negative for failed ones.
     pub streak: i32,
 }

@@ -28,5 +28,6 @@ pub use glob::matches_pattern;
 pub use ranges::{ClientLists, ClientRanges};
 pub use render::render;
 pub use table::{
-    LimitRejections, MatchedRoutes, RouteDecision, RouteEntry, Table, UnreachableReason, is_only_for_health_path,
+    EndSearch, LimitRejections, MatchedRoutes, RouteDecision, RouteEntry, Table, UnreachableReason,
+    is_only_for_health_path,
 };

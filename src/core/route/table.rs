@@ -3,12 +3,14 @@
 //! Routes are identified by their position in the order in which they are checked: by priority, then as configured. The
 //! lists of candidates for a request are in that order and are merged.
 
+mod possible_ends;
 mod unreachable;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+pub use possible_ends::EndSearch;
 pub use unreachable::{UnreachableReason, is_only_for_health_path};
 
 use super::checks::{ChecksBuilder, ConditionChecks, IndexedConditions, ListRange};

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::watch;
 
+use super::event_counts::EventCounts;
 use crate::model::Event;
 use crate::model::bounds::{EVENTS_KEPT_MAX, EVENTS_UNWRITTEN_MAX};
 
@@ -28,6 +29,7 @@ struct EventBuffer {
     unwritten: Option<VecDeque<Event>>,
     /// Events that were dropped because too many were waiting to be written.
     lost: u64,
+    counts: EventCounts,
 }
 
 impl EventLog {
@@ -64,6 +66,7 @@ impl EventLog {
                 state.lost += 1;
             }
         }
+        state.counts.add(&event);
         state.last.push_back(event);
         state.total += 1;
         drop(state);
@@ -74,6 +77,11 @@ impl EventLog {
     /// Returns the latest events, the oldest first.
     pub fn all(&self) -> Vec<Event> {
         self.lock().last.iter().cloned().collect()
+    }
+
+    /// Returns the counts of all events since the start.
+    pub fn counts(&self) -> EventCounts {
+        self.lock().counts.clone()
     }
 
     /// Subscribes to the events that are added from now on.

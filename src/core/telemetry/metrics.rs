@@ -110,6 +110,15 @@ metrics! {
     ALERTS_SILENCED = Gauge "evenkeel_alerts_silenced" ["condition", "level", "pool", "region"]
         "1 for each active alert whose notifications are silenced, 0 for each other active alert.";
 
+    PLANS = Counter "evenkeel_plans_total" ["plan", "outcome"]
+        "Plans to move, start or stop a node that have ended. Every peer counts all of them.";
+    SHIFTS = Counter "evenkeel_shifts_total" ["cause"]
+        "Shifts of traffic away from a region that have begun. Every peer counts all of them.";
+    RECOVERIES = Counter "evenkeel_recoveries_total" []
+        "Times that a node which was down came up again or was moved.";
+    RECOVERY_TIME = Counter "evenkeel_recovery_seconds_total" []
+        "Time for which these nodes were down. Divide it by the recoveries to get the mean time to recover.";
+
     PEERS = Gauge "evenkeel_peers" ["state"]
         "Peers of the cluster by state, as seen by this peer and including it.";
     GOSSIP_SENT = Counter "evenkeel_gossip_sent_messages_total" []
@@ -233,6 +242,8 @@ metrics! {
         "Bytes received from a node: response bodies and the data of proxied connections.";
     NODE_CHECKS = Counter "evenkeel_node_checks_total" ["pool", "node"]
         "Health checks of a node by this peer.";
+    NODE_FAILED_CHECKS = Counter "evenkeel_node_failed_checks_total" ["pool", "node"]
+        "Health checks of a node by this peer that have failed.";
     NODE_PRIMARY = Gauge "evenkeel_node_primary" ["pool", "node"]
         "1 if a PostgreSQL server is a primary, 0 if it is a replica.";
     NODE_REPLICATION_LAG = Gauge "evenkeel_node_replication_lag_seconds" ["pool", "node"]

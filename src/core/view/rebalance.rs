@@ -21,6 +21,23 @@ pub struct RebalanceScope {
     pub pool: Option<PoolName>,
 }
 
+impl RebalanceScope {
+    /// Returns true if the rebalance is requested for this pool.
+    pub fn includes(&self, pool: &Pool) -> bool {
+        self.pool.as_ref().is_none_or(|name| pool.name == *name)
+    }
+
+    /// Returns the reason why a pool is skipped: its clients would return to the same node.
+    pub fn skip_reason(&self, pool: &Pool) -> Option<&'static str> {
+        let reasons = [
+            (pool.sticky.is_some(), "sticky sessions"),
+            (pool.strategy_in(&self.region).is_by_hash(), "hashing"),
+            (pool.checks.postgres().is_some(), "PostgreSQL roles"),
+        ];
+        reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
+    }
+}
+
 /// A running rebalance: nodes with the number of connections that they have to close. Dropping it ends the rebalance.
 #[must_use = "connections end only until it is dropped"]
 pub struct RebalanceRun {
@@ -56,12 +73,7 @@ impl ViewCell {
             node.is_usable() && !node.node.backup && *view.region_of(&node.node) == scope.region
         };
         let mut closing = Vec::new();
-        // With session affinity, a hashing strategy or a PostgreSQL primary, clients would return to the same node.
-        let is_free = |pool: &Pool| {
-            pool.sticky.is_none() && !pool.strategy_in(&scope.region).is_by_hash() && pool.checks.postgres().is_none()
-        };
-        let is_asked = |pool: &Pool| scope.pool.as_ref().is_none_or(|name| pool.name == *name);
-        for pool in view.pools().filter(|pool| is_asked(&pool.pool) && is_free(&pool.pool)) {
+        for pool in view.pools().filter(|pool| scope.includes(&pool.pool) && scope.skip_reason(&pool.pool).is_none()) {
             let nodes: Vec<_> = pool.instances.iter().filter(is_meant).collect();
             let loads: Vec<_> = nodes.iter().map(|node| (node.effective_weight, node.live.load_everywhere())).collect();
             let here = |(node, beyond): (&&Arc<NodeView>, u32)| {

@@ -407,7 +407,12 @@ fn latency_strategies_prefer_faster_nodes() {
     let loaded = of(Strategy::LeastLatency, 50);
     assert!(loaded[0] > 0.7 && loaded[1] > 0.05 && loaded[2] > 0.01, "least_latency of a loaded pool: {loaded:?}");
     // Without requests in flight, the scores are 100, 85.7 and 71.4.
-    assert_near(&of(Strategy::HealthScore, 1), &[0.389, 0.333, 0.278], 0.02, "health_score");
+    assert_near(&of(Strategy::HealthScore, 1), &[0.864, 0.119, 0.016], 0.01, "health_score");
+    // Both have 100 points up to 50 ms, and 85 ms cost 10 points.
+    for (latencies, expected) in [([5, 45], [0.5, 0.5]), ([50, 85], [0.8, 0.2]), ([85, 120], [0.8, 0.2])] {
+        let got = shares(&with_latencies(pool_with(Strategy::HealthScore), &latencies), 20_000, 1);
+        assert_near(&got, &expected, 0.015, "health_score of two nodes");
+    }
     let mut exact = pool_with(Strategy::HealthScore);
     exact.exact = true;
     assert_near(&shares(&with_latencies(exact, &latencies), 1_000, 1), &[1.0, 0.0, 0.0], 0.0, "the best score");

@@ -17,7 +17,7 @@ use crate::settings::{
 };
 
 pub use crate::settings::UnknownKeys;
-pub use warnings::{is_about_filled_pool, warn_of_missing_nodes, warn_of_shared_values};
+pub use warnings::{is_about_empty_pool, is_about_filled_pool, warn_of_missing_nodes, warn_of_shared_values};
 
 /// Top-level keys of a catalog document. They are also the sections of the settings file that belong to the catalog.
 pub const PARTS: [&str; 8] = ["pool", "region", "server", "route", "failover", "alerts", "acme", "certificate"];

@@ -29,10 +29,15 @@ pub fn warn_of_missing_nodes(
     }
 }
 
+/// Returns true if a warning says that a pool has no nodes.
+pub fn is_about_empty_pool(warning: &Warning) -> bool {
+    warning.message == NO_NODES
+}
+
 /// Returns true if a warning says that a pool has no nodes, although it has some in this catalog.
 pub fn is_about_filled_pool(warning: &Warning, catalog: &Catalog) -> bool {
     let mut filled = catalog.pools().iter().filter(|pool| !pool.nodes.is_empty());
-    warning.message == NO_NODES && filled.any(|pool| warning.key == format!("pool \"{}\"", pool.name))
+    is_about_empty_pool(warning) && filled.any(|pool| warning.key == format!("pool \"{}\"", pool.name))
 }
 
 /// Warns of cookies and places that two parts claim, and of one region under two names.

@@ -137,7 +137,7 @@ fn first_value<T>(when: &Conditions, first: impl Fn(&Conditions) -> Option<&T> +
 
 /// Splits conditions into parts with one value each that together match the same requests. Returns the conditions
 /// unchanged if there would be too many parts.
-fn split_conditions(when: &Conditions) -> Vec<Conditions> {
+pub(super) fn split_conditions(when: &Conditions) -> Vec<Conditions> {
     let counts = [when.listeners.len(), when.hosts.len(), when.paths.len(), when.methods.len(), when.any.len()];
     if counts.iter().map(|&count| count.max(1)).product::<usize>() > PARTS_MAX {
         return vec![when.clone()];

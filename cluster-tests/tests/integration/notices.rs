@@ -1,0 +1,220 @@
+//! Mistakes in the setup of a peer are shown by `apply`, `health`, `explain` and the dashboard, and failures by metrics.
+
+use std::fs;
+use std::path::Path;
+
+use cluster_tests::node::{Behavior, TestNode};
+use cluster_tests::peer::{Peer, evenkeel, write_settings};
+use cluster_tests::raw::get_once;
+use cluster_tests::wait::wait_until;
+use rustix::process::Signal;
+
+const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+const API: (&str, &str) = ("EVENKEEL_API_LISTEN", "127.0.0.1:0");
+const LISTENER: &str = "[[listener]]\nname = 'web'\nlisten = '127.0.0.1:0'\npool = 'web'\n";
+const PASSWORD: &str = "a long password\n";
+
+/// Runs a command at a peer, and returns its exit code and its output.
+fn run(peer: &Peer, arguments: &[&str]) -> (Option<i32>, String) {
+    let output = evenkeel(arguments, &[("EVENKEEL_API", &peer.api().to_string())]);
+    (output.status.code(), output.out + &output.err)
+}
+
+/// Waits until `evenkeel health` has this exit code and one problem with each of these texts.
+#[track_caller]
+fn wait_health(peer: &Peer, code: i32, texts: &[&str]) {
+    wait_until(&format!("exit code {code} with {texts:?}"), || {
+        let (status, output) = run(peer, &["health"]);
+        println!("{output}");
+        status == Some(code) && output.lines().count() == texts.len() + 1 && texts.iter().all(|of| output.contains(of))
+    });
+}
+
+fn pool(node: &TestNode) -> String {
+    format!("[[pool]]\nname = 'web'\nnodes = ['{}']\n", node.address())
+}
+
+fn apply(peer: &Peer, flag: &str, catalog: &str) -> String {
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    fs::write(&file, catalog).expect("the file is written");
+    let (code, output) = run(peer, &["apply", flag, file.path().to_str().expect("a path in UTF-8")]);
+    assert_eq!(code, Some(0), "{output}");
+    output
+}
+
+/// Starts a peer with the settings of the package, and further sections.
+fn start_packaged(sections: &str) -> Peer {
+    let settings = fs::read_to_string(Path::new(SOURCE).join("deploy/debian/evenkeel.toml")).expect("the settings");
+    Peer::start_file(&(settings.replace("0.0.0.0:80", "127.0.0.1:0") + sections), &[API])
+}
+
+#[test]
+fn apply_health_and_the_dashboard_show_the_warnings_about_a_catalog() {
+    let (node, peer) = (TestNode::start("web"), start_packaged(""));
+    assert!(peer.users(&["set", "eve"], PASSWORD).status.success());
+    let login = |when: &str| format!("[[route]]\nname = 'staff'\nwhen = {{ {when} }}\nthen.login.users = 'eve'\n");
+    let first = "[[route]]\nname = 'all'\nthen.pool = 'web'\n";
+    for (routes, expected) in [
+        (login("host = 'crm.test'"), "requests for any other host reach pool \"web\" without this login"),
+        (first.to_owned() + &login(""), "it never matches: route \"all\" comes first"),
+        (login("listener = 'wbe'"), "it never matches at this peer, which has no listener \"wbe\""),
+        (login("scheme = 'https'"), "none of its listeners has TLS"),
+    ] {
+        // The last run changes nothing.
+        for flag in ["--dry-run", "--yes", "--yes"] {
+            let output = apply(&peer, flag, &(pool(&node) + &routes));
+            assert_eq!(output.matches("warning: the catalog: route \"staff\": ").count(), 1, "{output}");
+            assert!(output.contains(expected), "{output}");
+        }
+        wait_health(&peer, 0, &[expected]);
+        wait_until("the dashboard", || peer.get("/ui/").text().replace("&quot;", "\"").contains(expected));
+    }
+    assert!(!apply(&peer, "--yes", &(pool(&node) + &login(""))).contains("warning"));
+    wait_health(&peer, 0, &[]);
+}
+
+#[test]
+fn no_other_host_reaches_the_logins_of_the_manual() {
+    let peer = start_packaged("");
+    let [page, catalog] = ["docs/manual/login.md", "deploy/debian/catalog.toml"]
+        .map(|file| fs::read_to_string(Path::new(SOURCE).join(file)).unwrap());
+    let blocks = page.split("```toml\n# catalog.toml\n").skip(1).map(|rest| rest.split_once("```").unwrap().0);
+    let outputs: Vec<String> = blocks.map(|block| apply(&peer, "--dry-run", &(catalog.clone() + block))).collect();
+    assert!(outputs.len() >= 4 && outputs.iter().all(|output| !output.contains("warning")), "{outputs:#?}");
+}
+
+#[test]
+fn health_and_explain_name_a_host_without_a_certificate() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = cluster_tests::certificates::Authority::new().issue_in_one(folder.path(), &["*.shop.test"]);
+    let listener = "[[listener]]\nname = 'https'\nlisten = '127.0.0.1:0'\npool = 'web'\n";
+    let peer = start_packaged(&format!("{listener}tls.certificates = {{ certificate_file = {file:?} }}\n"));
+    let node = TestNode::start("web");
+    let routes = "[[route]]\nname = 'secure'\nwhen.scheme = 'http'\nthen.redirect.to = 'https://{host}{target}'\n\
+        [[route]]\nname = 'sites'\nwhen.host = ['eu.shop.test', 'blog.test']\nthen.pool = 'web'\n";
+    let missing = "there is no certificate for blog.test; add the name to a [[certificate]]";
+    assert!(apply(&peer, "--yes", &(pool(&node) + routes)).contains(missing));
+    wait_health(&peer, 0, &[missing]);
+    for scheme in ["http", "https"] {
+        let [blog, shop] = ["Blog.test", "eu.shop.test"].map(|host| peer.explain(&format!("{scheme}://{host}/")));
+        assert!(blog.contains(&format!("HTTPS fails, because {missing}")), "{blog}");
+        assert!(shop.contains("Matching routes") && !shop.contains("certificate"), "{shop}");
+    }
+}
+
+#[test]
+fn a_rejected_reload_and_a_restart_that_is_due_are_problems_until_the_file_is_corrected() {
+    let (node, taken) = (TestNode::start("web"), TestNode::start("taken"));
+    let good = LISTENER.to_owned() + &pool(&node);
+    let mut peer = Peer::start_file(&good, &[API]);
+    let due = "Changed settings of this peer need a restart: [upstream].";
+    let occupied = format!("[[listener]]\nname = 'second'\nlisten = '{}'\npool = 'web'\n", taken.address());
+    for (sections, code, texts) in [
+        ("[upstream]\nidle_connections = 3\n", 0, &[due][..]),
+        ("[upstream]\nidle_connections = 'few'\n", 1, &[due, "line 9: upstream.idle_connections: "]),
+        ("", 0, &[]),
+        (&occupied, 1, &[&format!("{}", taken.address())]),
+        ("", 0, &[]),
+    ] {
+        write_settings(peer.process().folder(), &(good.clone() + sections));
+        peer.process().signal(Signal::HUP);
+        wait_health(&peer, code, texts);
+    }
+}
+
+#[test]
+fn logins_without_users_and_unreadable_secrets_are_problems() {
+    let (node, data) = (TestNode::start("web"), tempfile::tempdir().unwrap());
+    let settings = format!(
+        "[peer]\ndata_dir = {:?}\n{LISTENER}{}[[route]]\nname = 'staff'\nthen.login.users = ['eve', 'ops-*']\n\
+            [[listener]]\nname = 'exit'\nlisten = '127.0.0.1:0'\nprotocol = 'proxy'\npool = 'web'\nusers = '*'\n",
+        data.path(),
+        pool(&node)
+    );
+    let peer = Peer::start_file(&settings, &[API]);
+    let (route, listener) = ("Nobody can log in at route staff", "Nobody can log in at listener exit");
+    assert!(peer.users(&["set", "guest"], PASSWORD).status.success());
+    wait_health(&peer, 1, &[route, listener]);
+    assert!(peer.users(&["set", "ops-1"], PASSWORD).status.success());
+    wait_health(&peer, 1, &[listener]);
+    assert!(peer.users(&["set", "crawler", "--proxy"], PASSWORD).status.success());
+    wait_health(&peer, 0, &[]);
+
+    let find_file = || {
+        let mut files = fs::read_dir(data.path().join("secrets")).ok()?.flatten().map(|entry| entry.path());
+        files.find(|file| file.to_str().is_some_and(|name| name.contains("user.proxy.") && name.ends_with(".json")))
+    };
+    wait_until("the saved user", || find_file().is_some());
+    drop(peer);
+    let file = find_file().unwrap();
+    fs::write(&file, "damaged").unwrap();
+    let peer = Peer::start_file(&settings, &[API]);
+    wait_health(&peer, 1, &[listener, &format!("This peer could not read {} when it started", file.display())]);
+    assert!(peer.users(&["set", "crawler", "--proxy"], PASSWORD).status.success());
+    wait_health(&peer, 0, &[]);
+}
+
+#[test]
+fn metrics_count_failed_checks_recoveries_moves_and_shifts() {
+    let [first, spare, far] = ["first", "spare", "far"].map(TestNode::start);
+    let server = |node: &TestNode| {
+        format!("[[server]]\nid = '{}'\nregion = 'eu'\naddress = '{}'\n", node.name(), node.address())
+    };
+    let settings = format!(
+        "{LISTENER}{}{}[[pool]]\nname = 'web'\nfailover = {{ driver = 'static' }}\n\
+            health = {{ type = 'http', path = '/health', interval = '100ms', rise = 1, fall = 2 }}\n\
+            node = [{{ id = 'near', address = '{}', region = 'eu', server = 'first' }}, \
+                {{ id = 'far', address = '{}', region = 'us' }}]\n",
+        server(&first),
+        server(&spare),
+        first.address(),
+        far.address()
+    );
+    let peer = Peer::start_file(&settings, &[API]);
+    let metric = |name: &str| {
+        let page = peer.get("/metrics").text();
+        let value = page.lines().find_map(|line| line.strip_prefix(&format!("evenkeel_{name} ")));
+        value.unwrap_or_else(|| panic!("no {name} in {page}")).parse::<f64>().unwrap()
+    };
+    let failed = "node_failed_checks_total{pool=\"web\",node=\"far\"}";
+    let (moves, shifts) = ("plans_total{plan=\"move\",outcome=\"done\"}", "shifts_total{cause=\"operator\"}");
+    wait_health(&peer, 0, &[]);
+    assert_eq!([failed, moves, shifts, "recoveries_total"].map(metric), [0.0; 4]);
+
+    let began = evenkeel::sys::now();
+    far.set_behavior("/health", Behavior::status(500));
+    wait_until("failed checks", || metric(failed) >= 5.0);
+    far.reset_behavior();
+    wait_until("the recovery", || metric("recoveries_total") > 0.0);
+    let time = metric("recovery_seconds_total");
+    assert!(time > 0.0 && time < began.elapsed().as_secs_f64(), "{time}");
+    assert!(metric(failed) < metric("node_checks_total{pool=\"web\",node=\"far\"}"));
+
+    for command in [&["failover", "move", "near"][..], &["failover", "trigger", "--from", "eu"]] {
+        let (code, output) = run(&peer, command);
+        assert_eq!(code, Some(0), "{output}");
+    }
+    wait_until("the move and the shift", || metric(moves) > 0.0 && metric(shifts) > 0.0);
+    assert_eq!([moves, shifts, "recoveries_total"].map(metric), [1.0; 3]);
+}
+
+#[test]
+fn the_debug_log_names_picked_nodes_and_rebalance_names_skipped_pools() {
+    let node = TestNode::start("web");
+    let other = |name: &str, line: &str, region: &str| {
+        let node = format!("{{ id = '{name}-1', address = '{}', region = '{region}' }}", node.address());
+        format!("[[pool]]\nname = '{name}'\n{line}\nnode = [{node}]\n")
+    };
+    let hashed = "strategy = 'ip_hash'";
+    let pools = [other("web", "", "eu"), other("cache", hashed, "eu"), other("elsewhere", hashed, "us")].concat();
+    let peer = Peer::start_file(&format!("[log]\nlevel = 'debug'\n{LISTENER}{pools}"), &[API]);
+    assert_eq!(get_once(peer.listener("web"), "/").unwrap().status, 200);
+    wait_until("the decision", || {
+        peer.log().lines().any(|line| line.contains("Picked a node") && line.contains("web-1"))
+    });
+
+    let closed = "Connections closed for rebalancing: 0\n";
+    let skipped = "Skipped pool cache: with hashing, its clients would return to the same nodes\n";
+    assert_eq!(run(&peer, &["rebalance", "eu"]), (Some(0), format!("{closed}{skipped}")));
+    assert_eq!(run(&peer, &["rebalance", "eu", "--pool", "web"]), (Some(0), closed.to_owned()));
+}

@@ -1,0 +1,71 @@
+//! Problems with the way in which this peer is set up: its settings file, its catalog, its users and its secrets.
+
+use std::cell::LazyCell;
+
+use crate::catalog::schema::is_about_empty_pool;
+use crate::login::UserKind;
+use crate::model::TextPattern;
+use crate::peer::Handles;
+use crate::problems::{Problem, ProblemCode, join_names};
+use crate::proxy::Protocol;
+use crate::route::matches_pattern;
+use crate::settings::Warning;
+use crate::view::View;
+
+/// Describes everything that is wrong with the setup.
+pub(super) fn setup_problems(handles: &Handles, view: &View) -> Vec<Problem> {
+    let applied = handles.agreed.catalog.applied();
+    // Pools without nodes are problems of their own, if clients need them.
+    let of_catalog = applied.warnings.iter().filter(|warning| !is_about_empty_pool(warning));
+    let mut found: Vec<Problem> =
+        of_catalog.chain(&handles.catalog_warnings(&applied.catalog)).map(describe_warning).collect();
+    found.extend(handles.settings.load().iter().flat_map(|status| status.problems.clone()));
+    found.extend(logins_without_users(handles, view));
+    found.extend(unreadable_secrets(handles));
+    found
+}
+
+fn describe_warning(Warning { key, message, .. }: &Warning) -> Problem {
+    // One key can have several warnings.
+    let name = format!("{key} {:x}", xxhash_rust::xxh3::xxh3_64(message.as_bytes()));
+    let place = if key.is_empty() { String::new() } else { format!(", {key}") };
+    Problem { name, ..Problem::new(ProblemCode::CatalogWarning, format!("In the catalog{place}: {message}."), "") }
+}
+
+/// Describes the logins with passwords that admit none of the users who have one.
+fn logins_without_users(handles: &Handles, view: &View) -> Vec<Problem> {
+    let Some(status) = handles.settings.load_full() else { return Vec::new() };
+    let listeners = &status.settings.proxy.listeners;
+    let users_of = |kind| LazyCell::new(move || handles.agreed.users.list(kind).unwrap_or_default());
+    let (of_sites, of_proxies) = (users_of(UserKind::Site), users_of(UserKind::Proxy));
+    let admits_none = |patterns: &[TextPattern], users: &[(String, u64)]| {
+        let admits =
+            |name: &str| patterns.iter().any(|of| matches_pattern(of.as_str().as_bytes(), name.as_bytes(), true));
+        !users.iter().any(|(name, _)| admits(name))
+    };
+    let has_http = listeners.iter().any(|listener| matches!(listener.protocol, Protocol::Http(_)));
+    let routes = view.routes().entries().iter().filter(|_| has_http).filter_map(|entry| {
+        let login = entry.route.then.login.as_ref().filter(|login| login.oidc.is_none() && login.jwt.is_none())?;
+        admits_none(&login.users, &of_sites).then(|| (format!("route {}", entry.route.name), ""))
+    });
+    let proxies = listeners.iter().filter_map(|listener| {
+        let Protocol::Proxy(proxy) = &listener.protocol else { return None };
+        let is_closed = !proxy.users.is_empty() && admits_none(&proxy.users, &of_proxies);
+        is_closed.then(|| (format!("listener {}", listener.name), " --proxy"))
+    });
+    let describe = |(name, flag)| {
+        let message = format!("Nobody can log in at {name}, because none of its `users` has a password.");
+        let advice = format!("Run `evenkeel users set NAME{flag}`.");
+        Problem { name, ..Problem::new(ProblemCode::LoginWithoutUsers, message, advice) }
+    };
+    routes.chain(proxies).map(describe).collect()
+}
+
+/// Describes the saved secrets that this peer could not read, and has not got from another peer.
+fn unreadable_secrets(handles: &Handles) -> Option<Problem> {
+    let files = handles.agreed.certificates.secrets.unreadable_files();
+    let names = join_names(files.iter().map(|file| file.display()), files.len());
+    let message = format!("This peer could not read {names} when it started, so users or certificates may be missing.");
+    let advice = "Correct the owner or restore the files, and restart the peer. If they are lost, delete them.";
+    (!files.is_empty()).then(|| Problem::new(ProblemCode::SecretsUnreadable, message, advice))
+}

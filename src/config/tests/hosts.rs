@@ -1,0 +1,108 @@
+//! Warnings about the hosts of routes.
+
+use super::*;
+
+const POOLS: &str = "[[pool]]\nname = 'main'\nnodes = ['10.0.0.1:80']\n\
+    [[pool]]\nname = 'crm'\nnode = [{ id = 'crm-1', address = '10.0.0.2:80' }]\n";
+const PLAIN: &str = "[[listener]]\nname = 'plain'\nlisten = '127.0.0.1:8000'\npool = 'main'\n";
+const SECURE: &str = "[[listener]]\nname = 'secure'\nlisten = '127.0.0.1:8443'\npool = 'main'\ntls = {}\n";
+const LOGIN: &str = "login = { users = 'eve' }";
+const TO_HTTPS: (&str, &str) = ("scheme = 'http'", "redirect = { to = 'https://{host}{target}' }");
+
+/// Returns the warnings with a phrase. The routes are named `r0`, `r1` and so on.
+fn warnings_with(phrase: &str, sections: &str, routes: &[(&str, &str)]) -> Vec<String> {
+    let routes = routes.iter().enumerate().map(|(number, (when, then))| {
+        format!("[[route]]\nname = 'r{number}'\nwhen = {{ {when} }}\nthen = {{ {then} }}\n")
+    });
+    let text = format!("{POOLS}{}{sections}", routes.collect::<String>());
+    let loaded = of_text(&text).unwrap_or_else(|error| panic!("{error}\n{text}"));
+    let found = loaded.warnings.iter().filter(|warning| warning.message.contains(phrase));
+    found.map(|warning| format!("{}: {}", warning.key, warning.message.split(';').next().unwrap())).collect()
+}
+
+#[test]
+fn a_protected_pool_that_another_host_reaches_gets_a_warning() {
+    let (host, other) = ("host = 'crm.test'", "host = 'old.test'");
+    let (admin, own) = ("host = 'crm.test', path = '/admin/*'", "pool = 'crm', login = { users = 'eve' }");
+    let by_listener = "any other host reach pool \"main\" without this login, as the pool of listener \"plain\"";
+    let by_route = "old.test reach pool \"crm\" without this login, by route \"r1\"";
+    let by_any = "any other host reach pool \"crm\" without this login, by route \"r1\"";
+    let open: [(&[(&str, &str)], &str); 9] = [
+        (&[(host, LOGIN)], by_listener),
+        (&[(admin, LOGIN)], by_listener),
+        (&[("host = '*.crm.test'", "check = { pool = 'crm', path = '/ok' }")], by_listener),
+        (&[("any = [{ host = 'a.test' }, { host = 'b.test' }]", LOGIN)], by_listener),
+        (&[(host, own), (other, "pool = 'crm'")], by_route),
+        (&[(host, own), (other, "node = 'crm-1'")], by_route),
+        (&[(admin, own), ("host = 'old.test', path = '/admin/users'", "pool = 'crm'")], by_route),
+        (&[(host, own), ("path = '/crm/*'", "pool = 'crm'")], by_any),
+        (&[(host, LOGIN), ("", "pool = 'crm'")], by_any),
+    ];
+    for (routes, expected) in open {
+        let found = warnings_with("without this login", PLAIN, routes);
+        assert_eq!(found, [format!("route \"r0\": requests for {expected}")], "{routes:?}");
+    }
+    let closed: [&[(&str, &str)]; 10] = [
+        &[(host, own)],
+        &[("", LOGIN)],
+        &[("path = '/admin/*'", LOGIN)],
+        &[(host, LOGIN), (host, "pool = 'crm'")],
+        &[(host, LOGIN), ("not = { host = 'crm.test' }", "refuse = 404")],
+        &[(host, LOGIN), (host, "pool = 'main'"), ("", "refuse = 404")],
+        &[(host, own), (other, own)],
+        &[(host, own), ("path = '/crm/*'", LOGIN), ("path = '/crm/*'", "pool = 'crm'")],
+        &[(admin, own), ("host = 'old.test', path = '/hooks/*'", "pool = 'crm'")],
+        // The exception is for the same host, and its pool is not behind the login.
+        &[("host = 'crm.test', path = '/public/*'", "pool = 'main'"), (host, own)],
+    ];
+    for routes in closed {
+        assert_eq!(warnings_with("without this login", PLAIN, routes), [""; 0], "{routes:?}");
+    }
+}
+
+#[test]
+fn a_login_for_a_host_is_checked_at_every_listener_and_without_any() {
+    let routes = [TO_HTTPS, ("host = 'crm.test'", LOGIN)];
+    let found = warnings_with("without this login", &format!("{PLAIN}{SECURE}"), &routes);
+    assert!(found.len() == 1 && found[0].ends_with("as the pool of listener \"secure\""), "{found:?}");
+    let found = warnings_with("without this login", "", &routes);
+    assert!(found.len() == 1 && found[0].ends_with("its pool without this login, as the pool of the listener"));
+    // One listener has the pool that the route of another protects.
+    let inner = "[[listener]]\nname = 'inner'\nlisten = '127.0.0.1:8001'\npool = 'crm'\n";
+    let routes = [("listener = 'plain', host = 'crm.test'", "pool = 'crm', login = { users = 'eve' }")];
+    let found = warnings_with("without this login", &format!("{PLAIN}{inner}"), &routes);
+    assert!(found.len() == 1 && found[0].ends_with("as the pool of listener \"inner\""), "{found:?}");
+}
+
+#[test]
+fn a_host_that_is_redirected_to_https_needs_a_certificate() {
+    let ordered = |name: &str| format!("[acme]\nemail = 'a@example.org'\n[[certificate]]\nnames = ['{name}']\n");
+    let site = ("host = 'crm.example.org'", "pool = 'crm'");
+    let both = format!("{PLAIN}{SECURE}");
+    let find = |sections: &str, routes: &[(&str, &str)]| warnings_with("no certificate for", sections, routes);
+    let expected = ["route \"r1\": clients are redirected to HTTPS, but there is no certificate for crm.example.org"];
+    for sections in [both.clone() + &ordered("example.org"), ordered("*.crm.example.org"), PLAIN.to_owned()] {
+        assert_eq!(find(&sections, &[TO_HTTPS, site]), expected, "{sections}");
+        assert_eq!(find(&sections, &[site]), [""; 0], "{sections}");
+        assert_eq!(find(&sections, &[site, TO_HTTPS]), [""; 0], "{sections}");
+    }
+    let behind_proxy = format!("{PLAIN}trusted_proxies = ['10.0.0.0/8']\n");
+    for sections in [both.clone() + &ordered("crm.example.org"), both + &ordered("*.example.org"), behind_proxy] {
+        assert_eq!(find(&sections, &[TO_HTTPS, site]), [""; 0], "{sections}");
+    }
+}
+
+#[cfg(feature = "docker")]
+#[test]
+fn a_route_for_all_hosts_must_come_after_those_of_labels() {
+    let with_labels = format!("{PLAIN}{SECURE}[[discover]]\nfrom = 'docker'\n");
+    let find = |sections: &str, routes: &[(&str, &str)]| warnings_with("evenkeel.host", sections, routes);
+    let hiding = [TO_HTTPS, ("", "refuse = 410")];
+    let expected =
+        "route \"r1\": it takes the requests for all hosts, so containers with the label evenkeel.host get none";
+    assert_eq!(find(&with_labels, &hiding), [expected]);
+    assert_eq!(find(PLAIN, &hiding), [""; 0]);
+    assert_eq!(find(&with_labels, &[("listener = 'plain'", "pool = 'crm'")]), [""; 0]);
+    let last = "[[route]]\nname = 'last'\npriority = 65535\nthen = { refuse = 410 }\n";
+    assert_eq!(find(&(with_labels + last), &[TO_HTTPS]), [""; 0]);
+}

@@ -1,0 +1,47 @@
+//! The settings that a running peer uses, and what is wrong with them or with its catalog.
+
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+use super::handles::Handles;
+use super::settings::Settings;
+use crate::model::Catalog;
+use crate::problems::Problem;
+use crate::settings::Warning;
+
+/// A function that finds the warnings about the catalog in the settings of a peer.
+pub(crate) type FindWarnings = fn(&Settings) -> Vec<Warning>;
+
+/// The settings in effect, as of the start or the last reload.
+#[derive(Debug)]
+pub(crate) struct SettingsStatus {
+    /// The settings without their catalog.
+    pub(crate) settings: Settings,
+    /// The reasons why the settings differ from their file.
+    pub(crate) problems: Vec<Problem>,
+    find_warnings: FindWarnings,
+    /// The catalog that was checked last, with its warnings.
+    checked: Mutex<(Weak<Catalog>, Vec<Warning>)>,
+}
+
+impl Handles {
+    /// Notes the settings that are in effect now. They are read in a higher layer, which provides `find_warnings`.
+    pub(crate) fn set_settings(&self, settings: &Settings, problems: Vec<Problem>, find_warnings: FindWarnings) {
+        // Each catalog that is checked is complete, as if it were in the file.
+        let settings =
+            Settings { catalog: Catalog::default(), desired: Arc::default(), follow_file: true, ..settings.clone() };
+        let status = SettingsStatus { settings, problems, find_warnings, checked: Mutex::default() };
+        self.settings.store(Some(Arc::new(status)));
+    }
+
+    /// Returns the warnings about a catalog that need the settings of this peer. Blocks, unless the catalog is the same
+    /// as in the last call.
+    pub(crate) fn catalog_warnings(&self, catalog: &Arc<Catalog>) -> Vec<Warning> {
+        let Some(status) = self.settings.load_full() else { return Vec::new() };
+        let mut checked = status.checked.lock().unwrap_or_else(PoisonError::into_inner);
+        if !checked.0.ptr_eq(&Arc::downgrade(catalog)) {
+            let settings = Settings { catalog: Catalog::clone(catalog), ..status.settings.clone() };
+            *checked = (Arc::downgrade(catalog), (status.find_warnings)(&settings));
+        }
+        checked.1.clone()
+    }
+}
