@@ -31,7 +31,7 @@ fn a_released_peer_works_with_peers_of_the_current_source() {
             cluster.expect_drains();
             cluster.expect_failover();
         }
-        cluster.expect_no_login_until_the_release_is_gone();
+        cluster.expect_no_new_key_until_the_release_is_gone();
     }
 }
 
@@ -153,11 +153,20 @@ impl Cluster {
         }
     }
 
-    fn expect_no_login_until_the_release_is_gone(&mut self) {
-        let route = json!({ "name": "wiki", "then": { "login": { "users": ["ada"] } } });
+    fn expect_no_new_key_until_the_release_is_gone(&mut self) {
+        let route = json!({ "name": "wiki", "then": { "login": { "jwt": "api", "preflight": true } } });
         let add = |cluster: &Self| cluster.request(1, &Request::write("POST", "/api/v1/routes", route.clone()));
         let refused = add(self);
-        assert!(refused.status == 409 && refused.json.to_string().contains("pass: p1;"), "{}", refused.json);
+        assert!(
+            refused.status == 409 && refused.json.to_string().contains("would misread it: p1;"),
+            "{}",
+            refused.json
+        );
+        self.peers[OLD].process().kill();
+        wait_until("the dead peer", || self.peers[1].get("/api/v1/peers").text().contains("\"dead\""));
+        assert_eq!(add(self).status, 409, "a peer that is down counts");
+        self.peers[OLD] = Peer::await_ready_of(self.loopback.spawn(OLD, &self.programs[OLD], &self.sections));
+        self.expect_health();
         self.peers[OLD].process().terminate();
         wait_until("the route", || add(self).status == 201);
         self.peers[OLD] = Peer::await_ready_of(self.loopback.spawn(OLD, &self.programs[OLD], &self.sections));

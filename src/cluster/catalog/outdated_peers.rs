@@ -74,6 +74,26 @@ mod tests {
     }
 
     #[test]
+    fn new_keys_and_values_need_peers_of_their_version() {
+        for (route, key) in [
+            (r#""then":{"login":{"jwt":"api","preflight":true}}"#, Some("then.login.preflight")),
+            (r#""then":{"request_headers":{"set":{"X-Forwarded-Host":"a"}}}"#, Some("then.request_headers.set")),
+            (r#""then":{"request_headers":{"remove":["x-forwarded-proto"]}}"#, Some("then.request_headers.remove")),
+            (r#""then":{"request_headers":{"set":{"X-Host":"a"}}}"#, None),
+        ] {
+            let start = key.map(|key| format!("route \"a\" {key} needs version 0.2"));
+            for (level, unseen, peer) in
+                [(CatalogLevel::LOGINS, &[][..], "old-1"), (CatalogLevel::V0_2, &["b-2"], "b-2")]
+            {
+                let message = rejection(level, unseen, PLAIN, route);
+                assert_eq!(message.is_some(), start.is_some(), "{route}");
+                assert!(message.iter().zip(&start).all(|(text, start)| text.contains(start) && text.contains(peer)));
+            }
+            assert_eq!(rejection(CatalogLevel::V0_2, &[], PLAIN, route), None);
+        }
+    }
+
+    #[test]
     fn only_a_change_that_adds_a_misread_key_is_rejected() {
         let claim = r#""when":{"not":{"claim":{"name":"admin"}}},"then":{"refuse":403}"#;
         for (before, after, key) in [

@@ -18,8 +18,8 @@ use super::sticky::{Sticky, StickySettings};
 use super::strategy::{HashKey, Strategy};
 use crate::model::{PoolName, RegionName, TlsName};
 use crate::settings::{
-    BYTES, Bool, Choice, Field, SectionReader, SettingType, defaults, duration, integer, long_list, optional_table,
-    section,
+    BYTES, Bool, CatalogLevel, Choice, Field, SectionReader, SettingType, defaults, duration, integer, long_list,
+    optional_table, section,
 };
 
 /// The source of the `Host` header in requests to nodes.
@@ -145,7 +145,7 @@ section! {
         /// Time that a request body without `Content-Length` may take to arrive in `buffer`, so that the node is told
         /// its length. Slower ones are forwarded in chunks, which some applications take for an empty body. With
         /// `"0s"` or `http2 = true`, the time is 50 ms, and does not apply to requests with `Expect`.
-        buffer_wait: Duration = duration("0s", "1h").default("5s"),
+        buffer_wait: Duration = duration("0s", "1h").default("5s").since(CatalogLevel::V0_2),
         /// Maximum number of idle HTTP/1.1 connections to a node from each worker. 0 keeps none.
         idle_connections: Option<u32> = integer(0, 65_536).optional("`idle_connections` of `[upstream]`"),
         /// Maximum number of requests that wait while every node has `max_connections`. Further requests get 503. With

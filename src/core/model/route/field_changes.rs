@@ -6,8 +6,8 @@ use super::template::Template;
 use crate::model::FieldName;
 use crate::model::bounds::FIELD_CHANGES_MAX;
 use crate::settings::{
-    Custom, ListOf, SectionReader, SettingType, Text, ValueError, format_entries, parse_entries, parse_text, quote,
-    section,
+    CatalogLevel, Custom, Field, ListOf, SectionReader, SettingType, Text, ValueError, format_entries, parse_entries,
+    parse_text, quote, section,
 };
 
 /// Headers that only the proxy writes, because they control the length of a message, its destination or the
@@ -64,16 +64,28 @@ const HEADERS: Custom<Vec<FieldValue>> = Custom {
     },
 };
 
+/// Returns true for the headers that name the host and the scheme that the client has used.
+pub(super) fn is_forwarded_origin(name: &str) -> bool {
+    ["x-forwarded-host", "x-forwarded-proto"].iter().any(|of| name.eq_ignore_ascii_case(of))
+}
+
+/// Declares a key with the names and values of headers.
+fn headers<'f>() -> Field<'f, Vec<FieldValue>> {
+    HEADERS.default_empty().since_if(CatalogLevel::V0_2, |all| all.iter().any(|of| is_forwarded_origin(&of.name)))
+}
+
 section! {
     /// Changes of the headers of a message: first removed, then set, then added.
     #[derive(Clone, Debug, Default, Eq, PartialEq)]
     pub struct FieldChanges {
         /// Headers to remove.
-        remove: Vec<FieldName> = ListOf(REMOVED, FIELD_CHANGES_MAX).default_empty(),
+        remove: Vec<FieldName> = ListOf(REMOVED, FIELD_CHANGES_MAX)
+            .default_empty()
+            .since_if(CatalogLevel::V0_2, |names| names.iter().any(|name| is_forwarded_origin(name.as_str()))),
         /// Headers to set. They replace all headers of the same name.
-        set: Vec<FieldValue> = HEADERS.default_empty(),
+        set: Vec<FieldValue> = headers(),
         /// Headers to add. Headers of the same name are kept.
-        add: Vec<FieldValue> = HEADERS.default_empty(),
+        add: Vec<FieldValue> = headers(),
     }
     check: Self::check
 }

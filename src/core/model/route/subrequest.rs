@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::field_changes::parse_changeable_header;
+use super::field_changes::{is_forwarded_origin, parse_changeable_header};
 use crate::model::bounds::EXTERNAL_CHECK_FIELDS_MAX;
 use crate::model::{FieldName, PoolName, http_check};
-use crate::settings::{ListOf, SettingType, Text, ValueError, duration, quote, section};
+use crate::settings::{CatalogLevel, ListOf, SettingType, Text, ValueError, duration, quote, section};
 
 pub(super) const COPIED: Text<FieldName> = Text::new(FieldName::SETTING.allowed, parse_copied_header, quote);
 
@@ -16,7 +16,7 @@ fn parse_copied_header(text: &str) -> Result<FieldName, ValueError> {
     let name = parse_changeable_header(text)?;
     let real = name.as_str().replace('_', "-");
     if matches!(&*real, "proxy-authenticate" | "proxy-authorization" | "via" | "x-real-ip")
-        || matches!(&*real, "x-forwarded-host" | "x-forwarded-proto")
+        || is_forwarded_origin(&real)
         || parse_changeable_header(&real).is_err()
     {
         return Err(ValueError::new("the proxy sets this header itself"));
@@ -31,7 +31,7 @@ section! {
         /// Pool whose nodes are asked.
         pool: PoolName = PoolName::SETTING.required("login").refers_to(&["pool"]),
         /// Path to request from them, optionally with a query.
-        path: Arc<str> = http_check::PATH.required("/check"),
+        path: Arc<str> = http_check::PATH.required("/check").since_if(CatalogLevel::V0_2, |path| path.contains('?')),
         /// Timeout of the whole check. If a node fails, another one is asked within this time, as often as `retries` of
         /// the pool allows.
         timeout: Duration = duration("10ms", "1m").default("2s"),
