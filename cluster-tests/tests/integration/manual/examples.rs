@@ -14,10 +14,23 @@ use super::installation::Installation;
 use super::pages;
 
 /// The sections that continue with the files of the section before, each with its page.
-const CONTINUING: [(&str, &str); 1] = [("start.md", "Add a second site")];
+const CONTINUING: [(&str, &str); 11] = [
+    ("changes.md", "Undo a change"),
+    ("changes.md", "Take a node out for maintenance"),
+    ("failover.md", "Move a node yourself, or exclude a server"),
+    ("https-on-two-machines.md", "On one machine"),
+    ("nodes.md", "Check the health of nodes"),
+    ("nodes.md", "Why is a node down?"),
+    ("regions.md", "Shift traffic away for maintenance"),
+    ("start.md", "Serve the shop"),
+    ("start.md", "Add a second site"),
+    ("upgrade.md", "Restore"),
+    ("vpn-exits.md", "Rules by domain"),
+];
 
 /// The beginnings of commands that are not run, each with the reason.
-const NOT_RUN: [(&str, &str); 7] = [
+const NOT_RUN: [(&str, &str); 8] = [
+    ("evenkeel drain syncapp", "its node is in a file of `deploy/examples`, whose test drains it"),
     ("evenkeel certificates check", "it needs an authority and public names"),
     ("evenkeel check-node mqtt", "it needs a broker"),
     ("evenkeel electors forget", "it needs machines that are lost"),

@@ -79,7 +79,7 @@ impl<'n> Installation<'n> {
     pub(super) fn wait_for_checks(&mut self) {
         wait_until("the first checks", || {
             let nodes: Value =
-                serde_json::from_str(&self.run("evenkeel api /api/v1/nodes").expect("the nodes")).unwrap();
+                serde_json::from_str(&self.run("evenkeel api /api/v1/nodes").expect("the nodes")).expect("JSON");
             nodes["items"].as_array().expect("a list").iter().all(|node| node["state"]["verdict"] != "unknown")
         });
     }
@@ -100,6 +100,7 @@ impl<'n> Installation<'n> {
         self.run(&format!("evenkeel check {SETTINGS}"))?;
         let started: Vec<Process> = (0..machines).map(|machine| self.spawn(machine)).collect();
         self.peers = started.into_iter().map(Peer::await_ready_of).collect();
+        wait_until("a leader", || self.run("evenkeel leader").is_ok());
         Ok(())
     }
 
@@ -161,7 +162,9 @@ fn create_file(path: &Path) {
             write(path, certificate.as_bytes());
             write(&path.with_extension("key"), key.as_bytes());
         }
-        Some((_, "mmdb")) => write(path, &fs::read(Path::new(SOURCE).join("src/core/geo/fixture.mmdb")).unwrap()),
+        Some((_, "mmdb")) => {
+            write(path, &fs::read(Path::new(SOURCE).join("src/core/geo/fixture.mmdb")).expect("a GeoIP file"))
+        }
         Some((_, "htpasswd")) => write(path, b"bob:$apr1$Xk3/a.9z$R2qgTpOjAvKnyOknwjnrf1\n"),
         Some((_, "url")) => write(path, b"http://127.0.0.1:8000/hook\n"),
         Some((_, "secret" | "html" | "txt")) => write(path, b"# text\n"),
