@@ -109,7 +109,7 @@ impl<'p> Hosts<'p> {
         let is_own = |host: &HostPattern| {
             own.iter().any(|own| matches_pattern(own.as_str().as_bytes(), host.as_str().as_bytes(), true))
         };
-        let any_host = Conditions { any: Vec::new(), ..when.clone() };
+        let any_host = Conditions { any: Vec::new(), listeners: Vec::new(), ..when.clone() };
         [&self.other_host].into_iter().chain(named).filter(|host| !own.is_empty() && !is_own(host)).find_map(|host| {
             self.entrances.iter().find_map(|&entrance| {
                 let mut ends = search.find(&entrance.restrict(&any_host, host)?, is_protecting).into_iter();

@@ -95,7 +95,7 @@ fn a_host_that_is_redirected_to_https_needs_a_certificate() {
 #[cfg(feature = "docker")]
 #[test]
 fn a_route_for_all_hosts_must_come_after_those_of_labels() {
-    let with_labels = format!("{PLAIN}{SECURE}[[discover]]\nfrom = 'docker'\n");
+    let with_labels = format!("{PLAIN}{SECURE}[[discover]]\nfrom = 'docker'\nhosts = ['*.test']\n");
     let find = |sections: &str, routes: &[(&str, &str)]| warnings_with("evenkeel.host", sections, routes);
     let hiding = [TO_HTTPS, ("", "refuse = 410")];
     let expected =
