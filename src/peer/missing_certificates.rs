@@ -1,7 +1,7 @@
 //! Finds hosts for which no listener has a certificate, and for which none is ordered.
 
 use super::settings::Settings;
-use crate::model::Catalog;
+use crate::model::{Catalog, SiteName};
 use crate::route::matches_pattern;
 use crate::tls::Certificate;
 
@@ -15,7 +15,7 @@ impl Settings {
         let ordered = ordered.find(|of| of.iter().any(|name| names().any(|wanted| wanted == name.as_str())));
         // A listener with files gets only those ordered certificates that share a name with a file.
         let serves = |file: &Certificate| {
-            names().chain(ordered.into_iter().flatten().map(|name| name.as_str())).any(|name| file.lists_name(name))
+            names().chain(ordered.into_iter().flatten().map(SiteName::as_str)).any(|name| file.lists_name(name))
         };
         let mut servers = self.proxy.listeners.iter().filter_map(|listener| Some(&listener.tls.as_ref()?.server));
         let has_tls = servers.clone().next().is_some();

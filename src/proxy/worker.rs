@@ -22,7 +22,6 @@ use tokio::sync::{Notify, Semaphore};
 
 use super::buffer::BufferPool;
 use super::http::compress::CodecLimiter;
-use super::http::failure_log::FailureThrottles;
 use super::listen::OpenListener;
 use super::log_limit::LogThrottle;
 use super::relay::RelayEnd;
@@ -63,8 +62,8 @@ pub(crate) struct Worker {
     pub(crate) folders_missing: LogThrottle,
     /// Limits the log messages about static files that this process may not read.
     pub(crate) files_forbidden: LogThrottle,
-    /// Limits the log messages about requests to which this peer responds with an error.
-    pub(crate) requests_failed: RefCell<FailureThrottles>,
+    /// Limits the log messages about requests to which this peer responds with an error, by its reason.
+    pub(crate) requests_failed: RefCell<BTreeMap<&'static str, LogThrottle>>,
     phase: Cell<TrafficPhase>,
     view: RefCell<ViewCache>,
     /// Nodes whose drain deadline has passed. Nearly always empty.

@@ -212,7 +212,9 @@ pub(in crate::api) async fn rebalance(
         .collect();
     drop(view);
     let (moved, missing) = handles.context().rebalance(&scope).await;
-    let answer = json!({ "country": region, "rebalanced_connections": moved, "missing_peers": missing, "skipped_pools": skipped });
+    let answer = json!({
+        "country": region, "rebalanced_connections": moved, "missing_peers": missing, "skipped_pools": skipped,
+    });
     Ok(Json(answer).into_response())
 }
 

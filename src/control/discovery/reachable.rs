@@ -66,7 +66,7 @@ impl AddressChooser {
                 return;
             }
         }
-        std::future::pending().await
+        std::future::pending::<()>().await;
     }
 }
 

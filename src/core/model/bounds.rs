@@ -174,8 +174,8 @@ pub const H2_STREAMS_MAX: u32 = 100;
 /// Flow-control window of an HTTP/2 stream, in bytes: what a client may send before the peer has processed it. An
 /// upload gets at most one window per round trip.
 pub const H2_STREAM_WINDOW_BYTES: u32 = 256 * 1024;
-/// Flow-control window of an HTTP/2 connection, in bytes. It is raised as data arrives, so that streams with a slow node
-/// do not block the others.
+/// Flow-control window of an HTTP/2 connection, in bytes. It is raised as data arrives, so that streams with a slow
+/// node do not block the others.
 pub const H2_CONNECTION_WINDOW_BYTES: u32 = H2_STREAMS_MAX * H2_STREAM_WINDOW_BYTES;
 /// Maximum size of the data of an HTTP/2 stream that waits while earlier frames are written, in bytes.
 pub const H2_SEND_BUFFER_BYTES: usize = 64 * 1024;

@@ -7,8 +7,11 @@ use crate::model::bounds::TARGET_BYTES_MAX;
 /// Maximum total length of the readings of a path, which limits the work for one request.
 const READINGS_BYTES_MAX: usize = 16 * TARGET_BYTES_MAX;
 
+/// A function that changes a path.
+type Step = fn(&[u8]) -> Vec<u8>;
+
 /// Changes that a server may or may not make to a path, in this order, before it decodes the path and after that.
-const STEPS: [fn(&[u8]) -> Vec<u8>; 4] = [replace_backslashes, remove_authority, remove_parameters, resolve_like_url];
+const STEPS: [Step; 4] = [replace_backslashes, remove_authority, remove_parameters, resolve_like_url];
 
 /// Returns whether servers may read another path than `normalized` in the target that they get. Does not allocate.
 pub fn has_readings(normalized: &[u8], target: &[u8]) -> bool {

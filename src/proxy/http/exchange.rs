@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use super::body::{Decoder, Encoder};
 use super::body_memory::{BodyMemory, REQUEST_BUFFERS};
-use super::failure_log::FailedAt;
+use super::failed_at::FailedAt;
 use super::grpc::GrpcCall;
 use super::message::{Length, RequestHead, ResponseHead};
 use super::routing::RoutingResult;
@@ -79,6 +79,11 @@ impl Exchange {
         if let Some(note) = &mut self.note {
             update(note);
         }
+    }
+
+    /// Notes for the log that an attempt has failed at this node.
+    pub(super) fn record_failed_node(&mut self, picked: &PickedNode, error: Option<String>) {
+        self.failed_at = Some(FailedAt::node(picked, error));
     }
 
     /// Returns true if the response does not continue because of the node, and not because the client reads or sends

@@ -125,8 +125,8 @@ pub(crate) fn eq_ignore_case_and_separator(a: &[u8], b: &[u8]) -> bool {
     a.len() == b.len() && a.iter().zip(b).all(|(&a, &b)| sign_to_hyphen(a).eq_ignore_ascii_case(&sign_to_hyphen(b)))
 }
 
-/// Returns a hyphen for any sign. In the names of variables, PHP writes `-` and `.` as `_`, and some CGI servers do that
-/// with all signs.
+/// Returns a hyphen for any sign. In the names of variables, PHP writes `-` and `.` as `_`, and some CGI servers do
+/// that with all signs.
 fn sign_to_hyphen(byte: u8) -> u8 {
     if byte.is_ascii_alphanumeric() { byte } else { b'-' }
 }

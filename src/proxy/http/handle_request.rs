@@ -6,7 +6,7 @@ use super::access_log_record::{self, AccessLogGuard};
 use super::client_connection::{ClientConnection, ConnectionAction};
 use super::reply::send_reply;
 use super::request_steps::run_steps;
-use super::{grpc, mirror};
+use super::{grpc, login, mirror};
 use crate::sys;
 
 /// Handles the request whose head `connection` has read, and records it. An upgraded connection is recorded when it
@@ -24,6 +24,7 @@ pub(super) async fn handle_request(connection: &mut ClientConnection<'_>) -> Con
             Continue(()) => is_new = false,
         }
     };
+    let reply = if connection.exchange.routed.is_preflight { login::reduce_to_cors(connection, reply) } else { reply };
     let next = send_reply(connection, reply).await;
     let ClientConnection { context, exchange, .. } = connection;
     if matches!(next, ConnectionAction::Tunnel(..)) {

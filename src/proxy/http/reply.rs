@@ -5,12 +5,11 @@ use super::body_reader::{DRAIN_BYTES_MAX, drain_body};
 use super::client_connection::{ClientConnection, ConnectionAction};
 use super::encoded_message::EncodedMessage;
 use super::exchange::{Exchange, Replay, UpstreamRequest, count_response};
-use super::failure_log::{FailedAt, log_failure};
+use super::failure_log::log_failure;
 use super::forward;
 use super::grpc;
 use super::h2::websocket;
 use super::local_reply::LocalReply;
-use super::login;
 use super::message::Length;
 use super::response::forward_response;
 use super::static_files::{FoundFile, send_file};
@@ -42,9 +41,6 @@ impl From<StatusReply> for Reply {
 
 /// Sends the reply to the current request, and returns what follows on the connection.
 pub(super) async fn send_reply(connection: &mut ClientConnection<'_>, mut reply: Reply) -> ConnectionAction {
-    if connection.exchange.routed.is_preflight {
-        reply = login::reduce_to_cors(connection, reply);
-    }
     let exchange = &mut connection.exchange;
     if exchange.request.is_http2 && exchange.request.upgrade {
         reply = replace_false_websocket(exchange, reply);
@@ -102,7 +98,7 @@ fn replace_false_websocket(exchange: &mut Exchange, reply: Reply) -> Reply {
     }
     if let Reply::Node(upstream) = &reply {
         exchange.record_discarded_response(&upstream.picked);
-        exchange.failed_at = Some(FailedAt::node(&upstream.picked, Some(format!("it has status {status}"))));
+        exchange.record_failed_node(&upstream.picked, Some(format!("it has status {status}")));
     }
     StatusReply::NOT_WEBSOCKET.into()
 }

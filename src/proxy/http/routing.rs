@@ -246,7 +246,8 @@ fn apply_rewrite(rewrite: &Rewrite, target: &[u8]) -> Option<Vec<u8>> {
             changed(&encoded)
         }
     };
-    // The rest may be part of a segment and become a dot segment, which would bypass the routes that protect its target.
+    // The rest may be part of a segment and become a dot segment, which would bypass the routes that protect its
+    // target.
     (!path::has_dot_segments(path::without_query(&next))).then_some(next)
 }
 

@@ -18,7 +18,7 @@ use super::body::Decoder;
 use super::body_reader::drain_body;
 use super::client_connection::ClientConnection;
 use super::exchange::{Exchange, UpstreamRequest};
-use super::failure_log::FailedAt;
+use super::failed_at::FailedAt;
 use super::hang_probe::probe_hanging_node;
 use super::hedging::HedgedRequests;
 use super::message::ResponseHead;
@@ -144,7 +144,7 @@ async fn try_node(
         }
         SendResult::Failed(failure, reply) => {
             connection.exchange.stop_upload(&mut connection.client);
-            connection.exchange.failed_at = Some(FailedAt::node(&upstream.picked, None));
+            connection.exchange.record_failed_node(&upstream.picked, None);
             drop(upstream.connection);
             return Box::pin(request.decide_after_failure(connection, upstream.picked, failure, reply)).await;
         }

@@ -9,13 +9,12 @@ mod local_response;
 mod login;
 mod pattern;
 mod regex;
+mod share;
 mod subrequest;
 mod template;
 
 pub use action::{Actions, Rewrite};
-pub use condition::{
-    ClientPattern, Conditions, DomainPattern, NamedMatcher, Percent, Scheme, ShareBasis, TrafficShare,
-};
+pub use condition::{ClientPattern, Conditions, DomainPattern, NamedMatcher, Scheme};
 pub use destination::{Fallback, FinalAction, Forward, ForwardTarget, RegionChoice};
 pub use field_changes::{FieldChanges, FieldValue};
 pub use limit::{
@@ -25,6 +24,7 @@ pub use limit::{
 pub use local_response::{FixedResponse, Redirect, StaticFiles};
 pub use login::{IdentityFields, Login};
 pub use pattern::{FieldName, HostPattern, Method, PathPattern, PatternError, TextPattern};
+pub use share::{Percent, ShareBasis, TrafficShare};
 pub use subrequest::{ExternalAuth, Mirror};
 pub use template::{Template, TemplateError, TemplateSegment, TemplateVariable};
 

@@ -11,7 +11,6 @@ use crate::connect::{ConnectError, report_connect_failure};
 use crate::http::client_connection::{ClientConnection, ConnectionContext};
 use crate::http::error_pages;
 use crate::http::exchange::{Exchange, UpstreamRequest};
-use crate::http::failure_log::FailedAt;
 use crate::http::hedging::AlternativeFinder;
 use crate::http::local_reply::LocalReply;
 use crate::http::pick_inputs::PickInputs;
@@ -172,7 +171,7 @@ impl<'w> PendingRequest<'w> {
         error: ConnectError,
     ) -> NextAttempt {
         report_connect_failure(connection.context.worker, connection.context.listener, &picked, &error);
-        connection.exchange.failed_at = Some(FailedAt::node(&picked, Some(error.to_string())));
+        connection.exchange.record_failed_node(&picked, Some(error.to_string()));
         let reply = match error {
             ConnectError::Timeout(_) | ConnectError::Late(_) => StatusReply::CONNECT_TIMEOUT,
             ConnectError::Own(_) | ConnectError::Unready(_) => StatusReply::NO_NODE,

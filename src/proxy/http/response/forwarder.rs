@@ -1,0 +1,272 @@
+//! Moves the body of a response to the client, until it ends or a limit of time or memory is reached.
+
+use std::future::poll_fn;
+use std::io::ErrorKind;
+use std::task::{Context, Poll};
+use std::time::Instant;
+
+use tokio::io::empty;
+
+use crate::access_log::ExchangeEnd;
+use crate::client_disconnect::{ClientPresence, HALF_CLOSED_TIMEOUT, LOOK_INTERVAL};
+use crate::copy::{PumpError, PumpSide};
+use crate::http::body_memory::STALLED_RESPONSES;
+use crate::http::client_connection::{ClientConnection, ConnectionContext};
+use crate::http::exchange::Exchange;
+use crate::http::invalid_responses::log_tolerated_response;
+use crate::http::message::Length;
+use crate::http::stalled_reader::Stall;
+use crate::http::status_reply::StatusReply;
+use crate::http::upload::reply_for_body_error;
+use crate::http::upstream_connection::UpstreamConnection;
+use crate::request_limits::is_node_in_demand;
+use crate::stream::{AbortOnClose, BufferedStream};
+use crate::sys;
+use crate::view::PickedNode;
+
+/// The result of forwarding a response.
+pub(super) enum ForwardingResult {
+    Whole,
+    /// The node closed the connection before the end of the response, or the body is malformed.
+    Cut(PumpError),
+    /// The client has disconnected.
+    ClientGone,
+    /// The rest of the request body is malformed or too large, as the reply says.
+    ClientFault(StatusReply),
+    /// No bytes moved in either direction for `stream_idle_timeout`.
+    Idle,
+    /// The client does not read the response, and its node or its memory is needed.
+    Stalled,
+    /// The node was drained, and the time limit for its active requests has expired.
+    Drained,
+}
+
+impl ForwardingResult {
+    /// Returns the result as the access log shows it.
+    pub(super) fn exchange_end(&self) -> ExchangeEnd {
+        match self {
+            Self::Whole => ExchangeEnd::Whole,
+            Self::Cut(_) => ExchangeEnd::NodeCut,
+            Self::ClientGone | Self::ClientFault(_) => ExchangeEnd::ClientGone,
+            Self::Idle | Self::Stalled => ExchangeEnd::Idle,
+            Self::Drained => ExchangeEnd::Drained,
+        }
+    }
+}
+
+/// The node from which a response comes.
+pub(super) struct ResponseSource {
+    pub(super) picked: PickedNode,
+    /// `None` once the whole response was read.
+    pub(super) connection: Option<UpstreamConnection>,
+    /// True if the node no longer reads the request body.
+    pub(super) upload_broken: bool,
+}
+
+impl ResponseSource {
+    /// Frees the node for other requests after the whole response was read. Keeps its connection open where possible.
+    pub(super) fn release(&mut self, context: &ConnectionContext<'_>, exchange: &Exchange, now: Instant) {
+        let Some(node) = self.connection.take() else { return };
+        let Exchange { request, response, upload, download, .. } = exchange;
+        match download.tolerated_error() {
+            None if upload.is_done() && response.persistent => {
+                node.keep(context.worker, &self.picked, now, response.may_precede_stray_body(request));
+            }
+            // After an error, the node may see the end of this response elsewhere.
+            error => {
+                drop(node);
+                error.into_iter().for_each(|error| log_tolerated_response(&self.picked, error));
+            }
+        }
+        self.picked.release();
+    }
+}
+
+pub(super) struct ResponseForwarder<'s, 'a> {
+    connection: &'s mut ClientConnection<'a>,
+    upstream: &'s mut ResponseSource,
+    progress: u64,
+    pub(super) progressed: Instant,
+    /// Time of the last check of a client that reads nothing, or whose request body the node does not read.
+    checked_at: Instant,
+    /// `None` unless the response waits for the client.
+    stall: Option<Stall>,
+    pub(super) client_ended: bool,
+    /// True if the client connection must be reset when this value is dropped early, because the peer stops and drops
+    /// its tasks. Otherwise the client could take an incomplete response for a complete one.
+    must_reset: bool,
+}
+
+impl Drop for ResponseForwarder<'_, '_> {
+    fn drop(&mut self) {
+        if self.must_reset {
+            self.connection.client.io.abort_on_close();
+        }
+    }
+}
+
+impl<'s, 'a> ResponseForwarder<'s, 'a> {
+    pub(super) fn new(
+        connection: &'s mut ClientConnection<'a>,
+        upstream: &'s mut ResponseSource,
+        now: Instant,
+        must_reset: bool,
+    ) -> Self {
+        Self {
+            connection,
+            upstream,
+            progress: 0,
+            progressed: now,
+            checked_at: now,
+            stall: None,
+            client_ended: false,
+            must_reset,
+        }
+    }
+
+    pub(super) async fn run(&mut self) -> ForwardingResult {
+        let result = poll_fn(|cx| self.poll(cx)).await;
+        self.must_reset = false;
+        result
+    }
+
+    /// Moves both bodies as far as possible. Returns the state of the response, or why the request ends before it.
+    fn poll_bodies(&mut self, cx: &mut Context<'_>) -> Result<Poll<Result<(), PumpError>>, ForwardingResult> {
+        let ClientConnection { context, client, exchange, .. } = &mut *self.connection;
+        let Exchange { request, upload, download, .. } = exchange;
+        let buffers = &context.worker.buffers;
+        let Some(UpstreamConnection { stream, .. }) = &mut self.upstream.connection else {
+            return Ok(download.poll(cx, &mut BufferedStream::new(empty()), &mut client.io, buffers, 0));
+        };
+        if context.worker.is_drain_expired(&self.upstream.picked.node().live) {
+            return Err(ForwardingResult::Drained);
+        }
+        if !upload.is_done() && !self.upstream.upload_broken {
+            match upload.poll(cx, client, &mut stream.io, buffers, 0) {
+                // A node that has responded may stop reading the request. Its response is still valid.
+                Poll::Ready(Err(PumpError::Write(_))) => self.upstream.upload_broken = true,
+                Poll::Ready(Err(error)) => {
+                    let reply = reply_for_body_error(context, &error);
+                    return Err(reply.map_or(ForwardingResult::ClientGone, ForwardingResult::ClientFault));
+                }
+                Poll::Ready(Ok(())) | Poll::Pending => {}
+            }
+        }
+        let mut downloaded = download.poll(cx, stream, &mut client.io, buffers, 0);
+        let is_blocked = downloaded.is_pending() && download.waits_for() == PumpSide::Sink;
+        if is_blocked && upload.is_done() && download.may_have_short_rest() && STALLED_RESPONSES.has_room() {
+            match download.read_short_rest(cx, stream, buffers) {
+                Ok(true) => {
+                    self.upstream.release(context, exchange, sys::now());
+                    return Ok(Poll::Pending);
+                }
+                Ok(false) => {}
+                Err(error) => downloaded = Poll::Ready(Err(error)),
+            }
+        }
+        // A node that closes its connection without reading the whole request body resets it. That does not make a
+        // response incomplete whose end is the end of the connection.
+        if let Poll::Ready(Err(PumpError::Read(error))) = &downloaded
+            && matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe)
+            && request.length != Length::None
+            && !stream.io.is_http2()
+            && download.end_input().is_ok()
+        {
+            downloaded = download.poll(cx, stream, &mut client.io, buffers, 0);
+        }
+        Ok(downloaded)
+    }
+
+    /// Begins or ends the stall of the response, after it has moved as far as possible.
+    fn update_stall(&mut self) {
+        let ClientConnection { context, exchange: Exchange { download, .. }, .. } = &*self.connection;
+        let (is_blocked, written) = (download.waits_for() == PumpSide::Sink, download.bytes_written());
+        self.stall.take_if(|stall| !is_blocked || stall.is_over(written));
+        if is_blocked {
+            let stall = self.stall.get_or_insert_with(|| Stall::new(sys::now(), written, context.settings));
+            // No limit of a node bounds the number of these responses, so they count at once.
+            if self.upstream.connection.is_none() {
+                stall.count_memory(download.output_capacity());
+            }
+        }
+    }
+
+    /// Returns true if the response has to end because its client does not read it.
+    fn must_end_stall(&mut self, now: Instant) -> bool {
+        let Some(stall) = &mut self.stall else { return false };
+        let ClientConnection { context, client, exchange, .. } = &*self.connection;
+        let ResponseSource { picked, connection: node, .. } = &*self.upstream;
+        let bytes = exchange.download.output_capacity() + node.as_ref().map_or(0, UpstreamConnection::input_capacity);
+        // An HTTP/1 connection has one response, so the limit of connections bounds the memory.
+        (client.io.is_http2() && stall.lacks_memory(bytes, now))
+            || (node.is_some() && stall.must_give_way(context.settings, now) && is_node_in_demand(picked))
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ForwardingResult> {
+        let downloaded = match self.poll_bodies(cx) {
+            Ok(downloaded) => downloaded,
+            Err(result) => return Poll::Ready(result),
+        };
+        let ClientConnection { context, client, exchange: Exchange { upload, .. }, .. } = &mut *self.connection;
+        let buffers = &context.worker.buffers;
+        match downloaded {
+            Poll::Ready(Ok(())) => return Poll::Ready(ForwardingResult::Whole),
+            Poll::Ready(Err(PumpError::Write(_))) => return Poll::Ready(ForwardingResult::ClientGone),
+            Poll::Ready(Err(error)) => return Poll::Ready(ForwardingResult::Cut(error)),
+            Poll::Pending => {}
+        }
+        if client.io.poll_http2_reset(cx).is_ready() {
+            return Poll::Ready(ForwardingResult::ClientGone);
+        }
+        // A client that has disconnected must not occupy the node until the node sends something.
+        let reads_client = upload.is_done() || self.upstream.upload_broken;
+        let holds_client_up = !reads_client && upload.waits_for() == PumpSide::Sink;
+        if reads_client && !self.client_ended {
+            match client.poll_presence_by_reading(cx, buffers) {
+                ClientPresence::Here => {}
+                ClientPresence::Gone => return Poll::Ready(ForwardingResult::ClientGone),
+                ClientPresence::Ended => {
+                    self.client_ended = true;
+                    self.progressed = sys::now();
+                }
+            }
+        }
+        self.update_stall();
+        loop {
+            let ClientConnection { context, client, timer, exchange } = &mut *self.connection;
+            let progress = exchange.upload.progress() + exchange.download.progress();
+            if progress != self.progress {
+                self.progress = progress;
+                self.progressed = sys::now();
+            }
+            let idle_timeout = context.settings.stream_idle_timeout;
+            // While data is on its way to the client, a reset shows whether it is gone. It may read slowly.
+            let may_be_gone = self.client_ended && exchange.download.waits_for() == PumpSide::Source;
+            let idle_timeout = if may_be_gone { idle_timeout.min(HALF_CLOSED_TIMEOUT) } else { idle_timeout };
+            let deadline = self.progressed + idle_timeout;
+            let look_at = holds_client_up.then(|| self.progressed.max(self.checked_at) + LOOK_INTERVAL);
+            let look_at = self.stall.as_ref().map(|stall| stall.next_check(self.checked_at)).or(look_at);
+            timer.set_deadline(look_at.map_or(deadline, |look_at| look_at.min(deadline)));
+            if timer.poll(cx).is_pending() {
+                return Poll::Pending;
+            }
+            let now = sys::now();
+            if now >= deadline {
+                return Poll::Ready(if self.client_ended {
+                    ForwardingResult::ClientGone
+                } else {
+                    ForwardingResult::Idle
+                });
+            }
+            self.checked_at = now;
+            match client.last_known_presence() {
+                ClientPresence::Gone => return Poll::Ready(ForwardingResult::ClientGone),
+                ClientPresence::Ended => self.client_ended = true,
+                ClientPresence::Here => {}
+            }
+            if self.must_end_stall(now) {
+                return Poll::Ready(ForwardingResult::Stalled);
+            }
+        }
+    }
+}
