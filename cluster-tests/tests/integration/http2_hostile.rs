@@ -310,8 +310,19 @@ fn open_streams_finish_after_too_many_cancellations() {
     let mut frames = Frames::connect(peer.listener("web"));
     assert!(frames.head(1, false, &[(":method", "POST"), GET[1], GET[2], GET[3], ("content-length", "2")]));
     let request = |id| [Frame::new(HEADERS, END_HEADERS | END_STREAM, id, fields(&GET)), cancel(id)];
-    assert!(frames.send(&(1..1_500).flat_map(|number| request(1 + 2 * number)).collect::<Vec<_>>()));
-    assert_eq!(outcome(&mut frames, 1), Outcome::GoAway(0));
+    // After each 49 cancellations, one request is finished, so that the client stays within the limit of streams.
+    let is_ended_in = |round: &u32| {
+        let mut ids = (1..=50).map(|number| 1 + 2 * (50 * round + number));
+        let mut sent: Vec<Frame> = ids.by_ref().take(49).flat_map(request).collect();
+        let last = ids.next().expect("one id is left");
+        sent.push(Frame::new(HEADERS, END_HEADERS | END_STREAM, last, fields(&GET)));
+        assert!(frames.send(&sent));
+        let outcome = outcome(&mut frames, last);
+        assert!([Outcome::Head(STATUS_200), Outcome::GoAway(0)].contains(&outcome), "{outcome:?}");
+        outcome == Outcome::GoAway(0)
+    };
+    let round = (0..150).find(is_ended_in);
+    assert!(round >= Some(20), "{round:?}");
     assert!(frames.send(&[Frame::new(DATA, END_STREAM, 1, *b"hi")]));
     assert_eq!(outcome(&mut frames, 1), Outcome::Head(STATUS_200));
 }

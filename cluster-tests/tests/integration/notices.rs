@@ -25,7 +25,6 @@ fn run(peer: &Peer, arguments: &[&str]) -> (Option<i32>, String) {
 fn wait_health(peer: &Peer, code: i32, texts: &[&str]) {
     wait_until(&format!("exit code {code} with {texts:?}"), || {
         let (status, output) = run(peer, &["health"]);
-        println!("{output}");
         status == Some(code) && output.lines().count() == texts.len() + 1 && texts.iter().all(|of| output.contains(of))
     });
 }

@@ -37,13 +37,9 @@ fn get(to: SocketAddr, host: &str, target: &str, fields: &[(&str, &str)]) -> (u1
 }
 
 /// A client of one listener.
-struct Client(SocketAddr, Http2);
+struct Client(SocketAddr);
 
 impl Client {
-    fn new(to: SocketAddr) -> Self {
-        Self(to, Http2::connect(to))
-    }
-
     /// Returns the responses to a request with a path, with an absolute target, and over HTTP/2, if its client library
     /// accepts the host.
     fn get(&self, host: &str, path: &str, fields: &[(&str, &str)]) -> Vec<(u16, String)> {
@@ -53,7 +49,8 @@ impl Client {
             fields.iter().fold(http::Request::get(url), |request, (name, value)| request.header(*name, *value));
         match request.body(()) {
             Ok(request) => {
-                let response = self.1.run(send_request(self.1.sender(), request, &[])).expect("a response");
+                let client = Http2::connect(self.0);
+                let response = client.run(send_request(client.sender(), request, &[])).expect("a response");
                 responses.push((response.status, response.text()));
             }
             Err(error) => assert!(host.contains('%'), "{host} {path}: {error}"),
@@ -127,7 +124,7 @@ fn no_spelling_skips_a_login_in_front_of_tomcat_php_or_node() {
     for AppServer { name, address, .. } in &servers {
         let mut rng = Rng::with_seed(7);
         let (open, guarded, checked) =
-            (open.listener(name), Client::new(guarded.listener(name)), Client::new(checked.listener(name)));
+            (open.listener(name), Client(guarded.listener(name)), Client(checked.listener(name)));
         let assert_stopped = |host: &str, path: &str, is_protected: &dyn Fn(&(u16, String)) -> bool| {
             let is_served = is_protected(&get(open, host, path, &[]));
             for response in guarded.get(host, path, &[]) {
@@ -182,7 +179,7 @@ fn without_protecting_routes_every_path_reaches_the_node_unchanged() {
     let (web, mut rng) = (TestNode::start("web"), Rng::with_seed(8));
     for routes in [&[][..], &["when.path = '/admin/*', then.request_headers.set.X-Area = 'admin'"]] {
         let peer = start(routes, &[("web", web.address())]);
-        let client = Client::new(peer.listener("web"));
+        let client = Client(peer.listener("web"));
         for _ in 0..200 {
             let path = spell_path(&mut rng);
             web.forget();
@@ -215,7 +212,7 @@ fn a_request_is_rejected_only_if_another_reading_has_another_protection() {
         "then.refuse = 404",
     ];
     let peer = start(&routes, &[("web", web.address()), ("auth", auth.address())]);
-    let client = Client::new(peer.listener("web"));
+    let client = Client(peer.listener("web"));
     for (host, path, expected) in [
         ("shop.test", "/cart;jsessionid=1", Ok("/cart;jsessionid=1")),
         ("shop.test", "//img/a%5Cb.png?c=;/../metrics", Ok("//img/a%5Cb.png?c=;/../metrics")),

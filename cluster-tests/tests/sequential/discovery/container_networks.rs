@@ -51,7 +51,7 @@ fn wait_for_app(peer: &Peer, name: &str, address: &str) {
 }
 
 fn find_addresses(kind: EngineKind) {
-    let (Some(hosts), folder) = (Network::of(2), tempfile::tempdir().unwrap()) else { return };
+    let (Some(hosts), folder) = (Network::of(2), tempfile::tempdir().expect("a temporary folder")) else { return };
     let folder = folder.path();
     let Some(engine) = HostEngine::start(kind, hosts.host(0), folder.to_owned()) else { return };
     engine.run(&["network", "create", "--internal", "--subnet=10.91.0.0/24", "database"]);
