@@ -97,10 +97,14 @@ fn find_addresses(kind: EngineKind) {
 
 #[test]
 fn each_container_of_docker_is_used_at_the_address_that_the_peer_reaches() {
-    run_beside_others(|| find_addresses(EngineKind::Docker));
+    run_beside_others(|| {
+        find_addresses(EngineKind::Docker);
+    });
 }
 
 #[test]
 fn each_container_of_podman_is_used_at_the_address_that_the_peer_reaches() {
-    run_beside_others(|| find_addresses(EngineKind::Podman));
+    run_beside_others(|| {
+        find_addresses(EngineKind::Podman);
+    });
 }

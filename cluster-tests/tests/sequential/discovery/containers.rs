@@ -47,12 +47,16 @@ fn refusals(cluster: &Cluster, peer: usize) -> Vec<String> {
 
 #[test]
 fn containers_of_two_docker_engines_get_traffic_while_they_run() {
-    run_beside_others(|| follow_containers(EngineKind::Docker));
+    run_beside_others(|| {
+        follow_containers(EngineKind::Docker);
+    });
 }
 
 #[test]
 fn containers_of_two_podman_engines_get_traffic_while_they_run() {
-    run_beside_others(|| follow_containers(EngineKind::Podman));
+    run_beside_others(|| {
+        follow_containers(EngineKind::Podman);
+    });
 }
 
 fn follow_containers(kind: EngineKind) {
