@@ -163,7 +163,7 @@ fn create_file(path: &Path) {
             write(&path.with_extension("key"), key.as_bytes());
         }
         Some((_, "mmdb")) => {
-            write(path, &fs::read(Path::new(SOURCE).join("src/core/geo/fixture.mmdb")).expect("a GeoIP file"))
+            write(path, &fs::read(Path::new(SOURCE).join("src/core/geo/fixture.mmdb")).expect("a GeoIP file"));
         }
         Some((_, "htpasswd")) => write(path, b"bob:$apr1$Xk3/a.9z$R2qgTpOjAvKnyOknwjnrf1\n"),
         Some((_, "url")) => write(path, b"http://127.0.0.1:8000/hook\n"),
