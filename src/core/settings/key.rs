@@ -120,7 +120,7 @@ impl<'f, T: 'f> Field<'f, T> {
         Self::new(move |s, key| self.only_with(text, Some(others.iter().any(|other| s.is_set(other)))).read(s, key))
     }
 
-    /// Declares that peers below `level` would misread this key of the catalog.
+    /// Declares that peers below `level` would misread this key of the catalog. It must precede [`Field::named`].
     pub fn since(self, level: CatalogLevel) -> Self {
         Self::new(move |s, key| {
             let value = self.since_if(level, |_| true).read(s, key);

@@ -84,8 +84,8 @@ section! {
         /// Claim of the bearer token, if a `[[jwt]]` of the peer accepts that. A dot selects a nested claim. Of a list,
         /// and of the words in `scope`, one must match.
         claims: Vec<NamedMatcher<Arc<str>>> = one_or_more(ROUTE_VALUES_MAX, |s| NamedMatcher::read(s, PLAIN_NAME))
-            .named("claim")
-            .since(CatalogLevel::LOGINS),
+            .since(CatalogLevel::LOGINS)
+            .named("claim"),
         /// Text that `User-Agent` contains.
         user_agents: Vec<Arc<str>> = any_of(USER_AGENT).named("user_agent"),
         /// Address of the client, or `"@name"` for those in a `[[list]]`. Behind `trusted_proxies`, it is the address
