@@ -6,13 +6,12 @@ use std::sync::Arc;
 
 use super::regex::error_if_regex;
 use super::share::{ShareBasis, TrafficShare};
-use crate::model::bounds::{CONDITIONS_DEPTH_MAX, ROUTE_VALUES_MAX, TEXT_PATTERN_BYTES_MAX};
-use crate::model::{
-    Cidr, FieldName, HostPattern, ListName, ListenerName, Method, PathPattern, RegionName, TextPattern, TimeWindow,
-};
+use super::text_matchers::{NamedMatcher, PLAIN_NAME, USER_AGENT};
+use crate::model::bounds::{CONDITIONS_DEPTH_MAX, ROUTE_VALUES_MAX};
+use crate::model::{Cidr, FieldName, HostPattern, ListName, ListenerName, Method, PathPattern, RegionName, TimeWindow};
 use crate::settings::{
-    Bool, CatalogLevel, Choice, Field, OneOrMore, SectionReader, SettingType, Text, ValueError, check_length, integer,
-    one_or_more, optional_table, parse_text, quote, section,
+    CatalogLevel, Choice, Field, OneOrMore, SectionReader, SettingType, Text, integer, one_or_more, optional_table,
+    parse_text, quote, section,
 };
 
 const HOST: Text<HostPattern> = Text::parsed(
@@ -33,23 +32,6 @@ const DOMAIN: Text<DomainPattern> =
     Text::parsed("host names or lists; * matches any characters: \"example.com\", \"*.example.com\", \"@direct\"");
 const METHOD: Text<Method> = Text::parsed("methods in upper case, \"GET\"");
 const SCHEME: Choice<Scheme> = Choice::new(&[("http", Scheme::Http), ("https", Scheme::Https)]);
-pub(super) const TEXT: Text<TextPattern> = Text::parsed("strings; * matches any characters: \"gold\", \"v2*\"");
-const USER_AGENT: Text<Arc<str>> = Text::new(
-    "strings, case-sensitive: \"iPhone\"",
-    |text| Ok(check_length(text, 1, TEXT_PATTERN_BYTES_MAX)?.into()),
-    |text| format!("{text:?}"),
-);
-
-/// Setting type for the name of a cookie or query parameter, which is compared exactly.
-const PLAIN_NAME: Text<Arc<str>> = Text::new(
-    "a name of 1 to 128 letters, digits and signs, without spaces, quotes and , ; = & #",
-    |text| {
-        let is_one = (1..=128).contains(&text.len())
-            && text.bytes().all(|byte| byte.is_ascii_graphic() && !b",;=\"&#".contains(&byte));
-        if is_one { Ok(Arc::from(text)) } else { Err(ValueError::new("it is not a valid name")) }
-    },
-    quote,
-);
 
 section! {
     /// The conditions of a route. For each list that is not empty, the request must match one of its entries. It must
@@ -261,20 +243,6 @@ impl Scheme {
     /// Returns true if the client is connected over TLS.
     pub fn is_secure(self) -> bool {
         self == Self::Https
-    }
-}
-
-section! {
-    /// A header, cookie, query parameter or claim that a request must have, optionally with certain values.
-    #[derive(Clone, Debug, Eq, Hash, PartialEq)]
-    pub struct NamedMatcher<N>(name_type: Text<N>) {
-        /// Name of the header, cookie, parameter or claim.
-        name: N = name_type.required("beta"),
-        /// Its value.
-        values: Vec<TextPattern> =
-            OneOrMore(TEXT, ROUTE_VALUES_MAX).optional("any value").map(Option::unwrap_or_default).named("value"),
-        /// Treats upper and lower case ASCII letters as the same in the value.
-        ignore_case: bool = Bool.default(false),
     }
 }
 

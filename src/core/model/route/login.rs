@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::condition::TEXT;
 use super::subrequest::COPIED;
+use super::text_matchers::TEXT;
 use crate::model::bounds::LOGIN_NAMES_MAX;
 use crate::model::{FieldName, ProviderName, TextPattern};
 use crate::settings::{Bool, CatalogLevel, OneOrMore, SectionReader, SettingType, duration, section, table};

@@ -12,9 +12,10 @@ mod regex;
 mod share;
 mod subrequest;
 mod template;
+mod text_matchers;
 
 pub use action::{Actions, Rewrite};
-pub use condition::{ClientPattern, Conditions, DomainPattern, NamedMatcher, Scheme};
+pub use condition::{ClientPattern, Conditions, DomainPattern, Scheme};
 pub use destination::{Fallback, FinalAction, Forward, ForwardTarget, RegionChoice};
 pub use field_changes::{FieldChanges, FieldValue};
 pub use limit::{
@@ -27,6 +28,7 @@ pub use pattern::{FieldName, HostPattern, Method, PathPattern, PatternError, Tex
 pub use share::{Percent, ShareBasis, TrafficShare};
 pub use subrequest::{ExternalAuth, Mirror};
 pub use template::{Template, TemplateError, TemplateSegment, TemplateVariable};
+pub use text_matchers::NamedMatcher;
 
 use crate::model::RouteName;
 use crate::settings::{Bool, SectionReader, SettingType, integer, section, table};
