@@ -111,10 +111,11 @@ fn start_nodes(network: &Network) -> [TestNode; 2] {
     // Peers find their own address by the default route, which leads nowhere here.
     (0..3).for_each(|machine| drop(network.host(machine).ip("route add default via 10.77.0.254")));
     let first = network.host(0);
-    for change in ["route add local 10.0.0.0/16 dev lo", "address add 192.0.2.1/24 dev wire"] {
-        first.ip(change);
-    }
+    first.ip("route add local 10.0.0.0/16 dev lo");
     first.ip("address add 203.0.113.10/32 dev lo");
+    // The network of floating addresses includes the address for which a peer looks up that route.
+    first.ip("address add 192.0.2.2/24 dev wire");
+    first.ip("route add 192.0.2.1 via 10.77.0.254");
     first.within(|| {
         [3_000, 8_000].map(|port| TestNode::start_at("node", SocketAddr::from((Ipv4Addr::UNSPECIFIED, port))))
     })

@@ -100,7 +100,10 @@ impl<'n> Installation<'n> {
         self.run(&format!("evenkeel check {SETTINGS}"))?;
         let started: Vec<Process> = (0..machines).map(|machine| self.spawn(machine)).collect();
         self.peers = started.into_iter().map(Peer::await_ready_of).collect();
-        wait_until("a leader", || self.run("evenkeel leader").is_ok());
+        wait_until("a leader", || {
+            self.run("evenkeel api /api/v1/leader")
+                .is_ok_and(|out| serde_json::from_str::<Value>(&out).is_ok_and(|leader| leader["leader"].is_object()))
+        });
         Ok(())
     }
 
