@@ -7,7 +7,7 @@ use crate::view::PickedNode;
 pub(super) struct FailedAt {
     pub(super) pool: PoolName,
     pub(super) node: Option<NodeId>,
-    /// What is known beyond the reason that the client is told.
+    /// Details of the error, beyond the reason that the client is told.
     pub(super) error: Option<String>,
 }
 
