@@ -191,6 +191,19 @@ fn find_loads(round: &GossipUpdate) -> Option<Vec<(NodeKey, u32)>> {
     find_event(round, |event| if let Event::Load { in_flight: loads, .. } = event { Some(loads.clone()) } else { None })
 }
 
+/// Returns samples of the keys by which pages identify nodes.
+fn node_key_samples() -> [Sample; 4] {
+    let (node, address) = ("web-1".parse().unwrap(), "10.0.0.1:80".parse().unwrap());
+    let server = "rack-1".parse().unwrap();
+    let node_keys = [
+        ("node_key/of", NodeKey::of(&node, &address)),
+        ("node_key/of_name", NodeKey::of_name(&node)),
+        ("node_key/standing", NodeKey::of_placement(&node, &address, Some(&server))),
+        ("node_key/standing_anywhere", NodeKey::of_placement(&node, &address, None)),
+    ];
+    node_keys.map(|(name, key)| Sample::computed(name, format!("{key:?}")))
+}
+
 #[test]
 fn gossip_keys_and_messages_stay_compatible_with_released_versions() {
     let state = sample_state();
@@ -284,19 +297,9 @@ fn gossip_keys_and_messages_stay_compatible_with_released_versions() {
         let message = read(bytes).unwrap_or_else(|error| panic!("{name}: {error}"));
         Sample::bytes(format!("message/{name}"), message, write, read)
     });
-    // Pages identify nodes by these keys.
-    let (node, address) = ("web-1".parse().unwrap(), "10.0.0.1:80".parse().unwrap());
-    let server = "rack-1".parse().unwrap();
-    let node_keys = [
-        ("node_key/of", NodeKey::of(&node, &address)),
-        ("node_key/of_name", NodeKey::of_name(&node)),
-        ("node_key/standing", NodeKey::of_placement(&node, &address, Some(&server))),
-        ("node_key/standing_anywhere", NodeKey::of_placement(&node, &address, None)),
-    ];
-    let node_keys = node_keys.into_iter().map(|(name, key)| Sample::computed(name, format!("{key:?}")));
     check(
         concat!(env!("CARGO_MANIFEST_DIR"), "/gossip/released"),
-        &samples.into_iter().chain(messages).chain(node_keys).collect::<Vec<_>>(),
+        &samples.into_iter().chain(messages).chain(node_key_samples()).collect::<Vec<_>>(),
         &[],
     );
 }
