@@ -1,7 +1,7 @@
 //! Runs Tomcat, PHP and Node.js with the same small application, which reads requests in the usual way of each.
 //!
-//! Its response has four lines: `admin` for a page below `/admin` and otherwise `public`, the host, and the values of
-//! `Remote-User` and `X-Forwarded-Host`.
+//! Its response has four lines: `admin` for `/report` and pages below `/admin` and otherwise `public`, the host, and the
+//! values of `Remote-User` and `X-Forwarded-Host`.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -26,9 +26,10 @@ const TOMCAT_APP: &str = r#"<web-app xmlns="https://jakarta.ee/xml/ns/jakartaee"
 <servlet><servlet-name>jsp</servlet-name><servlet-class>org.apache.jasper.servlet.JspServlet</servlet-class></servlet>
 <servlet><servlet-name>page</servlet-name><jsp-file>/page.jsp</jsp-file></servlet>
 <servlet-mapping><servlet-name>page</servlet-name><url-pattern>/admin/*</url-pattern><url-pattern>/</url-pattern>
-</servlet-mapping></web-app>"#;
+<url-pattern>/report</url-pattern></servlet-mapping></web-app>"#;
 
-const TOMCAT_PAGE: &str = r#"<%@ page session="false" %><%= request.getServletPath().equals("/admin") ? "admin" : "public" %>
+const TOMCAT_PAGE: &str = r#"<%@ page session="false"
+%><%= request.getServletPath().matches("/admin|/report") ? "admin" : "public" %>
 <%= request.getServerName() %>
 <%= request.getHeader("Remote-User") %>
 <%= request.getHeader("X-Forwarded-Host") %>"#;
@@ -36,7 +37,7 @@ const TOMCAT_PAGE: &str = r#"<%@ page session="false" %><%= request.getServletPa
 /// Frameworks use `parse_url`, and the server itself finds files by the path in `PHP_SELF`.
 const PHP_PAGE: &str = r#"<?php
 $paths = [rawurldecode((string) parse_url($_SERVER['REQUEST_URI'], PHP_URL_PATH)), $_SERVER['PHP_SELF']];
-echo preg_grep('~^/admin(/|$)~', $paths) ? 'admin' : 'public', "\n", explode(':', $_SERVER['HTTP_HOST'])[0], "\n";
+echo preg_grep('~^/admin(/|$)|^/report$~', $paths) ? 'admin' : 'public', "\n", explode(':', $_SERVER['HTTP_HOST'])[0], "\n";
 echo $_SERVER['HTTP_REMOTE_USER'] ?? '', "\n", $_SERVER['HTTP_X_FORWARDED_HOST'] ?? '';"#;
 
 /// Applications use `URL`, Express compares the target as it is, and servers of files decode and normalize it.
@@ -44,7 +45,7 @@ const NODE_PAGE: &str = r"require('http').createServer((request, response) => {
   try {
     const { url: target, headers } = request, url = new URL(target, `http://${headers.host}`);
     const paths = [url.pathname, target, require('path').normalize(decodeURIComponent(url.pathname))];
-    const page = paths.some(path => /^\/admin(\/|$)/.test(path)) ? 'admin' : 'public';
+    const page = paths.some(path => /^\/admin(\/|$)|^\/report$/.test(path)) ? 'admin' : 'public';
     response.end([page, url.hostname, headers['remote-user'], headers['x-forwarded-host']].join('\n'));
   } catch {
     response.writeHead(400).end();

@@ -67,7 +67,7 @@ fn mix_case(rng: &mut Rng, text: &str) -> String {
     text.chars().map(|letter| if rng.bool() { letter.to_ascii_uppercase() } else { letter }).collect()
 }
 
-/// Returns a path that some server may read as one below `/admin`, or below `/app/admin`.
+/// Returns a path that some server may read as `/report`, as one below `/admin`, or as these below `/app`.
 fn spell_path(rng: &mut Rng) -> String {
     let slash = |rng: &mut Rng| pick(rng, &["/", "/", "/", "/", "/", "/", "\\", "\\", "//", "%2f", "%5C", "/;x/"]);
     let mut path = pick(rng, &["", "", "", "/app"]).to_owned();
@@ -76,6 +76,10 @@ fn spell_path(rng: &mut Rng) -> String {
         let name = pick(rng, &["pub", "pub", "pub;x", "a%2fb", "", ";"]);
         let dots = pick(rng, &["..", "..", "..;", "..;x", "%2e%2E", ".%2e;", "..%3b", ".;", "%252e%252e"]);
         path += &[name, slash(rng), dots, slash(rng)].concat();
+    }
+    if rng.u8(..4) == 0 {
+        let ends = ["", ";x", "/.", "/.;", "/%2e;x", "/x/..", "/x/..;", "/x/y/..;/..;", "\\x\\..", "/;", "//.;"];
+        return path + pick(rng, &["report", "report;x", "%72eport"]) + pick(rng, &ends);
     }
     path += pick(rng, &["admin", "admin", "admin", "%61dmin", "admin;x", "admin;", "admin%3Bx", "admin;%2f"]);
     path += slash(rng);
@@ -113,6 +117,7 @@ fn no_spelling_skips_a_login_in_front_of_tomcat_php_or_node() {
     let routes = [
         "when.path = '/app/*', then.rewrite = { prefix = '/app/', to = '/' }",
         "when.path = ['/admin', '/admin/*', '/app/admin', '/app/admin/*'], then.login.users = 'ada'",
+        "when.path = ['/report', '/app/report'], then.login.users = 'ada'",
         "when.host = 'wiki.test', then.login.users = 'ada'",
     ];
     let checked = ["then.check = { pool = 'auth', path = '/verify', copy = ['remote-user'] }"];
@@ -136,7 +141,7 @@ fn no_spelling_skips_a_login_in_front_of_tomcat_php_or_node() {
 
         let is_admin = |response: &(u16, String)| line(response, 0) == "admin";
         let own_spellings: &[&str] = match *name {
-            "tomcat" => &["/admin;v=1/keys", "/img/..;/admin/keys", "/app/img/..;/admin/keys"],
+            "tomcat" => &["/admin;v=1/keys", "/img/..;/admin/keys", "/app/img/..;/admin/keys", "/report/.;"],
             "php" => &["//cdn/admin/keys"],
             _ => &["/admin\\keys", "//cdn/admin/keys", "/img\\..\\admin/keys", "/app/\\cdn/admin/keys"],
         };
@@ -188,7 +193,8 @@ fn without_protecting_routes_every_path_reaches_the_node_unchanged() {
             assert_eq!(lines.len(), 3, "{path}");
             // With any route, the peer resolves dot segments.
             let decoded = path.to_lowercase().replace("%2e", ".").replace("%2f", "/");
-            if routes.is_empty() || !decoded.split('?').take(1).any(|path| path.contains("/../")) {
+            let mut segments = decoded.split('?').take(1).flat_map(|path| path.split('/'));
+            if routes.is_empty() || !segments.any(|segment| matches!(segment, "." | "..")) {
                 assert_eq!(lines, [format!("GET {path} HTTP/1.1").as_str(); 3]);
             }
         }
@@ -222,6 +228,7 @@ fn a_request_is_rejected_only_if_another_reading_has_another_protection() {
         ("shop.test", "/staff;/a", Err(400)),
         ("shop.test", "/x/../staff%3B/a", Err(400)),
         ("shop.test", "/metrics;a", Err(400)),
+        ("shop.test", "/metrics/a/..;", Err(400)),
         ("shop.test", "//metrics", Err(403)),
         ("shop.test", "/old%5ca", Err(400)),
         ("shop.test", "//intern.test/", Err(400)),

@@ -24,7 +24,8 @@ pub fn find_paths(path: &[u8]) -> Option<Vec<Vec<u8>>> {
     let before_decoding = apply_steps(vec![path.to_vec()])?;
     let paths = apply_steps(before_decoding.iter().map(|path| decode(path).into_owned()).collect())?;
     // Some routers of applications compare a path with its dot segments.
-    Some(without_duplicates(paths.iter().flat_map(|path| [remove_dot_segments(path), merge_slashes(path)]).collect()))
+    let last_steps: [Step; 3] = [remove_dot_segments, resolve_like_servlet, merge_slashes];
+    Some(without_duplicates(paths.iter().flat_map(|path| last_steps.map(|step| step(path))).collect()))
 }
 
 /// Returns the decoded host and port that a URL parser reads in a path such as `//wiki.example/start`.
@@ -89,6 +90,15 @@ fn resolve_like_url(path: &[u8]) -> Vec<u8> {
     out
 }
 
+/// Resolves dot segments like servlet containers, for which `/a/.` and `/a/b/..` are `/a`, and not `/a/`.
+fn resolve_like_servlet(path: &[u8]) -> Vec<u8> {
+    let mut out = remove_dot_segments(path);
+    if out.len() > 1 && (path.ends_with(b"/.") || path.ends_with(b"/..")) {
+        out.pop();
+    }
+    out
+}
+
 /// Removes the empty segments of a path.
 pub fn merge_slashes(path: &[u8]) -> Vec<u8> {
     let mut out = path.to_vec();
@@ -109,6 +119,8 @@ mod tests {
             ("/a%3Bx/b", "/a/b,/a;x/b"),
             ("/a;x%2Fy/b", "/a/b,/a/y/b,/a;x/y/b"),
             ("/a/%2e%2e;/b", "/a/../b,/a/..;/b,/b"),
+            ("/a/.;", "/a,/a/,/a/.,/a/.;"),
+            ("/a/..;", "/,/a/..,/a/..;"),
             ("/a%5cb", "/a/b,/a\\b"),
             ("///x/a", "/a,/x/a"),
             ("//x", "/,/x"),
