@@ -126,10 +126,29 @@ fn a_client_that_does_not_read_gives_way_to_a_request_that_waits() {
     over_http1.send("GET /bytes/90000000 HTTP/1.1\r\nHost: test\r\n\r\n").unwrap();
     assert_eq!(over_http1.head().expect("a response").status(), Ok(200));
     assert!(frames.find(|frame| frame.kind == RST_STREAM).is_some());
-    pause(Duration::from_millis(2_200));
+    pause(Duration::from_millis(7_200));
     assert_eq!(peer.failures("stalled_readers_cut"), 1, "a client may pause while no request waits");
     assert_eq!(RawClient::connect(peer.listener("web")).get("/").status, 200);
     assert_eq!(peer.failures("stalled_readers_cut"), 2);
+}
+
+#[test]
+fn a_client_that_reads_steadily_keeps_its_response_while_a_request_waits() {
+    let node = TestNode::start("a");
+    let peer = start_peer_with_one_slot(&node, "body_rate_grace = \"1s\"");
+    let mut reader = TcpStream::connect(peer.listener("web")).unwrap();
+    reader.write_all(b"GET /bytes/90000000 HTTP/1.1\r\nHost: test\r\n\r\n").unwrap();
+    // A fast beginning makes the buffers grow. Then the socket of the peer reports room about every two seconds.
+    reader.read_exact(&mut vec![0; 10_000_000]).unwrap();
+    let mut waiting = RawClient::connect(peer.listener("web"));
+    waiting.send("GET / HTTP/1.1\r\nHost: test\r\n\r\n").unwrap();
+    for _ in 0..50 {
+        reader.read_exact(&mut vec![0; 60_000]).unwrap();
+        pause(Duration::from_millis(100));
+    }
+    assert_eq!(peer.failures("stalled_readers_cut"), 0);
+    drop(reader);
+    assert_eq!(waiting.head().expect("a response").status(), Ok(200));
 }
 
 #[test]

@@ -10,6 +10,10 @@ use crate::settings::HttpSettings;
 /// Memory of a request apart from the buffers of its response, in bytes.
 const REQUEST_BYTES: usize = 16 * 1024;
 
+/// Factor for the grace period of a response that waits for its socket. Linux reports room only once a third of the
+/// send buffer is free, which may have 4 MiB: a client that reads 25 kB/s shows no progress for almost a minute.
+const SOCKET_GRACE_FACTOR: u32 = 6;
+
 /// A time in which a response waits for its client, and the client reads hardly anything.
 pub(super) struct Stall {
     since: Instant,
@@ -47,9 +51,11 @@ impl Stall {
         now >= self.since + LOOK_INTERVAL && !self.count_memory(buffer_bytes) && now >= self.since + 2 * LOOK_INTERVAL
     }
 
-    /// Returns true if the response has to end as soon as another request needs its node.
-    pub(super) fn must_give_way(&self, settings: &HttpSettings, now: Instant) -> bool {
-        settings.body_rate_min > 0 && now >= self.since + grace(settings)
+    /// Returns true if the response has to end as soon as another request needs its node. `is_window_closed`: it waits
+    /// for the flow control of HTTP/2, and not for its socket.
+    pub(super) fn must_give_way(&self, settings: &HttpSettings, is_window_closed: bool, now: Instant) -> bool {
+        let factor = if is_window_closed { 1 } else { SOCKET_GRACE_FACTOR };
+        settings.body_rate_min > 0 && now >= self.since + grace(settings) * factor
     }
 }
 

@@ -100,7 +100,8 @@ section! {
         /// Minimum speed of request bodies in bytes per second, once `body_rate_grace` is over. 0 allows any speed. If
         /// this key is not set, slower clients are disconnected only near capacity: at 80 % of `max_connections` of the
         /// listener or the peer, or while requests wait for a node. While requests wait, a client that reads a response
-        /// more slowly for `body_rate_grace` loses it too.
+        /// more slowly loses it too: after `body_rate_grace` if it holds an HTTP/2 stream back, otherwise after six
+        /// times as long.
         body_rate_min: u64 = BYTES.default(1_000),
         /// Enforces `body_rate_min` at all times, and not only near capacity.
         body_rate_always: bool = inline(|s| Some(s.is_set("body_rate_min"))),

@@ -51,6 +51,11 @@ impl H2Stream {
         Poll::Ready(Ok(parsed))
     }
 
+    /// Returns true if the other side permits no more data on this stream.
+    pub(crate) fn is_window_closed(&self) -> bool {
+        self.session.borrow().data_window(self.slot) == 0
+    }
+
     /// Returns the reason why the stream has failed, if it has.
     pub(crate) fn error(&self) -> Option<StreamError> {
         self.session.borrow().slots[self.slot].error

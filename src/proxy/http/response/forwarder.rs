@@ -20,7 +20,7 @@ use crate::http::status_reply::StatusReply;
 use crate::http::upload::reply_for_body_error;
 use crate::http::upstream_connection::UpstreamConnection;
 use crate::request_limits::is_node_in_demand;
-use crate::stream::{AbortOnClose, BufferedStream};
+use crate::stream::{AbortOnClose, BufferedStream, Stream};
 use crate::sys;
 use crate::view::PickedNode;
 
@@ -197,9 +197,10 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
         let ClientConnection { context, client, exchange, .. } = &*self.connection;
         let ResponseSource { picked, connection: node, .. } = &*self.upstream;
         let bytes = exchange.download.output_capacity() + node.as_ref().map_or(0, UpstreamConnection::input_capacity);
+        let is_window_closed = matches!(&client.io, Stream::Http2(stream) if stream.is_window_closed());
+        let must_give_way = node.is_some() && stall.must_give_way(context.settings, is_window_closed, now);
         // An HTTP/1 connection has one response, so the limit of connections bounds the memory.
-        (client.io.is_http2() && stall.lacks_memory(bytes, now))
-            || (node.is_some() && stall.must_give_way(context.settings, now) && is_node_in_demand(picked))
+        (client.io.is_http2() && stall.lacks_memory(bytes, now)) || (must_give_way && is_node_in_demand(picked))
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ForwardingResult> {

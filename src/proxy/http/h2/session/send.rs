@@ -52,7 +52,7 @@ impl Session {
     /// Sends the beginning of `data`, and returns its length. If that is 0, the stream is woken when it can send more.
     pub(crate) fn send_data(&mut self, slot: usize, data: &[u8]) -> Result<usize, StreamError> {
         let id = self.sending_id(slot)?;
-        let window = usize::try_from(self.send_window.min(self.slots[slot].send_window)).unwrap_or(0);
+        let window = self.data_window(slot);
         let of_stream = H2_SEND_BUFFER_BYTES - self.queued_frames(slot).map_or(0, |queued| queued.data_bytes);
         let count = data.len().min(window).min(of_stream).min(H2_OUTPUT_BYTES_MAX.saturating_sub(self.output.len()));
         if count == 0 {
@@ -65,6 +65,11 @@ impl Session {
         self.send_window -= count as i64;
         self.slots[slot].send_window -= count as i64;
         Ok(count)
+    }
+
+    /// Returns the number of bytes that the other side permits on a stream now.
+    pub(crate) fn data_window(&self, slot: usize) -> usize {
+        usize::try_from(self.send_window.min(self.slots[slot].send_window)).unwrap_or(0)
     }
 
     /// Ends the message that is sent. If its last frame is still in the output, that frame ends it: so a head alone
