@@ -48,8 +48,9 @@ pub(super) fn provider_problems(handles: &Handles) -> Vec<Problem> {
     let jwt = jwt.iter().map(|name| ("jwt", name, logins.issuer(name.as_str()).map(|of| of.failure())));
     let problems = oidc.chain(jwt).filter_map(|(section, name, failure)| {
         let problem = if let Some(failure) = failure {
-            let message = format!("Logins may fail, because this peer cannot read [[{section}]] {name}: {}.", failure?);
-            let advice = "Check the provider, and its URL in the settings. For a private authority, set `tls` there.";
+            let message = format!("Logins may fail, because this peer cannot use [[{section}]] {name}: {}.", failure?);
+            let advice =
+                "Check the provider, and its URL and secret in the settings. For a private authority, set `tls`.";
             Problem::new(ProblemCode::ProviderFailing, message, advice)
         } else {
             let message =

@@ -3,7 +3,9 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
+use arc_swap::ArcSwapOption;
 use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
@@ -21,10 +23,13 @@ use super::settings::{ALGORITHMS, OidcSettings, parse_safe_url};
 use super::token::{KeySet, read_header, request_json};
 use crate::http_client::percent_encode;
 use crate::model::sanitize_line;
+use crate::sys;
 use crate::tls::NodeTlsCell;
 
 /// Maximum number of logins for which a peer waits for one provider.
 const LOGINS_MAX: usize = 64;
+/// Time for which a login that has failed because of the provider counts as its failure, unless another one succeeds.
+const FAILURE_LASTS: Duration = Duration::from_secs(600);
 
 /// The random secret of one login. The state, the nonce and the PKCE challenge are derived from it.
 #[derive(Debug, Deserialize, Serialize)]
@@ -70,13 +75,21 @@ pub struct OidcProvider {
     settings: OidcSettings,
     metadata: CachedDocument<ProviderMetadata>,
     logins: Semaphore,
+    /// The error of the last exchange of a code, if no visitor can have caused it, and its time.
+    exchange_failure: ArcSwapOption<(Arc<String>, Instant)>,
     tls: NodeTlsCell,
 }
 
 impl OidcProvider {
     pub(super) fn new(settings: &OidcSettings, tls: &NodeTlsCell) -> Self {
         let (metadata, logins) = (CachedDocument::new(&format!("oidc {}", settings.name)), Semaphore::new(LOGINS_MAX));
-        Self { settings: settings.clone(), metadata, logins, tls: tls.clone() }
+        Self {
+            settings: settings.clone(),
+            metadata,
+            logins,
+            exchange_failure: ArcSwapOption::empty(),
+            tls: tls.clone(),
+        }
     }
 
     /// Returns a secret text that changes with the provider and the client. Cookies are signed together with it.
@@ -124,10 +137,13 @@ impl OidcProvider {
             return Err("the answer is from another provider".to_owned());
         }
         let request = self.token_request(&metadata, code, redirect_uri, verifier);
-        let tokens: TokenResponse = self.request("token endpoint", &metadata.token_endpoint, request).await?;
-        // Logins are rare. With new keys for each, their rotation needs no rule.
-        let keys_url = parse_safe_url(&metadata.jwks_uri).map_err(|error| format!("jwks_uri: {}", error.why))?;
-        let keys = KeySet::read(&keys_url, &self.tls, shared).await.map_err(|why| format!("jwks_uri: {why}"))?;
+        let exchanged = self.exchange_code(&metadata, request).await;
+        match &exchanged {
+            Err(error) if is_code_rejected(error) => {}
+            Err(error) => self.exchange_failure.store(Some(Arc::new((Arc::new(error.clone()), sys::now())))),
+            Ok(_) => self.exchange_failure.store(None),
+        }
+        let (tokens, keys) = exchanged?;
         let (token, algorithms) = (tokens.id_token.as_bytes(), ALGORITHMS.iter().map(|(_, algorithm)| *algorithm));
         let claims = read_header(token, &algorithms.collect::<Vec<_>>())
             .and_then(|header| keys.verify((token, &header), (&metadata.issuer, "aud", client_id)));
@@ -158,6 +174,19 @@ impl OidcProvider {
             }
         }
         Ok(claims.to_identity(shared))
+    }
+
+    /// Returns the tokens for a code, and the keys of the provider. Logins are rare, and with new keys for each, their
+    /// rotation needs no rule.
+    async fn exchange_code(
+        &self,
+        metadata: &ProviderMetadata,
+        request: (Builder, Bytes),
+    ) -> Result<(TokenResponse, KeySet), String> {
+        let tokens = self.request("token endpoint", &metadata.token_endpoint, request).await?;
+        let keys_url = parse_safe_url(&metadata.jwks_uri).map_err(|error| format!("jwks_uri: {}", error.why))?;
+        let keys = KeySet::read(&keys_url, &self.tls, &self.settings.shared).await;
+        Ok((tokens, keys.map_err(|why| format!("jwks_uri: {why}"))?))
     }
 
     fn token_request(
@@ -196,14 +225,21 @@ impl OidcProvider {
         self.metadata.get(|_| false, || read_metadata(self.settings.clone(), self.tls.clone())).await;
     }
 
-    /// Returns the reason why the last read of the discovery document has failed.
+    /// Returns the reason why the last read of the discovery document has failed, or the last login.
     pub fn failure(&self) -> Option<Arc<String>> {
-        self.metadata.failure()
+        let of_login = self.exchange_failure.load_full().filter(|failure| sys::now() < failure.1 + FAILURE_LASTS);
+        self.metadata.failure().or(of_login.map(|failure| Arc::clone(&failure.0)))
     }
 
     async fn metadata(&self) -> Option<Arc<ProviderMetadata>> {
         self.metadata.get(|_| true, || read_metadata(self.settings.clone(), self.tls.clone())).await
     }
+}
+
+/// Returns true if an error may only say that the code of a visitor is not valid (RFC 6749 section 5.2).
+fn is_code_rejected(error: &str) -> bool {
+    let is_client_rejected = ["invalid_client", "unauthorized_client"].iter().any(|code| error.ends_with(code));
+    error.starts_with("token endpoint: the server responded with 4") && !is_client_rejected
 }
 
 async fn read_metadata(settings: OidcSettings, tls: NodeTlsCell) -> Result<ProviderMetadata, String> {

@@ -220,6 +220,24 @@ fn a_preflight_passes_without_a_user_and_gets_nothing_of_the_page() {
 }
 
 #[test]
+fn an_expired_secret_is_a_problem_and_a_wrong_code_is_none() {
+    run_beside_others(|| {
+        let provider = Provider::start();
+        let site = provider.site(("", ""), "[[route]]\nname = 'wiki'\nthen.login.oidc = 'id'\n");
+        let health = || site.peers[0].get("/api/health").text();
+        for (status, code, is_problem) in [(400, "invalid_grant", false), (401, "invalid_client", true)] {
+            let (callback, pending) = provider.begin(&site, &json!({}));
+            let response = format!("HTTP/1.1 {status} No\r\n\r\n{}", json!({ "error": code }));
+            provider.node.set_behavior("/token", Behavior::raw(response, Then::Close));
+            assert_eq!(site.get(0, &format!("{callback}&code=c"), &pending).status, 502);
+            wait_until(code, || health().contains(code) == is_problem);
+        }
+        provider.log_in(&site, &json!({}));
+        wait_until("the end of the problem", || !health().contains("provider_failing"));
+    });
+}
+
+#[test]
 fn a_provider_that_cannot_be_read_is_a_problem_until_it_is_back() {
     run_beside_others(|| {
         let provider = Provider::start();
