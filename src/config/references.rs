@@ -36,6 +36,10 @@ pub(super) fn report_broken_references(
         let consequence = match (reference.targets[0], reference.section.as_str()) {
             // A peer without pools of its own serves those of the cluster, or those that somebody applies.
             ("pool", section) if !is_of_catalog(section) && (has_cluster || !follows_file) && !has_pools => continue,
+            // The pools of the file may only be those of the first catalog.
+            ("pool", section) if !is_of_catalog(section) && (has_cluster || !follows_file) => {
+                "`evenkeel apply` has to add it"
+            }
             ("tls" | "command" | "driver" | "webhook" | "files" | "oidc" | "jwt", _) if kind == FileKind::Catalog => {
                 continue;
             }

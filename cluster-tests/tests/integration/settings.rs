@@ -332,6 +332,10 @@ fn the_settings_of_the_package_may_name_pools_that_only_the_catalog_has() {
     let user = evenkeel(&["token", "api", &token, "--role", "register", "--pool", "api"], &[]).out;
     let sources = "[[command]]\nname = 'none'\ncommand = ['/bin/true']\n\
         [[discover]]\nfrom = 'exec'\ncommand = 'none'\npool = 'jobs'\n";
-    let peer = Peer::start_file(&format!("{package}{user}{sources}"), &[("EVENKEEL_API_LISTEN", "127.0.0.1:0")]);
-    assert_eq!(RawClient::connect(peer.listener("web")).get("/").status, 503);
+    for first_catalog in ["", "[[pool]]\nname = 'web'\n"] {
+        let file = format!("{package}{user}{sources}{first_catalog}");
+        let peer = Peer::start_file(&file, &[("EVENKEEL_API_LISTEN", "127.0.0.1:0")]);
+        assert_eq!(RawClient::connect(peer.listener("web")).get("/").status, 503);
+        assert_eq!(peer.log().contains("`evenkeel apply` has to add it"), !first_catalog.is_empty());
+    }
 }
