@@ -91,10 +91,13 @@ impl RuleCondition {
     fn name_proxy_listeners(&mut self, listeners: &[BoundListener], pool: Option<&str>) {
         let mut proxies: Vec<&BoundListener> = listeners.iter().filter(is_proxy).collect();
         let has_pool = |listener: &&BoundListener| pool == Some(listener.pool.as_str());
-        if proxies.iter().any(has_pool) || listeners.iter().any(|listener| is_http(&listener)) {
+        let has_http = listeners.iter().any(|listener| is_http(&listener));
+        if proxies.iter().any(has_pool) || has_http {
             proxies.retain(has_pool);
         }
-        if self.listener.is_none() && !proxies.is_empty() {
+        // Only HTTP requests name their device.
+        let is_for_http = has_http && self.source_device.is_some();
+        if self.listener.is_none() && !proxies.is_empty() && !is_for_http {
             self.listener = Some(proxies.iter().map(|listener| listener.name.to_string()).collect());
         }
     }

@@ -75,7 +75,8 @@ fn rules_of_the_controller_choose_the_exit() {
         assert!(!create("radio", json!({ "domain": "*.radio.test" }), json!({ "country": "se" })));
         assert!(!create("norway", json!({ "country": "no" }), json!({ "node": "se-1" })));
         assert!(!create("site", json!({ "domain": "site.test" }), json!({ "pool": "web" })));
-        assert!(create("phones", json!({ "source_device": "Pixel" }), json!({ "country": "se" })));
+        assert!(!create("phones", json!({ "source_device": "Pixel" }), json!({ "country": "se" })));
+        assert!(create("tv", json!({ "source_device": "TV", "listener": ["exits"] }), json!({ "country": "se" })));
         let exit = |user: &str, to: &str| read(connect(peer.listener("exits"), user, to));
         wait_until("the rules", || exit("ada-region-no", "a.test:80") == "se a.test:80");
         assert_eq!(exit("ada", "p1.radio.test:443"), "se p1.radio.test:443");
@@ -85,6 +86,7 @@ fn rules_of_the_controller_choose_the_exit() {
             ("radio", json!({ "domain": "*.radio.test", "listener": ["exits"] })),
             ("norway", json!({ "country": "no", "listener": ["exits"] })),
             ("site", json!({ "domain": "site.test" })),
+            ("phones", json!({ "source_device": "Pixel" })),
         ] {
             let rule = rules.as_array().into_iter().flatten().find(|rule| rule["id"] == name);
             assert_eq!(rule.map(|rule| &rule["condition"]), Some(&condition), "{rules}");
