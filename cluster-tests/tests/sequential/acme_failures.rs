@@ -59,7 +59,7 @@ fn a_check_finds_the_cause_before_the_first_order() {
                 ("elsewhere.example.com", false, "where another server answers"),
                 ("unknown.example.com", false, "Add A or AAAA records"),
                 ("forbidden.example.com", false, "do not allow the authority. Add one for \"authority.example\""),
-                ("*.closed.example.com", false, "`_acme-challenge.closed.example.com. NS peers.closed.example.com. ;"),
+                ("*.closed.example.com", false, "`_acme-challenge.closed.example.com. NS peers.closed.example.com.`"),
             ] {
                 let (has_succeeded, output) = world.command(&["certificates", "check", name]);
                 assert!(has_succeeded == is_ok && output.contains(text), "{name}: {output}");

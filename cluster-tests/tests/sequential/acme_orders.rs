@@ -70,7 +70,7 @@ fn a_wildcard_is_issued_with_the_printed_record_and_serves_the_names_that_it_cov
             assert_eq!(world.proxy.requests(NEW_ORDER), [json!({ "identifiers": names })]);
             // The resolver has this record, and nothing listens at apps.example.com.
             let record = world.status(covered)["dns_records"][0].clone();
-            let expected = "_acme-challenge.apps.example.com. NS peers.apps.example.com. ;";
+            let expected = "_acme-challenge.apps.example.com. NS peers.apps.example.com.";
             assert!(record.as_str().unwrap().starts_with(expected), "{record}");
 
             let mut client = world.server.client(covered);

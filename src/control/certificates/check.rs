@@ -82,7 +82,8 @@ async fn check_txt_record(name: &SiteName, challenge: &Challenge, resolver: &Nam
         Ok(_) => "another server answers".to_owned(),
         Err(error) => error,
     };
-    let advice = "add [dns] to the settings of the peers, and open port 53 for UDP and TCP";
+    let advice = "where any name of the peers may follow NS. Add [dns] to the settings of the peers, and open port \
+        53 for UDP and TCP";
     finding(
         false,
         format!(

@@ -1,6 +1,5 @@
 //! The sections of the catalog for certificates that the cluster orders by itself (ACME, RFC 8555).
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
@@ -84,8 +83,12 @@ impl WantedCertificate {
 
     /// Returns the DNS records with which the peers get the queries of its DNS challenges.
     pub fn dns_records(&self, acme: &AcmeAuthority) -> Vec<String> {
-        let names = self.ordered_names().filter(|name| self.uses_dns(name) && acme.dns_command.is_none());
-        names.map(SiteName::delegation).collect::<BTreeSet<_>>().into_iter().collect()
+        let mut names: Vec<&SiteName> =
+            self.ordered_names().filter(|name| self.uses_dns(name) && acme.dns_command.is_none()).collect();
+        // A wildcard and its base share one record.
+        names.sort_by_key(|name| (name.host(), !name.is_wildcard()));
+        names.dedup_by_key(|name| name.host());
+        names.into_iter().map(SiteName::delegation).collect()
     }
 
     /// Returns true if a name of the certificate is proved through DNS.
@@ -157,7 +160,7 @@ impl SiteName {
     /// Returns the DNS record with which the peers get the queries of a DNS challenge, as a line of a zone file.
     /// The base of a wildcard is often another machine, but the names below it lead to the peers.
     pub fn delegation(&self) -> String {
-        format!("{}. NS peers.{}. ; or any name whose addresses are the peers", self.challenge_name(), self.host())
+        format!("{}. NS {}.", self.challenge_name(), self.0.replace('*', "peers"))
     }
 }
 
@@ -199,9 +202,12 @@ mod tests {
         let ordered: Vec<&str> = wanted.ordered_names().map(SiteName::as_str).collect();
         assert_eq!(ordered, ["b.example", "*.b.example", "*.a.b.example", "d.e.b.example"]);
         let acme = AcmeAuthority { email: None, directory: "https://a.example".into(), tls: None, dns_command: None };
-        let record =
-            |host| format!("_acme-challenge.{host}. NS peers.{host}. ; or any name whose addresses are the peers");
-        assert_eq!(wanted.dns_records(&acme), ["a.b.example", "b.example", "d.e.b.example"].map(record));
+        let expected = [
+            "_acme-challenge.a.b.example. NS peers.a.b.example.",
+            "_acme-challenge.b.example. NS peers.b.example.",
+            "_acme-challenge.d.e.b.example. NS d.e.b.example.",
+        ];
+        assert_eq!(wanted.dns_records(&acme), expected);
     }
 
     #[test]
