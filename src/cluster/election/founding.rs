@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::time::timeout;
 
@@ -11,22 +11,26 @@ use crate::context::PeerContext;
 use crate::gossip::Seed;
 use crate::model::PeerState;
 use crate::supervise::ChildSpec;
-use crate::sys::NameResolver;
+use crate::sys::{self, NameResolver};
 
 /// Interval at which a new cluster looks again for its first electors, among the known peers and the addresses of the
 /// seeds.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Time limit for resolving the name of a seed.
 const NAME_LIMIT: Duration = Duration::from_secs(2);
+/// Maximum age of the address of a seed. A container that starts again may get another one, and Docker's TTL is ten
+/// minutes.
+const ADDRESS_AGE_MAX: Duration = Duration::from_secs(2);
 
 /// Returns the child that determines the first electors. Other peers reach this one at `advertise`.
 pub fn founding_child(context: &PeerContext, founders: &Founders, seeds: &[Seed], advertise: SocketAddr) -> ChildSpec {
     let seeds: Arc<[Seed]> = if *founders == Founders::Seeds { seeds.into() } else { Arc::default() };
     let state = (context.clone(), founders.clone(), seeds, advertise);
     ChildSpec::task("founding", state, |(context, founders, seeds, advertise)| async move {
-        let (names, own) = (NameResolver::from_system_files(), &context.own.id);
+        let mut resolver = SeedResolver { names: NameResolver::from_system_files(), expires_at: sys::now() };
+        let own = &context.own.id;
         while context.state.load().election.committed.is_none() {
-            let seeds = resolve_seeds(&seeds, &names).await;
+            let seeds = resolver.resolve(&seeds, sys::now()).await;
             let state = context.state.load();
             let others = state.peers.iter().filter(|peer| peer.state == PeerState::Alive && peer.id != *own);
             let others: Vec<_> = others.map(|peer| (&peer.id, peer.address)).collect();
@@ -44,17 +48,51 @@ pub fn founding_child(context: &PeerContext, founders: &Founders, seeds: &[Seed]
     })
 }
 
-/// Returns the current addresses of each seed.
-async fn resolve_seeds(seeds: &[Seed], names: &NameResolver) -> Vec<Vec<SocketAddr>> {
-    let mut addresses = Vec::with_capacity(seeds.len());
-    for seed in seeds {
-        addresses.push(match seed {
-            Seed::Address(address) => vec![*address],
-            Seed::Name(name, port) => match timeout(NAME_LIMIT, names.resolve(name)).await {
-                Ok(Ok(resolved)) => resolved.addresses.iter().map(|ip| SocketAddr::new(*ip, *port)).collect(),
-                Ok(Err(_)) | Err(_) => Vec::new(),
-            },
-        });
+/// Resolves the names of seeds.
+struct SeedResolver {
+    names: NameResolver,
+    /// The time from which cached addresses are too old.
+    expires_at: Instant,
+}
+
+impl SeedResolver {
+    /// Returns the current addresses of each seed.
+    async fn resolve(&mut self, seeds: &[Seed], now: Instant) -> Vec<Vec<SocketAddr>> {
+        if now >= self.expires_at {
+            self.names.clear_cache().await;
+            self.expires_at = now + ADDRESS_AGE_MAX;
+        }
+        let mut addresses = Vec::with_capacity(seeds.len());
+        for seed in seeds {
+            addresses.push(match seed {
+                Seed::Address(address) => vec![*address],
+                Seed::Name(name, port) => match timeout(NAME_LIMIT, self.names.resolve(name)).await {
+                    Ok(Ok(resolved)) => resolved.addresses.iter().map(|ip| SocketAddr::new(*ip, *port)).collect(),
+                    Ok(Err(_)) | Err(_) => Vec::new(),
+                },
+            });
+        }
+        addresses
     }
-    addresses
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Mutex;
+
+    use evenkeel_testing::start_name_server;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_seed_that_has_moved_is_found_before_its_ttl_ends() {
+        let [old, new]: [SocketAddr; 2] = ["10.0.0.6:7940", "10.0.0.5:7940"].map(|text| text.parse().unwrap());
+        let (ips, now) = (Arc::new(Mutex::new(vec![old.ip()])), sys::now());
+        let names = NameResolver::with_name_server(start_name_server(Arc::clone(&ips), 600).await);
+        let (mut resolver, seeds) = (SeedResolver { names, expires_at: now }, [Seed::Name("lb-2.test".into(), 7940)]);
+        assert_eq!(resolver.resolve(&seeds, now).await, [[old]]);
+        *ips.lock().unwrap() = vec![new.ip()];
+        assert_eq!(resolver.resolve(&seeds, now + CHECK_INTERVAL).await, [[old]]);
+        assert_eq!(resolver.resolve(&seeds, now + ADDRESS_AGE_MAX).await, [[new]]);
+    }
 }

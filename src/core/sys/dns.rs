@@ -141,11 +141,16 @@ impl NameResolver {
     /// Resolves `name` without the answers that this process has cached, for callers that wait for the end of a TTL by
     /// themselves.
     pub async fn resolve_uncached(&self, name: &str) -> Result<ResolvedName, NameError> {
+        self.clear_cache().await;
+        self.resolve(name).await
+    }
+
+    /// Forgets the answers of name servers.
+    pub async fn clear_cache(&self) {
         let (_, dns) = self.0.files.lock().await.refresh(now()).await;
         if let Some(dns) = dns {
             dns.clear_cache();
         }
-        self.resolve(name).await
     }
 
     async fn try_sources(&self, name: &str) -> Result<ResolvedName, NameError> {

@@ -19,6 +19,8 @@ use super::{Cleanup, SOURCE, own_name, package, peer_states};
 
 /// Time between two requests of a client.
 const REQUEST_EVERY: Duration = Duration::from_millis(10);
+/// Time limit of a command. Votes go to volumes on the disk on which other tests unpack whole systems.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A project of docker-compose.
 struct Compose {
@@ -51,7 +53,7 @@ impl Compose {
     #[track_caller]
     fn evenkeel(&self, peer: &str, arguments: &[&str]) -> String {
         let mut command = self.command(&[&["exec", "-T", peer, "evenkeel"], arguments].concat());
-        let (output, _) = wait_for(&format!("{arguments:?} to succeed at {peer}"), WAIT_TIMEOUT, || {
+        let (output, _) = wait_for(&format!("{arguments:?} to succeed at {peer}"), COMMAND_TIMEOUT, || {
             let output = command.output().expect("docker-compose runs");
             if !output.status.success() {
                 report::line(&String::from_utf8_lossy(&output.stderr));
@@ -64,7 +66,11 @@ impl Compose {
 
 impl Drop for Compose {
     fn drop(&mut self) {
-        // This also runs when the test fails.
+        if thread::panicking()
+            && let Ok(logs) = self.command(&["logs", "--no-color", "peer-1", "peer-2", "peer-3"]).output()
+        {
+            report::line(&String::from_utf8_lossy(&logs.stdout));
+        }
         let _ = self.command(&["down", "--volumes"]).output();
     }
 }
@@ -170,6 +176,10 @@ fn a_compose_cluster_serves_while_a_peer_and_a_node_are_killed() {
     }
     let peer = compose.run(&["ps", "--quiet", "peer-1"]);
     expect_dashboard(&engine, &format!("{}:/keys", peer.trim()), compose.dashboard_port);
+
+    // The first election needs all peers. A change shows that it is over.
+    compose.evenkeel("peer-1", &["drain", "node-3"]);
+    compose.evenkeel("peer-1", &["undrain", "node-3"]);
 
     // Requests go on before, during and after each kill.
     let clients = Clients::start(ports);
