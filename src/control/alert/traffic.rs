@@ -16,6 +16,8 @@ use crate::view::{TrafficSums, View};
 const WINDOW: Duration = Duration::from_secs(60);
 /// The length of one part of that period.
 const PART: Duration = Duration::from_secs(5);
+/// Time without rejections after which a pool has room again, so that its earlier ones no longer count.
+const ROOM_AFTER: Duration = Duration::from_secs(15);
 
 /// A peer's report for the leader.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
@@ -198,8 +200,14 @@ impl TrafficWindow {
         while self.parts.front().is_some_and(|(started, _)| now.saturating_duration_since(*started) > WINDOW) {
             self.parts.pop_front();
         }
-        let mut pools = BTreeMap::new();
+        let mut pools: BTreeMap<PoolName, PoolTraffic> = BTreeMap::new();
         self.parts.iter().for_each(|(_, part)| pools.add_increase(&BTreeMap::new(), part));
+        let recent = self.parts.iter().filter(|(started, _)| now.saturating_duration_since(*started) <= ROOM_AFTER);
+        for (name, traffic) in &mut pools {
+            if recent.clone().filter_map(|(_, part)| part.get(name)).all(|traffic| traffic.turned_away == 0) {
+                (traffic.turned_away, traffic.turned_away_by) = Default::default();
+            }
+        }
         let reports = self.reports.iter().map(|(peer, (_, report))| (peer, report));
         let failing = reports.clone().filter(|(_, report)| report.history_failing);
         let writer_pools = reports.clone().flat_map(|(_, report)| &report.writer_pools);
@@ -255,5 +263,17 @@ mod tests {
         assert_eq!(at("p1", 75, (35, 1)), (135, 3, 135), "the report of second 10 is older than a minute");
         assert_eq!(at("p1", 200, (9_000, 8_000)), (0, 0, 0), "these errors may be two minutes old");
         assert_eq!(at("p1", 205, (9_001, 8_000)), (1, 0, 1));
+    }
+
+    #[test]
+    fn rejections_no_longer_count_once_they_have_ended_also_without_further_requests() {
+        let (begin, mut window) = (sys::now(), TrafficWindow::default());
+        for (second, rejected, expected) in [(0, 0, 0), (5, 40, 40), (20, 40, 40), (25, 40, 0), (30, 42, 42)] {
+            let now = begin + Duration::from_secs(second);
+            window.add_report(&"p1".parse().unwrap(), report(rejected, rejected), now);
+            let traffic = window.cluster_report(now).pools.remove("web").unwrap_or_default();
+            assert_eq!([traffic.turned_away, traffic.turned_away_by.queue_full], [expected; 2], "second {second}");
+            assert_eq!(traffic.regions.values().map(|region| region.errors).sum::<u64>(), rejected);
+        }
     }
 }
