@@ -34,7 +34,8 @@ pub enum EngineKind {
 /// A running engine with [`IMAGE`]. Its containers are removed with it.
 #[derive(Debug)]
 pub struct HostEngine {
-    kind: EngineKind,
+    /// The program of the engine.
+    pub kind: EngineKind,
     daemon: Option<Process>,
     /// The process that holds the namespaces of the engine.
     holder: Process,
