@@ -52,16 +52,17 @@ fn ten_thousand_relays_reach_one_node_with_default_settings() {
 
 #[test]
 fn a_limit_that_is_set_applies_to_relays() {
-    for (protocol, line, count) in [
-        ("tcp", "max_connections = 1024", 1_024),
-        ("http", "max_connections = 3", 3),
-        ("tcp", "max_connections_total = 4", 4),
+    for (protocol, line, count, timeout) in [
+        ("tcp", "max_connections = 1024", 1_024, "100ms"),
+        ("http", "max_connections = 3", 3, "100ms"),
+        // A peer starts with one place of these, and gets the others within about a second.
+        ("tcp", "max_connections_total = 4", 4, "5s"),
     ] {
         if !need::open_files(4_000) {
             return;
         }
         let node = TestNode::start("a");
-        let pool = Pool::new("web").unchecked().line("queue_timeout = \"100ms\"");
+        let pool = Pool::new("web").unchecked().line(format!("queue_timeout = \"{timeout}\""));
         let peer = Peer::start(&Settings::default().serve(protocol, pool.node(&node.address().to_string(), &[line])));
         let relays: Vec<TcpStream> = (0..count + 2).map_while(|_| open_relay(peer.listener("web"))).collect();
         assert_eq!(relays.len(), count, "{protocol} with {line}");
