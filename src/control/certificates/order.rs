@@ -45,11 +45,13 @@ pub(super) fn find_file<'f>(
     if files.is_empty() || (current_end_ms.is_some() && store::read_status(table, wanted).failure.is_none()) {
         return None;
     }
+    // An order that failed while the file was shared may have replaced its status.
+    let lacks_status = store::current_status(table, wanted).issued.is_none();
     files.iter().find(|file| {
         let (begin_ms, end_ms) = (file.validity().begin_ms(), file.validity().end_ms());
         let lifetime_ms = end_ms.saturating_sub(begin_ms);
         wanted.ordered_names().all(|name| file.lists_name(name.as_str()))
-            && current_end_ms < Some(end_ms)
+            && (current_end_ms < Some(end_ms) || (lacks_status && current_end_ms == Some(end_ms)))
             && lifetime_ms <= FILE_LIFETIME_MAX_MS
             && (begin_ms..end_ms - lifetime_ms / 3).contains(&now_ms)
             && file.issuer_key_and_serial().is_some()
