@@ -170,7 +170,8 @@ impl<'p> Hosts<'p> {
     }
 }
 
-fn is_protecting(route: &Route) -> bool {
+/// Returns true if a route lets only some users pass.
+pub(super) fn is_protecting(route: &Route) -> bool {
     route.then.login.is_some() || route.then.check.is_some()
 }
 

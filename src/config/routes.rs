@@ -2,10 +2,11 @@
 
 use std::collections::{HashMap, HashSet};
 
+use super::hosts::is_protecting;
 use crate::discovery::is_route_of_label;
-use crate::model::{Conditions, HostPattern, ListenerName, Method, PathPattern, Route, RouteName, Scheme};
+use crate::model::{FinalAction, HostPattern, ListenerName, Method, Route, RouteName, Scheme};
 use crate::proxy::{ListenerSettings, Protocol};
-use crate::route::{Table, UnreachableReason, is_only_for_health_path, matches_pattern};
+use crate::route::{EndSearch, Table, UnreachableReason, is_only_for_health_path, matches_pattern};
 use crate::settings::{DocumentReader, ValueOrigin};
 
 /// Warns of routes that never match: other routes take their requests, their conditions exclude each other, or their
@@ -21,8 +22,9 @@ pub(super) fn warn_of_unmatched_requests(
         |name: &ListenerName| listeners.iter().any(|of| of.name == *name && matches!(of.protocol, Protocol::Http(_)));
     let found: HashMap<&RouteName, UnreachableReason<'_>> =
         table.find_unreachable(|name| !is_http(name)).into_iter().collect();
-    let paths: HashSet<&str> = routes.iter().flat_map(|route| paths(&route.when)).collect();
+    let paths: HashSet<&str> = routes.iter().flat_map(|route| route.when.all_paths()).collect();
     let passthrough: Vec<&Route> = routes.iter().filter(|route| route.enabled && route.then.is_passthrough()).collect();
+    let search = EndSearch::new(table);
     // Routes of the catalog may take the host of a label on purpose.
     for route in routes.iter().filter(|route| !is_route_of_label(route)) {
         let reason = match found.get(&route.name) {
@@ -36,6 +38,7 @@ pub(super) fn warn_of_unmatched_requests(
             None => no_requests_reason(route, listeners).map(str::to_owned),
         };
         let message = reason.map(|reason| format!("it never matches: {reason}"));
+        let message = message.or_else(|| describe_bypass(route, &search, is_http));
         let message = message.or_else(|| describe_health_path_conflict(route, listeners));
         let message = message.or_else(|| describe_passed_through_host(route, &passthrough));
         if let Some(message) = message.or_else(|| describe_missing_wildcard(route, &paths)) {
@@ -66,6 +69,22 @@ fn describe_covering_routes(reader: &DocumentReader, route: &Route, takers: &[&R
     let is_before = takers.iter().any(|taker| taker.priority < route.priority);
     let hint = if is_before { "give it a lower `priority` than" } else { "write it before" };
     format!("{} {come} all of its requests; {hint} {them}", named.join(" and "))
+}
+
+/// Describes an earlier route that serves some of the requests which `route` protects or refuses.
+fn describe_bypass(route: &Route, search: &EndSearch<'_>, is_http: impl Fn(&ListenerName) -> bool) -> Option<String> {
+    let has_requests = |of: &Route| of.when.listeners.is_empty() || of.when.listeners.iter().any(&is_http);
+    let protects = is_protecting(route) || matches!(route.then.end, Some(FinalAction::Refuse(_)));
+    if !route.enabled || !protects || !has_requests(route) {
+        return None;
+    }
+    let serves = |of: &Route| matches!(of.then.end, Some(FinalAction::Forward(_) | FinalAction::Files(_)));
+    let earlier = search.find_bypasses(route).into_iter().find(|of| serves(of) && has_requests(of))?;
+    Some(format!(
+        "route \"{}\" comes first and serves some of its requests without this protection; give it a lower `priority` \
+         than that route, or exclude these requests with `not`",
+        earlier.name
+    ))
 }
 
 /// Returns the listeners to which an enabled route applies; `None` if there are none, or if one is unknown.
@@ -170,14 +189,8 @@ fn describe_missing_wildcard(route: &Route, all: &HashSet<&str>) -> Option<Strin
     let is_plain = |path: &str| path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-_.".contains(&byte));
     let is_incomplete =
         |path: &&str| path.strip_suffix('/').is_some_and(|path| !path.is_empty() && is_plain(path) && !is_meant(path));
-    let path = paths(&route.when).into_iter().find(is_incomplete)?;
+    let path = route.when.all_paths().into_iter().find(is_incomplete)?;
     Some(format!("path \"{path}\" does not match the paths below it; write \"{path}*\""))
-}
-
-/// Returns all paths in the conditions of a route.
-fn paths(when: &Conditions) -> Vec<&str> {
-    let nested = when.any.iter().chain(&when.not).flat_map(paths);
-    when.paths.iter().map(PathPattern::as_str).chain(nested).collect()
 }
 
 /// Returns true if the routes in `table` handle everything that a listener accepts, so that its pool gets nothing.

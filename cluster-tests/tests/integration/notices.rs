@@ -56,6 +56,7 @@ fn apply_health_and_the_dashboard_show_the_warnings_about_a_catalog() {
     for (routes, expected) in [
         (login("host = 'crm.test'"), "requests for any other host reach pool \"web\" without this login"),
         (first.to_owned() + &login(""), "it never matches: route \"all\" comes first"),
+        (format!("{first}when.host = 'crm.test'\n{}", login("path = '/staff/*'")), "without this protection"),
         (login("listener = 'wbe'"), "it never matches at this peer, which has no listener \"wbe\""),
         (login("scheme = 'https'"), "none of its listeners has TLS"),
     ] {

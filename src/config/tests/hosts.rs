@@ -6,6 +6,7 @@ const POOLS: &str = "[[pool]]\nname = 'main'\nnodes = ['10.0.0.1:80']\n\
     [[pool]]\nname = 'crm'\nnode = [{ id = 'crm-1', address = '10.0.0.2:80' }]\n";
 const PLAIN: &str = "[[listener]]\nname = 'plain'\nlisten = '127.0.0.1:8000'\npool = 'main'\n";
 const SECURE: &str = "[[listener]]\nname = 'secure'\nlisten = '127.0.0.1:8443'\npool = 'main'\ntls = {}\n";
+const RELAY: &str = "[[listener]]\nname = 'mqtt'\nlisten = '127.0.0.1:1883'\npool = 'main'\nprotocol = 'tcp'\n";
 const LOGIN: &str = "login = { users = 'eve' }";
 const TO_HTTPS: (&str, &str) = ("scheme = 'http'", "redirect = { to = 'https://{host}{target}' }");
 
@@ -72,6 +73,42 @@ fn a_login_for_a_host_is_checked_at_every_listener_and_without_any() {
     let routes = [("listener = 'plain', host = 'crm.test'", "pool = 'crm', login = { users = 'eve' }")];
     let found = warnings_with("without this login", &format!("{PLAIN}{inner}"), &routes);
     assert!(found.len() == 1 && found[0].ends_with("as the pool of listener \"inner\""), "{found:?}");
+}
+
+#[test]
+fn an_earlier_route_that_serves_protected_requests_gets_a_warning() {
+    let (site, admin) = ("host = 'crm.test'", "path = '/admin/*'");
+    let sections = format!("{PLAIN}{RELAY}");
+    let find = |routes: &[(&str, &str)]| warnings_with("without this protection", &sections, routes);
+    let expected = "route \"r1\": route \"r0\" comes first and serves some of its requests without this protection";
+    for (earlier, protected, is_mistake) in [
+        (site, admin, true),
+        (site, "not.path = '/static/*'", true),
+        (site, "host = ['crm.test', 'old.test']", true),
+        (site, "client = '@scanners'", true),
+        ("host = 'crm.test', not.path = '/static/*'", admin, true),
+        ("header.name = 'x-canary'", admin, true),
+        ("share.percent = 10", admin, true),
+        ("path = '/api/*'", "path = ['/admin/*', '/api/keys']", true),
+        (site, "", false),
+        (site, "host = '*.test'", false),
+        (site, "host = 'old.test', path = '/admin/*'", false),
+        (site, "path = '/admin/*', not.host = 'crm.test'", false),
+        ("path = '/oauth2/*'", site, false),
+        ("path = ['/admin/style.css', '/static/*']", admin, false),
+        ("host = 'crm.test', path = '/admin/*'", admin, false),
+        ("client = '10.0.0.0/8'", admin, false),
+        ("listener = 'mqtt'", admin, false),
+    ] {
+        for protection in [LOGIN, "check = { pool = 'crm', path = '/ok' }", "refuse = 403"] {
+            let (earlier, protected) = ((earlier, "pool = 'crm'"), (protected, protection));
+            let expected = Vec::from_iter(is_mistake.then_some(expected));
+            assert_eq!(find(&[earlier, protected]), expected, "{earlier:?} {protected:?}");
+            assert_eq!(find(&[protected, earlier]), [""; 0], "{protected:?} {earlier:?}");
+        }
+    }
+    assert_eq!(find(&[(site, "pool = 'crm', login.users = '*'"), (admin, LOGIN)]), [expected], "other users");
+    assert_eq!(find(&[TO_HTTPS, (admin, LOGIN)]), [""; 0]);
 }
 
 #[test]

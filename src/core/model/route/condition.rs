@@ -144,6 +144,12 @@ impl Conditions {
         !self.claims.is_empty() || self.any.iter().chain(&self.not).any(Self::needs_claims)
     }
 
+    /// Returns the paths in the conditions, including those in `any` and `not`.
+    pub fn all_paths(&self) -> Vec<&str> {
+        let nested = self.any.iter().chain(&self.not).flat_map(Self::all_paths);
+        self.paths.iter().map(PathPattern::as_str).chain(nested).collect()
+    }
+
     /// Returns the names of the lists in the conditions.
     pub fn lists(&self) -> Vec<&ListName> {
         let own = self.clients.iter().filter_map(|client| match client {

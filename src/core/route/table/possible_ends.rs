@@ -28,12 +28,41 @@ impl<'t> EndSearch<'t> {
     /// Returns the final routes that HTTP requests with these conditions may reach; `None` stands for the listener's
     /// pool. Leaves out the requests that match a route for which `stops` returns true.
     pub fn find(&self, when: &Conditions, stops: impl Fn(&Route) -> bool) -> Vec<Option<&'t Route>> {
-        let ends = split_conditions(when).into_iter().flat_map(|part| self.find_for_part(&part, &stops));
+        let ends = split_conditions(when).into_iter().flat_map(|part| self.find_for_part(self.routes(), &part, &stops));
         Some(ends.collect()).filter(|_| self.has_steps_left()).unwrap_or_default()
     }
 
-    fn find_for_part(&self, when: &Conditions, stops: &impl Fn(&Route) -> bool) -> Vec<Option<&'t Route>> {
-        let routes = self.table.entries.iter().map(|entry| &entry.route).take_while(|_| self.has_steps_left());
+    /// Returns the earlier final routes that take requests of `route`, and do not look like exceptions from it.
+    ///
+    /// Such a route takes a whole host or path that `route` lists. Or `route` is about certain paths or listed clients,
+    /// and the earlier one takes them together with others.
+    pub fn find_bypasses(&self, route: &Route) -> Vec<&'t Route> {
+        let covers = |wider: &Conditions, narrower: &Conditions| self.comparison.covers(wider, narrower);
+        let is_selective = !route.when.all_paths().is_empty() || !route.when.lists().is_empty();
+        let mut found = Vec::new();
+        for part in split_conditions(&route.when) {
+            let is_exception = |when: &Conditions| {
+                let named = when.any.iter().chain([when]).flat_map(|of| of.paths.clone());
+                let paths = Conditions { paths: named.collect(), ..Conditions::default() };
+                !when.clients.is_empty() || !covers(&paths, &part) || covers(&route.when, when)
+            };
+            let earlier = self.routes().take_while(|other| other.name != route.name);
+            let ends = self.find_for_part(earlier, &part, &|_| false).into_iter().flatten();
+            found.extend(ends.filter(|end| covers(&end.when, &part) || is_selective && !is_exception(&end.when)));
+        }
+        Some(found).filter(|_| self.has_steps_left()).unwrap_or_default()
+    }
+
+    fn routes(&self) -> impl Iterator<Item = &'t Route> {
+        self.table.entries.iter().map(|entry| &entry.route).take_while(|_| self.has_steps_left())
+    }
+
+    fn find_for_part(
+        &self,
+        routes: impl Iterator<Item = &'t Route>,
+        when: &Conditions,
+        stops: &impl Fn(&Route) -> bool,
+    ) -> Vec<Option<&'t Route>> {
         let deciding = routes.filter(|route| stops(route) || route.then.end.is_some() && !route.then.is_passthrough());
         let (mut earlier, mut ends) = (Vec::<&Route>::new(), Vec::new());
         for route in deciding.filter(|route| !self.comparison.excludes(&route.when, when)) {
