@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use super::missing_parts::MissingPart;
+use super::finding::MissingPart;
 use crate::model::{Conditions, Region, RegionName};
 use crate::peer::Settings;
 use crate::proxy::Protocol;

@@ -1,21 +1,43 @@
 //! Warnings about limits and lists of clients.
 
-use crate::model::{ListName, Route};
+use super::finding::MissingPart;
+use crate::model::{FinalAction, ListName, Route};
 use crate::peer::Settings;
+use crate::proxy::Protocol;
 use crate::settings::DocumentReader;
 
-/// Warns of lists that this peer cannot read. In a cluster, also suggests once that limits count over all peers.
-pub(super) fn warn_of_limits(reader: &mut DocumentReader, peer: &Settings) {
-    let routes = || peer.catalog.routes().iter().filter(|route| route.enabled);
-    for route in routes() {
+/// Finds routes with a list that this peer does not have, or that blocks clients only at some of its listeners.
+pub(super) fn find_list_problems(peer: &Settings) -> Vec<MissingPart> {
+    let routes: Vec<&Route> =
+        peer.catalog.routes().iter().filter(|route| route.enabled && !route.when.lists().is_empty()).collect();
+    let mut relays = peer.proxy.listeners.iter().filter(|listener| !matches!(listener.protocol, Protocol::Http(_)));
+    let open = relays.find(|relay| routes.iter().all(|route| !route.when.listeners.contains(&relay.name)));
+    let describe = |Route { when, then, .. }: &Route| {
         let is_missing = |name: &&ListName| peer.lists.iter().all(|list| list.name != **name);
-        if let Some(name) = route.when.lists().into_iter().find(is_missing) {
-            let message =
-                format!("this file has no [[list]] with the name \"{name}\", so this peer cannot read it; add one");
-            reader.warn(&format!("route \"{}\" when", route.name), message);
+        if let Some(name) = when.lists().into_iter().find(is_missing) {
+            return Some(format!(
+                "this peer has no [[list]] with the name \"{name}\", and a list that no peer reads is empty; correct \
+                 the name, or add the list"
+            ));
         }
-    }
-    let mut keys = routes().filter(|_| peer.cluster.is_some()).flat_map(limit_keys);
+        let blocks =
+            matches!(then.end, Some(FinalAction::Refuse(_))) && when.listeners.is_empty() && !when.needs_http();
+        Some(format!(
+            "it applies only to HTTP listeners, so it blocks nobody at listener \"{}\"; name all listeners that it is \
+             for in `listener`",
+            open.filter(|_| blocks)?.name
+        ))
+    };
+    routes
+        .iter()
+        .filter_map(|route| Some(MissingPart::new("route", route.name.as_str(), "when", describe(route)?)))
+        .collect()
+}
+
+/// Suggests once that the limits of a cluster count over all peers.
+pub(super) fn warn_of_limits(reader: &mut DocumentReader, peer: &Settings) {
+    let routes = peer.catalog.routes().iter().filter(|route| route.enabled && peer.cluster.is_some());
+    let mut keys = routes.flat_map(limit_keys);
     if let Some(key) = keys.find(|key| !reader.is_written(&format!("{key}.count"))) {
         let message = "each peer counts for itself, so all together let more through; add count = \"cluster\" to each \
                        limit, or count = \"peer\" if that is intended";

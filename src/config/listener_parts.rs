@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::missing_parts::MissingPart;
+use super::finding::MissingPart;
 use crate::model::{FinalAction, ListenerName, Route, StaticFiles};
 use crate::peer::Settings;
 use crate::proxy::{HttpSettings, ListenerSettings, Protocol};

@@ -4,25 +4,11 @@
 //! the catalog, but not the other sections of their files, so there is no warning about a part that another peer may
 //! have.
 
+use super::finding::MissingPart;
 use super::{client_regions, limits, listener_parts, node_identity, node_regions};
 use crate::model::{AlertPolicy, FailoverDriver, Pool, RegionStrategy, RegionWeight, Remedy, Sticky, Strategy, Weight};
 use crate::peer::Settings;
 use crate::settings::DocumentReader;
-
-/// A valid setting that needs another one which is missing.
-#[derive(Debug)]
-pub(super) struct MissingPart {
-    /// Full name of the setting.
-    key: String,
-    message: String,
-}
-
-impl MissingPart {
-    /// Creates the description of a setting in the section `[[section]]` with this name.
-    pub(super) fn new(section: &str, name: &str, key: &str, message: impl Into<String>) -> Self {
-        Self { key: format!("{section} \"{name}\" {key}"), message: message.into() }
-    }
-}
 
 /// Warns of settings in the catalog that need others of this peer, and the other way round.
 pub(super) fn warn_of_parts_that_catalog_needs(reader: &mut DocumentReader, peer: &Settings) {
@@ -31,6 +17,7 @@ pub(super) fn warn_of_parts_that_catalog_needs(reader: &mut DocumentReader, peer
         node_regions::find_problems(peer),
         node_identity::find_problems(peer),
         listener_parts::find_problems(peer),
+        limits::find_list_problems(peer),
     ];
     found.into_iter().flatten().for_each(|part| reader.warn(&part.key, part.message));
 }

@@ -17,6 +17,7 @@ mod descriptions;
 mod dns;
 mod driver;
 mod file;
+mod finding;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzzing;
 mod geoip;

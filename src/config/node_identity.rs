@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::missing_parts::MissingPart;
+use super::finding::MissingPart;
 use crate::driver::DriverSettings;
 use crate::model::{CheckKind, DriverName, FinalAction, Forward, ForwardTarget, Pool, PoolName, RegionName, Route};
 use crate::peer::Settings;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::missing_parts::MissingPart;
+use super::finding::MissingPart;
 use crate::model::{FinalAction, Forward, ForwardTarget, Pool, RegionName, Route};
 use crate::peer::Settings;
 

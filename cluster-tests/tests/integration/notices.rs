@@ -74,6 +74,26 @@ fn apply_health_and_the_dashboard_show_the_warnings_about_a_catalog() {
 }
 
 #[test]
+fn a_list_that_blocks_nobody_gets_a_warning() {
+    let (node, list) = (TestNode::start("web"), tempfile::NamedTempFile::new().unwrap());
+    fs::write(&list, "192.0.2.7\n").unwrap();
+    let relay = "[[listener]]\nname = 'mqtt'\nlisten = '127.0.0.1:0'\npool = 'web'\nprotocol = 'tcp'\n";
+    let peer = start_packaged(&format!("{relay}[[list]]\nname = 'bots'\nfile = {:?}\n", list.path()));
+    for (when, expected) in [
+        ("client = '@bost'", &["this peer has no [[list]] with the name \"bost\""][..]),
+        ("client = '@bots'", &["it blocks nobody at listener \"mqtt\""]),
+        ("client = '@bots', listener = ['web', 'mqtt']", &[]),
+        ("client = '@bots', listener = 'web'", &[]),
+        ("client = '@bots', path = '/login'", &[]),
+    ] {
+        let route = format!("[[route]]\nname = 'block'\nwhen = {{ {when} }}\nthen.refuse = 403\n");
+        let output = apply(&peer, "--yes", &(pool(&node) + &route));
+        assert_eq!(output.matches("warning").count(), expected.len(), "{output}");
+        wait_health(&peer, 0, expected);
+    }
+}
+
+#[test]
 fn no_other_host_reaches_the_logins_of_the_manual() {
     let peer = start_packaged("");
     let [page, catalog] = ["docs/manual/login.md", "deploy/debian/catalog.toml"]
