@@ -328,6 +328,39 @@ fn a_body_that_exceeds_buffer_or_buffer_wait_goes_in_chunks_and_is_counted() {
 }
 
 #[test]
+fn bodies_that_exceed_the_memory_for_buffers_together_all_get_their_length() {
+    const MIB: usize = 1024 * 1024;
+    let node = TestNode::start("a");
+    let pool = Pool::new("web").unchecked().line("buffer = '30MB'").line("buffer_wait = '5m'");
+    let peer = Peer::start(&Settings::default().serve("http", pool.nodes([node.address()])));
+    let (listener, chunk) = (peer.listener("web"), format!("{MIB:x}\r\n{}\r\n", "x".repeat(MIB)));
+    let send_half = |client: &mut RawClient| (0..10).for_each(|_| client.send(&chunk).unwrap());
+    // The first halves fit, and leave no room for any second half.
+    let clients = [(); 6].map(|()| {
+        let mut client = RawClient::connect(listener);
+        client.send("POST / HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\n\r\n").unwrap();
+        send_half(&mut client);
+        client
+    });
+    thread::scope(|scope| {
+        for mut client in clients {
+            scope.spawn(move || {
+                send_half(&mut client);
+                upload_in_chunks(listener, false);
+                client.send("0\r\n\r\n").unwrap();
+                assert_eq!(client.read_response("POST").unwrap().status, 200);
+            });
+        }
+    });
+    let seen = node.seen().requests;
+    // The peer probes a node that takes long to respond.
+    let uploads = seen.iter().filter(|seen| !seen.line.starts_with("OPTIONS "));
+    let mut lengths: Vec<_> = uploads.map(|seen| (seen.field("content-length"), seen.body_bytes)).collect();
+    lengths.sort_unstable();
+    assert_eq!(lengths, [[(Some("1500"), 1_500); 6], [(Some("20971520"), 20_971_520); 6]].concat());
+}
+
+#[test]
 fn the_peer_asks_for_a_large_body_if_its_node_ignores_expect() {
     let node = tcp_server::start(|mut stream| {
         let mut reader = BufReader::new(stream.try_clone()?);

@@ -213,7 +213,7 @@ pub const MIRRORS_MAX: usize = 256;
 /// Maximum size of a PROXY header of version 2 with its extra fields, in bytes.
 pub const PROXY_HEADER_BYTES_MAX: usize = 8 * 1024;
 /// Maximum size of all request bodies together that a process reads before it picks a node, in bytes. If there are
-/// more, nodes get them as they arrive.
+/// more, nodes get them as they arrive. Bodies without a length wait instead, except for one of up to this size.
 pub const BODY_BUFFERS_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// Maximum memory of all responses together that a process holds for clients that do not read them, in bytes.
 pub const STALLED_RESPONSES_BYTES_MAX: u64 = 128 * 1024 * 1024;

@@ -25,6 +25,7 @@ use super::status_reply::StatusReply;
 use super::upload::{BodyDeadlines, reply_for_body_error};
 use crate::listener_counters::increment;
 use crate::model::Pool;
+use crate::model::bounds::BODY_BUFFERS_BYTES_MAX;
 use crate::request_limits::has_few_connections_left;
 use crate::sys;
 use crate::upstream_target::UpstreamTarget;
@@ -36,6 +37,10 @@ use crate::worker::Worker;
 const UNKNOWN_LENGTH_WAIT: Duration = Duration::from_millis(50);
 /// Maximum number of bytes for which a buffer gets memory before they arrive.
 const EXPECTED_MAX: u64 = 256 * 1024;
+/// Size up to which a body never waits for memory. Its connection has buffers of this size anyway.
+const SMALL_BODY_BYTES: usize = 16 * 1024;
+/// Interval at which a body that waits for memory checks for it.
+const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Determines the maximum size of the request body. Returns true if the body is known to exceed it.
 pub(super) fn exceeds_max_body(worker: &Worker, exchange: &mut Exchange, target: &UpstreamTarget<'_>) -> bool {
@@ -64,12 +69,13 @@ pub(super) async fn read_body_ahead(
     }
     let of_pool = |view: &View| view.pool(&target.pool).map(|pool| Arc::clone(&pool.pool));
     let Some(pool) = context.worker.with_view(of_pool) else { return Continue(()) };
-    if request.may_buffer_body(&pool) && REQUEST_BUFFERS.has_room() {
+    let needs_length = request.length == Length::Chunked && pool.waits_for_body_length();
+    if request.may_buffer_body(&pool) && (needs_length || REQUEST_BUFFERS.has_room()) {
         // On the heap, so that other requests do not need the memory.
         if request.expects_continue {
             Box::pin(ask_for_body(connection)).await?;
         }
-        Box::pin(read_body(connection, &pool)).await?;
+        Box::pin(read_body(connection, &pool, needs_length)).await?;
         let ClientConnection { client, exchange, .. } = connection;
         let Exchange { request, upload, .. } = exchange;
         // Some applications know no chunks, and take a body without a length for an empty one.
@@ -92,9 +98,9 @@ async fn ask_for_body(connection: &mut ClientConnection<'_>) -> ControlFlow<Repl
 }
 
 /// Reads the body of the request, until it ends or exceeds the `buffer` of its pool, or there is no time or memory
-/// left for it. The node gets the rest as it arrives.
-async fn read_body(connection: &mut ClientConnection<'_>, pool: &Pool) -> ControlFlow<Reply> {
-    let max = usize::try_from(pool.buffer).unwrap_or(usize::MAX);
+/// left for it. The node gets the rest as it arrives. With `needs_length`, the body waits for memory while it has time.
+async fn read_body(connection: &mut ClientConnection<'_>, pool: &Pool, needs_length: bool) -> ControlFlow<Reply> {
+    let max = usize::try_from(pool.buffer.min(BODY_BUFFERS_BYTES_MAX)).unwrap_or(usize::MAX);
     let ClientConnection { context, client, timer, exchange } = connection;
     let Exchange { request, routed, upload, body_memory, .. } = exchange;
     let (settings, began) = (context.settings, sys::now());
@@ -102,7 +108,7 @@ async fn read_body(connection: &mut ClientConnection<'_>, pool: &Pool) -> Contro
     // A copy that grows step by step would take up to twice the memory.
     let (expected, until) = match request.length {
         Length::Counted(length) => (length.min(EXPECTED_MAX), None),
-        _ if pool.waits_for_body_length() => (0, Some(began + pool.buffer_wait)),
+        _ if needs_length => (0, Some(began + pool.buffer_wait)),
         _ => (0, Some(began + UNKNOWN_LENGTH_WAIT)),
     };
     upload.start_replay_copy(usize::try_from(expected).unwrap_or(0));
@@ -110,19 +116,27 @@ async fn read_body(connection: &mut ClientConnection<'_>, pool: &Pool) -> Contro
     let mut deadlines = BodyDeadlines::new(began, None);
     poll_fn(|cx| {
         loop {
-            let polled = upload.poll(cx, client, &mut sink(), &context.worker.buffers, max);
+            let allowed = if !needs_length || body_memory.claim_room() { max } else { max.min(SMALL_BODY_BYTES) };
+            let polled = upload.poll(cx, client, &mut sink(), &context.worker.buffers, allowed);
             let has_memory = body_memory.grow_to(copies * upload.bytes_moved());
             let now = sys::now();
-            match polled {
+            let may_wait = (has_memory || needs_length) && until.is_none_or(|until| now < until);
+            let next_check = match polled {
                 Poll::Ready(Err(error)) => {
                     let reply = reply_for_body_error(context, &error);
                     return Poll::Ready(Break(reply.map_or(Reply::ClientGone, Reply::Last)));
                 }
-                Poll::Pending if has_memory && until.is_none_or(|until| now < until) => {}
+                Poll::Ready(Ok(())) if may_wait && !upload.is_done() && upload.bytes_moved() <= max as u64 => {
+                    // The wait for memory does not count against the client.
+                    deadlines.restart(now);
+                    now + MEMORY_CHECK_INTERVAL
+                }
+                Poll::Pending if may_wait => {
+                    deadlines.record_progress(upload.progress(), upload.waits_for(), now);
+                    deadlines.next_check(settings, upload, None)
+                }
                 Poll::Ready(Ok(())) | Poll::Pending => return Poll::Ready(Continue(())),
-            }
-            deadlines.record_progress(upload.progress(), upload.waits_for(), now);
-            let next_check = deadlines.next_check(settings, upload, None);
+            };
             timer.set_deadline(until.map_or(next_check, |until| until.min(next_check)));
             if timer.poll(cx).is_pending() {
                 return Poll::Pending;
