@@ -204,6 +204,10 @@ impl ApiRequestError {
             Self::Connect(_) | Self::Connection(_) | Self::NotJson(_) if api.needs_other_user() => {
                 "Run the command with sudo, or as the user that runs the peer. Other users need --api and a login."
             }
+            // The system was not asked for a connection, as after a host name that does not resolve.
+            Self::Connect(ref error) if error.raw_os_error().is_none() => {
+                "Check the name in the address of the API: --api, EVENKEEL_API or the context."
+            }
             Self::Connect(_) => {
                 "Start a peer with `evenkeel run` or `evenkeel demo`, or set the address of its API with --api or \
                     EVENKEEL_API. If it runs as a service, see `journalctl -u evenkeel`."
@@ -418,6 +422,14 @@ mod tests {
         };
         assert!(message.contains("cannot connect"), "{message}");
         assert!(hint.contains("evenkeel run"), "{hint}");
+    }
+
+    #[test]
+    fn a_name_that_does_not_resolve_gets_a_hint_to_check_it() {
+        let api = ApiConnection::from("lb.invalid:8080".parse::<ApiAddress>().unwrap());
+        let error = ApiRequestError::Connect(io::Error::other("failed to lookup address information"));
+        let CliError::Failed { hint, .. } = error.into_cli_error(&api) else { panic!("another kind of error") };
+        assert!(hint.starts_with("Check the name"), "{hint}");
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! `evenkeel register`: keeps an app registered as a node, beside the app or as its parent.
 
+mod app;
+
 use std::ffi::OsString;
 use std::io::{self, Write};
 use std::net::IpAddr;
@@ -10,11 +12,11 @@ use std::time::Duration;
 
 use clap::Args;
 use hyper::{Method, StatusCode};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::{Value, json};
-use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
+use self::app::App;
 use super::client::{RequestContent, api_error, block_on, percent_encode, send};
 use super::format::format_value;
 use super::options::RequestArgs;
@@ -32,7 +34,7 @@ const DRAIN_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
 The lease is renewed until SIGTERM or SIGINT. Then the node is drained and removed, and COMMAND gets SIGTERM. If COMMAND
-ends first, the node is removed, and its exit code is returned.
+ends first, the node is removed, and its exit code is returned. SIGHUP is passed on to COMMAND.
 
 Example:
   evenkeel register --api https://lb.example.com:8080 --token-file web.token --pool web --port 8000 -- ./app")]
@@ -99,12 +101,15 @@ pub(super) fn register(args: &RegisterArgs) -> Result<(), CliError> {
             }
         }
         let removed = args.deregister().await;
-        let Some(app) = &mut app else { return removed };
+        let Some(mut app) = app else { return removed };
         removed.unwrap_or_else(|error| report(&format!("The node stays until its lease ends: {error}")));
         let status = match ended {
             Some(status) => status,
-            None => stop_app(app, &mut signals).await?,
+            None => app.stop(&mut signals).await?,
         };
+        if timeout(args.drain_timeout, app.stop_orphans()).await.is_err() {
+            report("Processes of the app have not ended within --drain-timeout");
+        }
         // An app without a handler ends by the signal that it was asked to end with.
         let is_stopped = ended.is_none() && status.signal() == Some(Signal::TERM.as_raw());
         let code = status.code().or(status.signal().map(|signal| 128 + signal)).and_then(|code| code.try_into().ok());
@@ -113,11 +118,9 @@ pub(super) fn register(args: &RegisterArgs) -> Result<(), CliError> {
 }
 
 impl RegisterArgs {
-    fn start_app(&self) -> Result<Option<Child>, CliError> {
+    fn start_app(&self) -> Result<Option<App>, CliError> {
         let Some((program, arguments)) = self.command.split_first() else { return Ok(None) };
-        // In a process group of its own, the app does not get the Ctrl-C that begins its drain.
-        let started = Command::new(program).args(arguments).env_remove("EVENKEEL_TOKEN").process_group(0).spawn();
-        started.map(Some).map_err(|error| {
+        App::start(program, arguments).map(Some).map_err(|error| {
             CliError::new(format_args!("Cannot start {}: {error}", program.display()), "Check the command after `--`.")
         })
     }
@@ -134,7 +137,9 @@ impl RegisterArgs {
                     // The lease matters more than the output.
                     let _ = print_result(&self.request, lease, || format!("Registered {node} at {address}\n"));
                 }
-                Err((error, _)) if is_news => report(&format!("Cannot renew the lease, trying again: {error}")),
+                Err((CliError::Failed { message, hint }, _)) if is_news => {
+                    report(&format!("Cannot renew the lease, trying again: {message}\n  {hint}"));
+                }
                 _ => {}
             }
             sleep(if result.is_ok() { self.ttl / 3 } else { RETRY_INTERVAL.min(self.ttl / 3) }).await;
@@ -182,23 +187,10 @@ impl RegisterArgs {
     }
 }
 
-async fn wait_for_app(app: &mut Option<Child>) -> io::Result<ExitStatus> {
+async fn wait_for_app(app: &mut Option<App>) -> io::Result<ExitStatus> {
     match app {
         Some(app) => app.wait().await,
         None => std::future::pending().await,
-    }
-}
-
-/// Asks the app to end, and waits for that. Each further signal is passed on.
-async fn stop_app(app: &mut Child, signals: &mut StopSignals) -> io::Result<ExitStatus> {
-    loop {
-        if let Some(pid) = app.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
-            kill_process(pid, Signal::TERM)?;
-        }
-        tokio::select! {
-            status = app.wait() => return status,
-            () = signals.next_deliberate() => {}
-        }
     }
 }
 

@@ -48,6 +48,7 @@ mod prometheus;
 mod proxy_protocol;
 mod proxying;
 mod recipes;
+mod register;
 mod release_files;
 mod reload;
 mod remedies;
