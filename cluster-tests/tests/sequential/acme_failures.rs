@@ -40,6 +40,9 @@ fn a_failed_order_has_its_likely_cause_and_an_alert() {
             ] {
                 wait_until(text, || world.peer(1).get(path).text().contains(text));
             }
+            let health = world.peer(1).json("/api/health");
+            assert_eq!(health["status"], "degraded");
+            assert!(health["reasons"].to_string().contains("certificate_late"), "{health}");
         });
     });
 }

@@ -6,7 +6,7 @@ use super::install::Installer;
 use super::schedule::{CertificateStatus, NextStep, OrderFailure};
 use super::store::{self, AccountBinding};
 use crate::model::WantedCertificate;
-use crate::problems::{Problem, ProblemCode, Severity};
+use crate::problems::{HealthStatus, Problem, ProblemCode, Severity};
 use crate::secrets::{SecretScope, Secrets};
 use crate::sys;
 use crate::sys::command::Commands;
@@ -80,6 +80,7 @@ impl OrderedCertificate {
         let advice = format!("{advice} To try again at once, run `evenkeel certificates renew '{name}'`.");
         Some(Problem {
             severity,
+            health: (severity == Severity::Critical).then_some(HealthStatus::Degraded),
             name,
             since_ms: Some(since_ms),
             ..Problem::new(ProblemCode::CertificateLate, message, advice)
