@@ -19,6 +19,7 @@ use crate::http_client::{SecretUrl, request_url};
 use crate::model::sanitize_line;
 use crate::tls::NodeTlsCell;
 
+/// Maximum size of a token from a client. An ID token comes from the provider, and may fill its response.
 const TOKEN_BYTES_MAX: usize = 16 * 1024;
 /// Maximum size of a response of a provider.
 const DOCUMENT_BYTES_MAX: usize = 1024 * 1024;
@@ -102,7 +103,7 @@ impl KeySet {
 
 /// Returns the header of a token, if it names one of these algorithms.
 pub(super) fn read_header(token: &[u8], algorithms: &[Algorithm]) -> Result<Header, TokenError> {
-    let header = (token.len() <= TOKEN_BYTES_MAX).then(|| jsonwebtoken::decode_header(token).ok()).flatten();
+    let header = jsonwebtoken::decode_header(token).ok();
     // `crit` lists extensions that have to be understood (RFC 7515 section 4.1.11).
     match header.filter(|header| header.crit.is_none()) {
         Some(header) if algorithms.contains(&header.alg) => Ok(header),
@@ -160,6 +161,9 @@ impl TokenIssuer {
 
     /// Returns the claims of a valid token.
     pub(super) async fn verify(&self, token: &[u8]) -> Result<Claims, TokenError> {
+        if token.len() > TOKEN_BYTES_MAX {
+            return Err(TokenError::Invalid("the token is larger than 16 KiB"));
+        }
         let header = read_header(token, &self.settings.algorithms)?;
         let keys = self.keys(|keys| keys.candidates(&header).next().is_some()).await;
         let JwtSettings { issuer, audience_claim, audience, .. } = &self.settings;

@@ -252,3 +252,18 @@ fn a_provider_that_cannot_be_read_is_a_problem_until_it_is_back() {
         wait_until("the end of the problems", || !health().contains("provider_failing"));
     });
 }
+
+#[test]
+fn a_user_with_many_groups_logs_in_and_a_large_bearer_token_gets_its_reason() {
+    run_beside_others(|| {
+        let provider = Provider::start();
+        let route = "[[route]]\nname = 'wiki'\nthen.login = { oidc = 'id', jwt = 'api', groups = 'staff' }\n";
+        let site = provider.site(("", ""), route);
+        let groups: Vec<String> = (0..450).map(|number| format!("{number:036}")).chain(["staff".into()]).collect();
+        let claims = json!({ "groups": groups });
+        assert_eq!(site.get(0, "/page", &provider.log_in(&site, &claims)).status, 200);
+        assert_eq!(site.seen("/page").field("remote-groups"), Some("staff"));
+        let refusal = site.get(0, "/page", &provider.bearer(&claims));
+        assert!(refusal.status == 401 && refusal.text().contains("larger than 16 KiB"), "{}", refusal.text());
+    });
+}
