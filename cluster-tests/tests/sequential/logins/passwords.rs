@@ -22,7 +22,7 @@ fn a_browser_stays_logged_in_at_all_peers_over_a_restart_and_without_a_leader() 
         let Some(browser) = Chromium::start() else { return };
         let mut site = Site::start(3, ROUTE);
         site.set_password("ada", PASSWORD);
-        let tab = browser.open(&site.url(0, "/private/page?a=b%20c"));
+        let tab = browser.open(&site.url(0, "/private/page?a=b%20c#/part"));
         for (password, expected) in [("wrong", "Wrong user name or password"), (PASSWORD, "the wiki")] {
             tab.click("[name=user]");
             tab.type_text("ada");
@@ -31,7 +31,7 @@ fn a_browser_stays_logged_in_at_all_peers_over_a_restart_and_without_a_leader() 
             tab.press(Key::Enter);
             tab.wait_for_text(expected);
         }
-        assert_eq!(tab.address(), site.url(0, "/private/page?a=b%20c"));
+        assert_eq!(tab.address(), site.url(0, "/private/page?a=b%20c#/part"));
         let expect_login = |site: &Site, peer: usize, path: &str| {
             tab.go_to(&site.url(peer, path));
             tab.wait_for_script("the page", &format!("location.pathname == '{path}'"));

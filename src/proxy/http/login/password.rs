@@ -7,7 +7,7 @@ use tokio::time::timeout;
 use zeroize::Zeroizing;
 
 use super::cookies::{LoginSession, SESSION, is_younger};
-use super::replies;
+use super::replies::{self, KEEP_FRAGMENT};
 use super::visit::{OWN_PATHS, Visit, form_value};
 use crate::http::body::Decoder;
 use crate::http::body_reader::read_body;
@@ -127,7 +127,7 @@ fn show_form(status: u16, state: &str, alert: &str) -> Reply {
          <input type=\"hidden\" name=\"state\" value=\"{state}\">\
          <label>User name<input name=\"user\" autocomplete=\"username\" autocapitalize=\"none\" required autofocus>\
          </label><label>Password<input name=\"password\" type=\"password\" autocomplete=\"current-password\" required>\
-         </label><button>Log in</button></form>"
+         </label><button>Log in</button></form>{KEEP_FRAGMENT}"
     );
     replies::page(status, "Log in", &html, &[])
 }

@@ -14,6 +14,11 @@ pub(super) const NO_PROVIDER: StatusReply =
 pub(super) const PROVIDER_DOWN: StatusReply =
     StatusReply { status: 503, reason: "the login provider is unavailable", retry_after_s: Some(1) };
 
+/// Adds the fragment of a page to the address of its form. Browsers keep it over the redirect that follows.
+pub(super) const KEEP_FRAGMENT: &str = "<script>document.forms[0].action+=location.hash</script>";
+/// The content security policy of all pages. The hash is that of the code in [`KEEP_FRAGMENT`].
+const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; frame-ancestors 'none'; \
+    script-src 'sha256-AHArdUEPWLTPwVU+msw8o+XjeNw7JVDSrMTwqAERgfc='";
 const STYLE: &str = ":root{color-scheme:light dark;font:16px/1.5 system-ui,sans-serif}\
     main{max-width:20rem;margin:15vh auto;padding:0 1rem}h1{font-size:1.5rem}\
     input,button{display:block;box-sizing:border-box;width:100%;margin:.25rem 0 1rem;padding:.5rem;font:inherit}\
@@ -23,7 +28,7 @@ const STYLE: &str = ":root{color-scheme:light dark;font:16px/1.5 system-ui,sans-
 pub(super) fn page(status: u16, heading: &'static str, html: &str, cookies: &[String]) -> Reply {
     let mut fields = Fields::default();
     fields.push(b"Content-Type", b"text/html; charset=utf-8");
-    fields.push(b"Content-Security-Policy", b"default-src 'none'; style-src 'unsafe-inline'; frame-ancestors 'none'");
+    fields.push(b"Content-Security-Policy", POLICY.as_bytes());
     if status == 401 {
         // A challenge is required, and browsers would show their own dialog for `Basic`.
         fields.push(b"WWW-Authenticate", b"Form");
