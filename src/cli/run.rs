@@ -143,9 +143,6 @@ async fn start(
         process.close_stored_sockets();
     }
     let running = running.map_err(start_error)?;
-    if predecessor.is_some() {
-        running.peer().announce_restart(true);
-    }
     let handles = running.handles();
     print_now(addresses_text(handles, &running.api().url()));
     tracing::info!(peer = %handles.id, region = %handles.region, "Peer started");

@@ -41,7 +41,7 @@ impl PeerResources {
     /// Prepares TLS and traces, and reads the data folder. Also returns the queue of the view.
     pub(super) async fn open(
         settings: &Arc<Settings>,
-        PeerSockets { listeners, dns }: PeerSockets,
+        PeerSockets { listeners, dns, .. }: PeerSockets,
     ) -> Result<(Self, mpsc::Receiver<view::Event>), PeerStartError> {
         settings.apply_node_socket_rules();
         let own = Member { id: settings.id.clone(), region: settings.region.clone() };

@@ -14,6 +14,8 @@ pub(crate) struct PeerSockets {
     pub(super) listeners: Listeners,
     /// The sockets of the DNS server; `None`: the settings have none.
     pub(super) dns: Option<DnsSockets>,
+    /// True if the peer takes the place of a running one.
+    pub(super) is_restart: bool,
 }
 
 impl PeerSockets {
@@ -23,6 +25,6 @@ impl PeerSockets {
         let proxy::Settings { listeners, workers, .. } = &settings.proxy;
         let listeners = proxy::bind_inherited(listeners, workers.get(), inherited)?;
         let dns = settings.dns.as_ref().map(|dns| DnsSockets::bind_inherited(&dns.listen, inherited)).transpose()?;
-        Ok(Self { listeners, dns })
+        Ok(Self { listeners, dns, is_restart: inherited.are_served() })
     }
 }

@@ -49,7 +49,10 @@ impl Peer {
         sockets: PeerSockets,
     ) -> Result<Self, PeerStartError> {
         let (started, settings) = (sys::now(), Arc::new(settings));
+        let is_restart = sockets.is_restart;
         let (mut resources, view_queue) = PeerResources::open(&settings, sockets).await?;
+        // This comes before gossip starts, or another peer could take its turn to restart.
+        resources.context.state.update(|state| state.report.is_restarting = is_restart);
         let control = ControlPlane::start(&settings, &api, &mut resources, view_queue).await?;
         let data = DataPlane::start(&settings, &resources, &control).await?;
         let ControlPlane { context, agreed, supervisor, .. } = &control;

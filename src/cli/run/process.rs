@@ -177,7 +177,6 @@ impl PeerProcess {
     fn finish_start(&mut self, running: &RunningPeer, predecessor: Option<Predecessor>) {
         if let Some(predecessor) = predecessor {
             running.api().set_socket_path_shared(false);
-            running.peer().announce_restart(false);
             // The old process got the signals until now.
             running.peer().reopen_logs();
             let requests = EarlierRequests::new(running.handles().view.clone());
@@ -188,6 +187,7 @@ impl PeerProcess {
         }
         self.store_sockets(running);
         self.status.send_modify(|status| status.restarting = false);
+        running.peer().announce_restart(false);
         print_now("ready\n".to_owned());
     }
 

@@ -121,8 +121,11 @@ impl Part for Gossip {
             cluster: settings.cluster.clone(),
             timing: settings.timing,
         };
-        let chitchat =
-            spawn_chitchat(chitchat_config(settings, own.clone()), static_values(settings), &transport).await;
+        // The first message already has the status, so that a restart does not seem to have ended.
+        let (state, mut publisher) = (context.state.load(), Publisher::default());
+        publisher.set_status(state.applied.revision(), &state.report);
+        let values = publisher.texts().chain(static_values(settings)).collect();
+        let chitchat = spawn_chitchat(chitchat_config(settings, own.clone()), values, &transport).await;
         let chitchat = chitchat.map_err(|error| error.to_string())?;
         let changed = Arc::new(Notify::new());
         let notify = Arc::clone(&changed);
@@ -133,7 +136,7 @@ impl Part for Gossip {
         context.state.update(|state| (state.speeds, state.containers) = Default::default());
         Ok(Self {
             announcer: Announcer::new(settings.timing.interval, now),
-            publisher: Publisher::default(),
+            publisher,
             link_events: Some(setup.link.events()),
             seeds: HostNameSeeds::new(&settings.seeds, now),
             names: NameResolver::from_system_files(),

@@ -85,6 +85,11 @@ impl Publisher {
             | self.set_text(keys::LEAVING, report.is_leaving.then(|| true.to_string()))
     }
 
+    /// Returns the values that are one text, each with its key.
+    pub(super) fn texts(&self) -> impl Iterator<Item = (String, String)> {
+        self.texts.iter().filter_map(|(key, text)| Some(((*key).to_owned(), text.clone()?)))
+    }
+
     /// Sets or removes a value that is one text. Returns true if it has changed.
     fn set_text(&mut self, key: &'static str, text: Option<String>) -> bool {
         let is_changed = self.texts.get(key).and_then(Option::as_ref) != text.as_ref();

@@ -136,7 +136,10 @@ impl GossipReader {
         let mut chosen: BTreeMap<PeerId, &ChitchatId> = BTreeMap::new();
         for id in states.keys().filter(|id| !self.foreign.contains(*id)) {
             let Some((_, Some(peer))) = self.order.get(id) else { continue };
-            let rank = |id: &ChitchatId| (live.contains(id), self.order.get(id).map(|(order, _)| *order));
+            // The heartbeats of a new process can arrive before its values.
+            let rank = |id: &ChitchatId| {
+                (states[id].max_version() > 0, live.contains(id), self.order.get(id).map(|(order, _)| *order))
+            };
             if chosen.get(peer).is_none_or(|other| rank(other) < rank(id)) {
                 chosen.insert(peer.clone(), id);
             }
@@ -224,6 +227,18 @@ mod tests {
         let restarted = incarnation("new", 30, 3);
         let states = BTreeMap::from([(new, state(None)), (restarted.clone(), state(Some(OWN)))]);
         assert_eq!(read(&mut reader, &states), [seen(&restarted)]);
+    }
+
+    #[test]
+    fn a_restart_lasts_until_the_new_process_has_sent_values() {
+        let (mut reader, mut restarting) = (GossipReader::default(), state(None));
+        restarting.set(keys::RESTARTING, true);
+        let (old, new) = (incarnation("a", 10, 2), incarnation("a", 20, 2));
+        for (of_new, expected) in [(NodeState::for_test(), (10, true)), (state(None), (20, false))] {
+            let states = BTreeMap::from([(old.clone(), restarting.clone()), (new.clone(), of_new)]);
+            let update = reader.read(&incarnation("own", 1, 1), &states, &[new.clone()].into(), sys::now());
+            assert_eq!((update.sightings[0].incarnation, update.sightings[0].restarting), expected);
+        }
     }
 
     #[test]

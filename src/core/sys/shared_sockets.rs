@@ -91,6 +91,11 @@ impl SharedSockets {
         addresses.map(|address| address.port()).collect()
     }
 
+    /// Returns true if another peer accepts connections from these sockets, until the next one does.
+    pub fn are_served(&self) -> bool {
+        self.are_served
+    }
+
     /// Returns the TCP ports at which another peer accepts connections.
     pub fn served_tcp_ports(&self) -> Vec<u16> {
         if self.are_served { self.tcp_ports() } else { Vec::new() }

@@ -217,6 +217,7 @@ impl PeerProcess {
         self.earlier.add(released, running.handles().view.clone());
         self.store_sockets(&running);
         self.set_restart_status(false, Some(reason));
+        running.peer().announce_restart(false);
         ControlFlow::Continue(running)
     }
 
