@@ -163,11 +163,6 @@ impl Example {
         addresses
     }
 
-    /// Returns the number of lines, without comments and blank lines.
-    pub fn line_count(&self) -> usize {
-        self.settings().filter(|line| !line.is_empty()).count()
-    }
-
     /// Returns the settings.
     pub fn text(&self) -> &str {
         &self.text

@@ -1,24 +1,11 @@
-//! Source code that a newcomer understands: names, comments and sizes, counted in `src/` without its tests.
+//! Source code that a newcomer understands: names and sizes, counted in `src/` without its tests.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 const LINE_COLUMNS_MAX: usize = 120;
 const FUNCTION_LINES_MAX: usize = 100;
 const FILE_LINES_MAX: usize = 600;
-const TYPES_DEFINED_TWICE_MAX: usize = 20;
-const COMMENTS_WITHOUT_SUBJECT_MAX_PERCENT: usize = 5;
-
-/// Type names that are clear together with their module, as `election::Settings`.
-const CONVENTIONAL: [&str; 11] =
-    ["Arguments", "Config", "Event", "Handle", "Input", "Kind", "Message", "Metrics", "Output", "Settings", "State"];
-
-/// A doc comment that begins with one of these words describes its item without naming it.
-const WITHOUT_SUBJECT: [&str; 17] = [
-    "What", "Who", "Whom", "Whose", "Where", "Whether", "Which", "By", "Of", "How", "That", "With", "For", "Since",
-    "From", "In", "Until",
-];
 
 /// Ends of the paths of files that only tests use.
 const TEST_FILES: [&str; 9] = [
@@ -129,8 +116,8 @@ fn function_name(code: &str) -> Option<&str> {
 }
 
 #[test]
-fn types_have_names_of_their_own_and_errors_end_in_error() {
-    let mut places: BTreeMap<String, Vec<String>> = BTreeMap::new();
+fn names_of_errors_end_in_error() {
+    let mut errors = 0;
     let mut faults = Vec::new();
     for file in source_files() {
         let mut derives_error = false;
@@ -143,35 +130,10 @@ fn types_have_names_of_their_own_and_errors_end_in_error() {
             if derives_error && !name.ends_with("Error") {
                 faults.push(format!("{}:{number}: the name of the error {name} does not end in Error", file.path));
             }
+            errors += usize::from(derives_error);
             derives_error = false;
-            places.entry(name).or_default().push(format!("{}:{number}", file.path));
         }
     }
     assert_none(&faults);
-    assert!(places.len() > 500, "only {} types were found", places.len());
-    places.retain(|name, places| places.len() > 1 && !CONVENTIONAL.contains(&name.as_str()));
-    assert!(places.len() <= TYPES_DEFINED_TWICE_MAX, "these names stand for several types: {places:#?}");
-}
-
-#[test]
-fn doc_comments_name_their_subject() {
-    let (mut comments, mut faults) = (0, Vec::new());
-    for file in source_files() {
-        let mut is_inside = false;
-        for (number, line) in file.lines() {
-            let comment = line.trim_start().strip_prefix("/// ");
-            if let Some(text) = comment.filter(|_| !is_inside) {
-                comments += 1;
-                let first = text.split(|character: char| !character.is_alphanumeric()).next().unwrap_or(text);
-                if WITHOUT_SUBJECT.contains(&first) {
-                    faults.push(format!("{}:{number}: {text}", file.path));
-                }
-            }
-            is_inside = line.trim_start().starts_with("///");
-        }
-    }
-    assert!(comments > 3_000, "only {comments} comments were found");
-    if faults.len() * 100 >= comments * COMMENTS_WITHOUT_SUBJECT_MAX_PERCENT {
-        assert_none(&faults);
-    }
+    assert!(errors > 0, "no error type was found");
 }

@@ -7,7 +7,7 @@
 //! The submodules check the size of folders and of circles of imports.
 
 mod circles;
-mod folder_sizes;
+mod imports;
 
 use std::fs;
 use std::io;

@@ -25,7 +25,6 @@ mod http2_hostile;
 mod http2_nodes;
 mod http_versions;
 mod identity;
-mod imports;
 mod inherited_api;
 mod language;
 mod layering;

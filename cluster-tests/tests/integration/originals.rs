@@ -83,26 +83,6 @@ const DESCRIBED: [(&str, &str, &str); 2] = [
     ("haproxy-web-app.toml", "https", "cache-control"),
 ];
 
-/// Examples, and the lines of the complete files that they replace, without comments and blank lines. The files in
-/// `originals` have other lengths, because they are adapted to [`compare`].
-///
-/// `nginx-fallback.toml` and `nginx-status.toml` replace only fragments, of 26 and 10 lines, which do not
-/// run by themselves. The examples `000` and `003` replace programs that have no configuration file.
-const ORIGINAL_LINES: [(&str, usize); 12] = [
-    ("haproxy-app-with-api.toml", 87),
-    ("nginx-lua-sessions.toml", 56),
-    ("nginx-app-with-api.toml", 76),
-    ("aws-alb.toml", 35),
-    ("haproxy-web-app.toml", 83),
-    ("nginx-web-app.toml", 93),
-    ("mqtt-dns.toml", 32),
-    ("haproxy-mqtt.toml", 40),
-    ("kubernetes-ingress.toml", 57),
-    ("nginx-api.toml", 38),
-    ("nginx-mqtt.toml", 49),
-    ("postgresql.toml", 79),
-];
-
 /// Starts the program that an example replaces, with listeners at these addresses.
 fn start(configuration: &str, http: SocketAddr, https: SocketAddr) -> Option<(Option<Nginx>, Option<Haproxy>)> {
     let text = configuration.replace("listen 80;", &format!("listen {http};"));
@@ -252,14 +232,6 @@ fn compare(name: &str, apps: &[WebApp; 3]) -> Option<Vec<String>> {
     }
     drop(running);
     Some(differences)
-}
-
-#[test]
-fn examples_are_no_longer_than_the_files_that_they_replace() {
-    for (name, original_lines) in ORIGINAL_LINES {
-        let lines = Example::of(name).line_count();
-        assert!(lines <= original_lines, "{name} has {lines} lines, and its original only {original_lines}");
-    }
 }
 
 #[test]

@@ -6,8 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::folder_sizes::lines_outside_tests;
-use crate::imports::{Import, References};
+use super::imports::{Import, References};
 use crate::language::{SourceFile, assert_none, source_files};
 
 const FILES_MAX: usize = 5;
@@ -94,6 +93,25 @@ fn circles<'f>(dependencies: &Dependencies<'f>, files_max: usize) -> BTreeSet<Ve
     let reached: Dependencies<'f> = dependencies.keys().map(|file| (*file, reachable(dependencies, file))).collect();
     let circle_with = |file: &str| reached[file].iter().copied().filter(|used| reached[used].contains(file)).collect();
     dependencies.keys().map(|file| circle_with(file)).filter(|circle: &Vec<_>| circle.len() > files_max).collect()
+}
+
+/// Returns the lines of a file, except those of items with `#[cfg(test)]`.
+fn lines_outside_tests(text: &str) -> Vec<&str> {
+    let (mut lines, mut kept) = (text.lines().map(str::trim), Vec::new());
+    while let Some(line) = lines.next() {
+        if line != "#[cfg(test)]" {
+            kept.push(line);
+            continue;
+        }
+        let mut depth = 0;
+        for line in lines.by_ref().skip_while(|line| line.starts_with("#[") || line.starts_with("//")) {
+            depth = (depth + line.matches(['{', '(']).count()).saturating_sub(line.matches(['}', ')']).count());
+            if depth == 0 {
+                break;
+            }
+        }
+    }
+    kept
 }
 
 #[test]
