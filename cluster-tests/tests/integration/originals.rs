@@ -182,7 +182,7 @@ fn compare(name: &str, apps: &[WebApp; 3]) -> Option<Vec<String>> {
     let [http, https] = [ports::free(), ports::free()];
     let configuration = example.original().to_owned();
     let Running { peer, machine } = example.start();
-    for folder in ["/var/www/sysmanage/static", "/var/www/syncapp/static", "/var/www/syncapp/media"] {
+    for folder in ["/var/www/portal/static", "/var/www/shop/static", "/var/www/shop/media"] {
         if machine.path(folder).exists() {
             fs::write(machine.path(folder).join("a.txt"), "a file that is long enough for gzip\n")
                 .expect("can write to the temporary folder");
@@ -191,9 +191,9 @@ fn compare(name: &str, apps: &[WebApp; 3]) -> Option<Vec<String>> {
     let running = start(&configuration, http, https)?;
 
     let host = if name.contains("app-with-api") || name.contains("fallback") {
-        "sysmanage.example.com"
+        "portal.example.com"
     } else {
-        "syncapp.example.com"
+        "shop.example.com"
     };
     let tls = machine.authority.client(host);
     let mut differences = Vec::new();

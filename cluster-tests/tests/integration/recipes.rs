@@ -100,7 +100,7 @@ fn check_accepts_every_example() {
 }
 
 #[test]
-fn example_000_replaces_a_failed_exit_within_its_country() {
+fn vpn_exits_example_replaces_a_failed_exit_within_its_country() {
     let Some(engine) = Engine::here() else { return };
     let servers = ["us5063", "us5070", "jp210", "jp211"].map(TestNode::start);
     let mut example = Example::of("vpn-exits.toml")
@@ -157,7 +157,7 @@ fn example_000_replaces_a_failed_exit_within_its_country() {
 }
 
 #[test]
-fn example_003_fails_over_between_regions_except_for_european_data() {
+fn regions_example_fails_over_between_regions_except_for_european_data() {
     let (us, mut eu) = (NodeProcess::start("us"), NodeProcess::start("eu"));
     let example = Example::of("regions.toml").put("interval = \"30s\"", "interval = \"250ms\", fall = 1, rise = 1");
     let example = example.node("https://us.example.com", us.address()).node("https://eu.example.com", eu.address());
@@ -193,7 +193,7 @@ fn start_with_dns(dns: &NameServer, example: &Example) -> Peer {
 }
 
 #[test]
-fn example_003_uses_every_address_of_an_endpoint() {
+fn regions_example_uses_every_address_of_an_endpoint() {
     let Some(dns) = NameServer::start() else { return };
     let (_servers, ips, port) = start_at_one_port(&["us", "eu-a", "eu-b"]);
     dns.set("us.example.com", ips[0], 1);
@@ -210,7 +210,7 @@ fn example_003_uses_every_address_of_an_endpoint() {
 }
 
 /// Starts the example for the nginx.conf of 001, with three apps and a backup.
-fn sysmanage(apps: &[WebApp; 4]) -> Running {
+fn start_app_with_api(apps: &[WebApp; 4]) -> Running {
     let mut example = Example::of("nginx-app-with-api.toml");
     for (at, app) in apps.iter().enumerate() {
         example = example.node(&format!("10.0.1.1{at}:8000"), app.address());
@@ -219,13 +219,13 @@ fn sysmanage(apps: &[WebApp; 4]) -> Running {
 }
 
 #[test]
-fn example_001_nginx_routes_by_path_limits_rates_and_serves_files() {
+fn nginx_app_with_api_routes_by_path_limits_rates_and_serves_files() {
     let Some(apps) = WebApp::start_each(["a", "b", "c", "d"]) else { return };
-    let Running { peer, machine } = sysmanage(&apps);
-    let static_folder = machine.path("/var/www/sysmanage/static");
+    let Running { peer, machine } = start_app_with_api(&apps);
+    let static_folder = machine.path("/var/www/portal/static");
     fs::write(static_folder.join("app.css"), "p {}\n").unwrap();
     let (http, https) = (peer.listener("http"), peer.listener("https"));
-    let tls = machine.authority.client("sysmanage.example.com");
+    let tls = machine.authority.client("portal.example.com");
 
     assert!(nodes(http, "/api/users", 8).is_subset(&names(&["a", "b", "c"])), "the backup gets no requests");
     let response = get(&mut RawClient::connect_tls(https, &tls), "/api/fields", "X-Forwarded-For: 203.0.113.9\r\n");
@@ -262,9 +262,9 @@ fn example_001_nginx_routes_by_path_limits_rates_and_serves_files() {
 }
 
 #[test]
-fn example_001_nginx_fails_over_and_uses_the_backup_last() {
+fn nginx_app_with_api_fails_over_and_uses_the_backup_last() {
     let Some(mut apps) = WebApp::start_each(["a", "b", "c", "d"]) else { return };
-    let Running { peer, machine: _machine } = sysmanage(&apps);
+    let Running { peer, machine: _machine } = start_app_with_api(&apps);
     let http = peer.listener("http");
     apps[0].set_status("/api/broken", 500);
     for _ in 0..8 {
@@ -290,7 +290,7 @@ fn example_001_nginx_fails_over_and_uses_the_backup_last() {
 }
 
 #[test]
-fn example_001_health_check_fails_over_from_unhealthy_apps() {
+fn nginx_fallback_fails_over_from_unhealthy_apps() {
     let Some(mut apps) = WebApp::start_each(["a", "b", "c", "d"]) else { return };
     let mut example = Example::of("nginx-fallback.toml");
     for (at, app) in apps.iter().enumerate() {
@@ -311,7 +311,7 @@ fn example_001_health_check_fails_over_from_unhealthy_apps() {
 }
 
 #[test]
-fn example_001_lua_spreads_sessions_and_keeps_them_sticky() {
+fn nginx_lua_sessions_spreads_sessions_and_keeps_them_sticky() {
     let Some(apps) = WebApp::start_each(["a", "b", "c"]) else { return };
     let mut example = Example::of("nginx-lua-sessions.toml");
     for (at, app) in apps.iter().enumerate() {
@@ -339,7 +339,7 @@ fn example_001_lua_spreads_sessions_and_keeps_them_sticky() {
 }
 
 #[test]
-fn example_001_haproxy_redirects_to_https_and_selects_the_backend() {
+fn haproxy_app_with_api_redirects_to_https_and_selects_the_backend() {
     let Some(mut api) = WebApp::start_each(["a", "b", "c", "d"]) else { return };
     let Some(mut web) = WebApp::start_each(["web-1", "web-2", "web-3"]) else { return };
     let (Some(one), Some(two)) = (Nginx::start_node("static-1"), Nginx::start_node("static-2")) else { return };
@@ -357,7 +357,7 @@ fn example_001_haproxy_redirects_to_https_and_selects_the_backend() {
         example.put("udp://127.0.0.1:514", &format!("udp://{}", syslog.local_addr().unwrap()))
     };
     let Running { peer, machine } = example().start();
-    let tls = machine.authority.client("sysmanage.example.com");
+    let tls = machine.authority.client("portal.example.com");
     let (succeeded, rejection) = burst(&mut RawClient::connect_tls(peer.listener("https"), &tls), "/health");
     assert!(succeeded >= 20 && rejection.status == 429, "{succeeded} {}", rejection.status);
     let mut line = [0; 2048];
@@ -370,7 +370,7 @@ fn example_001_haproxy_redirects_to_https_and_selects_the_backend() {
 
     // The following requests exceed the original rate limit.
     let Running { peer, machine } = example().put("burst = 20", "burst = 20000").start();
-    let tls = machine.authority.client("sysmanage.example.com");
+    let tls = machine.authority.client("portal.example.com");
     let connect = || RawClient::connect_tls(peer.listener("https"), &tls);
     let redirect = RawClient::connect(peer.listener("http")).get("/api/users?page=2");
     assert_eq!((redirect.status, redirect.field("location")), (302, Some("https://test/api/users?page=2")));
@@ -397,7 +397,7 @@ fn example_001_haproxy_redirects_to_https_and_selects_the_backend() {
 }
 
 #[test]
-fn example_002_nginx_redirects_compresses_and_keeps_clients_sticky() {
+fn nginx_web_app_redirects_compresses_and_keeps_clients_sticky() {
     let Some(mut apps) = WebApp::start_each(["a", "b", "c", "d"]) else { return };
     let mut example = Example::of("nginx-web-app.toml");
     for (at, app) in apps.iter().enumerate() {
@@ -405,12 +405,12 @@ fn example_002_nginx_redirects_compresses_and_keeps_clients_sticky() {
     }
     let Running { peer, machine } = example.start();
     for folder in ["static", "media"] {
-        fs::write(machine.path("/var/www/syncapp").join(folder).join("a.txt"), folder).unwrap();
+        fs::write(machine.path("/var/www/shop").join(folder).join("a.txt"), folder).unwrap();
     }
     let redirect = RawClient::connect(peer.listener("http")).get("/jobs?id=7");
     assert_eq!((redirect.status, redirect.field("location")), (301, Some("https://test/jobs?id=7")));
 
-    let tls = machine.authority.client("syncapp.example.com");
+    let tls = machine.authority.client("shop.example.com");
     let connect = || RawClient::connect_tls(peer.listener("https"), &tls);
     let compressed = get(&mut connect(), "/long", "Accept-Encoding: br, gzip\r\n");
     assert_eq!(
@@ -450,7 +450,7 @@ fn example_002_nginx_redirects_compresses_and_keeps_clients_sticky() {
 }
 
 #[test]
-fn example_002_status_serves_only_metrics_and_only_to_allowed_clients() {
+fn nginx_status_serves_only_metrics_and_only_to_allowed_clients() {
     let Some(curl) = need::program("curl") else { return };
     let api = ports::free();
     let example = Example::of("nginx-status.toml").put("127.0.0.1:8090", &api.to_string());
@@ -473,7 +473,7 @@ fn example_002_status_serves_only_metrics_and_only_to_allowed_clients() {
 }
 
 #[test]
-fn example_002_haproxy_keeps_sessions_by_cookie_and_has_error_pages() {
+fn haproxy_web_app_keeps_sessions_by_cookie_and_has_error_pages() {
     let Some(mut apps) = WebApp::start_each(["a", "b", "c", "d"]) else { return };
     let (Some(one), Some(two)) = (Nginx::start_node("static-1"), Nginx::start_node("static-2")) else { return };
     let folder = tempfile::tempdir().unwrap();
@@ -493,7 +493,7 @@ fn example_002_haproxy_keeps_sessions_by_cookie_and_has_error_pages() {
     let length = syslog.recv(&mut line).expect("a log message");
     assert!(String::from_utf8_lossy(&line[..length]).contains("\"status\":301"));
 
-    let tls = machine.authority.client("syncapp.example.com");
+    let tls = machine.authority.client("shop.example.com");
     let connect = || RawClient::connect_tls(peer.listener("https"), &tls);
     let mut nodes_used = BTreeSet::new();
     let mut session = (String::new(), String::new());
@@ -531,13 +531,13 @@ fn example_002_haproxy_keeps_sessions_by_cookie_and_has_error_pages() {
 }
 
 #[test]
-fn example_002_alb_balances_over_targets_and_drains_one() {
+fn aws_alb_balances_over_targets_and_drains_one() {
     let Some(apps) = WebApp::start_each(["a", "b"]) else { return };
     let example = Example::of("aws-alb.toml").node("10.0.1.1:8000", apps[0].address());
     let Running { peer, machine } = example.node("10.0.1.2:8000", apps[1].address()).start();
     let redirect = RawClient::connect(peer.listener("http")).get("/a?b=c");
     assert_eq!((redirect.status, redirect.field("location")), (301, Some("https://test/a?b=c")));
-    let tls = machine.authority.client("syncapp.example.com");
+    let tls = machine.authority.client("shop.example.com");
     let nodes_used = || -> BTreeSet<String> {
         let connect = || RawClient::connect_tls(peer.listener("https"), &tls);
         (0..8).map(|_| node(&connect().get("/")).to_owned()).collect()
@@ -545,7 +545,7 @@ fn example_002_alb_balances_over_targets_and_drains_one() {
     assert_eq!(nodes_used(), names(&["a", "b"]));
     wait_until("the first catalog", || peer.json("/api/v1/catalog")["source"] == "cluster");
     let api = peer.api().to_string();
-    let id = node_id("syncapp", apps[0].address());
+    let id = node_id("shop", apps[0].address());
     let output = evenkeel(&["drain", &id, "--timeout", "60s", "--api", &api], &[]);
     assert!(output.status.success() && output.out.contains("is drained"), "{}{}", output.out, output.err);
     assert_eq!(nodes_used(), names(&["b"]));
@@ -613,7 +613,7 @@ const CONNECT: &[u8] = b"\x10\x0c\x00\x04MQTT\x04\x02\x00\x3c\x00\x00";
 const CONNACK: &[u8] = b"\x20\x02\x00\x00";
 
 #[test]
-fn example_004_nginx_keeps_mqtt_clients_sticky_and_idle_ones_connected() {
+fn nginx_mqtt_keeps_mqtt_clients_sticky_and_idle_ones_connected() {
     let (Some(mut one), Some(mut two), Some(mut three)) = (Mosquitto::start(), Mosquitto::start(), Mosquitto::start())
     else {
         return;
@@ -650,7 +650,7 @@ fn example_004_nginx_keeps_mqtt_clients_sticky_and_idle_ones_connected() {
 }
 
 #[test]
-fn example_004_haproxy_balances_mqtt_clients_and_fails_over() {
+fn haproxy_mqtt_balances_mqtt_clients_and_fails_over() {
     let (Some(mut one), Some(mut two)) = (Mosquitto::start(), Mosquitto::start()) else { return };
     let (closed_port, other_closed_port) = (ports::free(), ports::free());
     let mqtt = [one.address(), two.address(), closed_port];
@@ -682,11 +682,11 @@ fn example_004_haproxy_balances_mqtt_clients_and_fails_over() {
 }
 
 #[test]
-fn example_004_api_routes_by_path_and_keeps_websockets_sticky() {
+fn nginx_api_routes_by_path_and_keeps_websockets_sticky() {
     let Some(mut apps) = WebApp::start_each(["a", "b", "c"]) else { return };
     let mut example = Example::of("nginx-api.toml");
     for (at, app) in apps.iter().enumerate() {
-        example = example.node(&format!("routemq-{}:8080", at + 1), app.address());
+        example = example.node(&format!("telemetry-{}:8080", at + 1), app.address());
     }
     let Running { peer, machine: _machine } = example.start();
     let http = peer.listener("http");
@@ -712,11 +712,11 @@ fn example_004_api_routes_by_path_and_keeps_websockets_sticky() {
 }
 
 #[test]
-fn example_004_kubernetes_uses_every_pod_of_a_service() {
+fn kubernetes_ingress_uses_every_pod_of_a_service() {
     let Some(dns) = NameServer::start() else { return };
     let (Some(one), Some(two)) = (Mosquitto::start(), Mosquitto::start()) else { return };
     let (_pods, ips, port) = start_at_one_port(&["a", "b", "c"]);
-    let service = "routemq.production.svc.cluster.local";
+    let service = "telemetry.production.svc.cluster.local";
     dns.set_all(service, &ips, 1);
     dns.set("pod.test", Ipv4Addr::LOCALHOST, 1);
     let brokers = [&one, &two].map(|broker| (0, 50, broker.address().port(), "pod.test"));
@@ -745,7 +745,7 @@ fn example_004_kubernetes_uses_every_pod_of_a_service() {
 }
 
 #[test]
-fn example_004_postgresql_writes_to_the_primary_and_reads_from_replicas() {
+fn postgresql_example_writes_to_the_primary_and_reads_from_replicas() {
     let Some(primary) = Postgres::start() else { return };
     primary.create_user("evenkeel", "change-me");
     let replica = primary.replica();

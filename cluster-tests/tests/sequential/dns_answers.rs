@@ -261,7 +261,7 @@ fn every_query_for_a_listed_name_succeeds_and_others_are_refused() {
 }
 
 #[test]
-fn example_004_dns_names_healthy_brokers_of_the_nearest_region() {
+fn mqtt_dns_names_healthy_brokers_of_the_nearest_region() {
     run_beside_others(|| {
         if !has_programs() {
             return;
@@ -281,7 +281,7 @@ fn example_004_dns_names_healthy_brokers_of_the_nearest_region() {
         let server = peer.dns();
         let answers = |subnet: &str| -> BTreeSet<String> {
             let subnet = format!("+subnet={subnet}");
-            let ask = || run_dig("dig", server, &["+short", &subnet, "mqtt.routemq.example", "A"]).trim().to_owned();
+            let ask = || run_dig("dig", server, &["+short", &subnet, "mqtt.telemetry.example", "A"]).trim().to_owned();
             (0..12).map(|_| ask()).collect()
         };
         let expected = |hosts: &[&str]| hosts.iter().map(|host| (*host).to_owned()).collect::<BTreeSet<_>>();

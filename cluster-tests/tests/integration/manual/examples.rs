@@ -30,7 +30,7 @@ const CONTINUING: [(&str, &str); 11] = [
 
 /// The beginnings of commands that are not run, each with the reason.
 const NOT_RUN: [(&str, &str); 8] = [
-    ("evenkeel drain syncapp", "its node is in a file of `deploy/examples`, whose test drains it"),
+    ("evenkeel drain shop", "its node is in a file of `deploy/examples`, whose test drains it"),
     ("evenkeel certificates check", "it needs an authority and public names"),
     ("evenkeel check-node mqtt", "it needs a broker"),
     ("evenkeel electors forget", "it needs machines that are lost"),
