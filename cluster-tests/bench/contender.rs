@@ -45,8 +45,8 @@ enum Running {
 }
 
 impl Contender {
-    /// Starts a proxy and waits until it serves requests. If it is not installed or does not support the workload,
-    /// reports it and returns `None`.
+    /// Starts a proxy and waits until it serves requests. Returns `None` if it has no program or does not support the
+    /// workload.
     pub(crate) fn start(
         kind: Kind,
         settings: &Settings,
@@ -61,11 +61,11 @@ impl Contender {
             }
             Kind::NewNginx if settings.listeners.iter().any(|listener| listener.protocol == "tcp") => return None,
             Kind::Nginx | Kind::NewNginx => {
-                let nginx = Nginx::start_front_with(binary?, &settings.with_own_ports(), Shape::Worker)?;
+                let nginx = Nginx::start_front_with(binary?, &settings.with_own_ports(), Shape::Worker);
                 (nginx.address(), nginx.pid(), Running::Nginx { _nginx: nginx })
             }
             Kind::Haproxy => {
-                let haproxy = Haproxy::start_front(&settings.with_own_ports())?;
+                let haproxy = Haproxy::start_front(&settings.with_own_ports());
                 (haproxy.address(), haproxy.pid(), Running::Haproxy { _haproxy: haproxy })
             }
         };

@@ -109,7 +109,7 @@ fn main() -> ExitCode {
         .then(|| arguments.binary.clone().unwrap_or_else(|| binary::build(binary::Build::Dist)));
     let machine = machine::describe(binary.as_deref(), &arguments.new_nginx);
     report::line(&machine::text(&machine));
-    let Some(origin) = Origin::start(LOAD_CORE) else { return ExitCode::FAILURE };
+    let origin = Origin::start(LOAD_CORE);
     let json = if let (Some(reads), Some(binary)) = (arguments.api_reads, binary.as_deref()) {
         let Some(found) = readers::run(reads, &arguments, binary, &origin) else { return ExitCode::FAILURE };
         json!({ "machine": machine, "api_reads": found })

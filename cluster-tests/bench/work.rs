@@ -113,16 +113,16 @@ pub(crate) struct Origin {
 }
 
 impl Origin {
-    /// Starts the nodes. If nginx or nghttpd is not installed, reports it and returns `None`.
-    pub(crate) fn start(core: usize) -> Option<Self> {
-        let nodes: Option<Vec<Nginx>> = (0..NODES)
+    /// Starts the nodes.
+    pub(crate) fn start(core: usize) -> Self {
+        let nodes: Vec<Nginx> = (0..NODES)
             .map(|number| Nginx::start_node_at(&format!("node-{number}"), ports::free(), Shape::Worker, Some(core)))
             .collect();
         let (authority, folder) = (Authority::new(), tempfile::tempdir().expect("can create a temporary folder"));
         let certificate = authority.issue_in_one(folder.path(), &["bench.test", "127.0.0.1"]);
-        let start = |arguments| (0..NODES).map(|_| Nghttpd::start(arguments, None, Some(core))).collect::<Option<_>>();
-        let (http2_nodes, grpc_nodes) = (start(&[])?, start(&["--no-content-length", "--trailer=grpc-status: 0"])?);
-        Some(Self { nodes: nodes?, http2_nodes, grpc_nodes, authority, certificate, _folder: folder })
+        let start = |arguments| (0..NODES).map(|_| Nghttpd::start(arguments, None, Some(core))).collect();
+        let (http2_nodes, grpc_nodes) = (start(&[]), start(&["--no-content-length", "--trailer=grpc-status: 0"]));
+        Self { nodes, http2_nodes, grpc_nodes, authority, certificate, _folder: folder }
     }
 
     /// Returns the TLS settings for clients of the proxies.

@@ -16,10 +16,9 @@ pub struct Alertmanager {
 }
 
 impl Alertmanager {
-    /// Starts an Alertmanager that groups alerts by name and posts each group to a webhook. If it is not installed,
-    /// reports it and returns `None`.
-    pub fn start(webhook: &str) -> Option<Self> {
-        let program = need::program("prometheus-alertmanager")?;
+    /// Starts an Alertmanager that groups alerts by name and posts each group to a webhook.
+    pub fn start(webhook: &str) -> Self {
+        let program = need::program("prometheus-alertmanager");
         let (address, folder) = (ports::free(), tempfile::tempdir().expect("can create a temporary folder"));
         let file = folder.path().join("alertmanager.yml");
         let configuration = format!(
@@ -35,7 +34,7 @@ impl Alertmanager {
             .arg("--cluster.listen-address=")
             .start(folder);
         process.wait_log("an open port", WAIT_TIMEOUT, |_| TcpStream::connect(address).ok());
-        Some(Self { address, process })
+        Self { address, process }
     }
 
     /// Returns the base URL of the API.

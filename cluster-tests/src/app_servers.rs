@@ -63,10 +63,10 @@ pub struct AppServer {
 }
 
 impl AppServer {
-    /// Starts all three servers. If one is not installed, reports it and returns `None`.
-    pub fn start_all() -> Option<[Self; 3]> {
+    /// Starts all three servers.
+    pub fn start_all() -> [Self; 3] {
         let (php, node, catalina) =
-            (need::program("php")?, need::program("node")?, need::program(&format!("{TOMCAT_HOME}/bin/catalina.sh"))?);
+            (need::program("php"), need::program("node"), need::program(&format!("{TOMCAT_HOME}/bin/catalina.sh")));
         let tomcat_files = [
             ("conf/server.xml", TOMCAT_SERVER),
             ("conf/context.xml", TOMCAT_CONTEXT),
@@ -90,7 +90,7 @@ impl AppServer {
             // Tomcat compiles the page first.
             process.wait_log("a page", 6 * WAIT_TIMEOUT, |_| get_once(*address, "/").filter(|page| page.status == 200));
         }
-        Some(servers)
+        servers
     }
 
     fn start(

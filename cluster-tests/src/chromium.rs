@@ -66,10 +66,10 @@ pub enum Key {
 }
 
 impl Chromium {
-    /// Starts a browser. If Chromium is not installed, reports it and returns `None`.
+    /// Starts a browser.
     #[track_caller]
-    pub fn start() -> Option<Self> {
-        let program = need::program("chromium")?;
+    pub fn start() -> Self {
+        let program = need::program("chromium");
         let profile = tempfile::tempdir().expect("can create a temporary folder");
         let mut process = Command::new("sh")
             .args(["-c", WITH_PIPES])
@@ -98,7 +98,7 @@ impl Chromium {
             }
         });
         let input = RefCell::new(process.stdin.take());
-        Some(Self { process, input, messages, last_id: Cell::new(0), _profile: profile })
+        Self { process, input, messages, last_id: Cell::new(0), _profile: profile }
     }
 
     /// Opens a page in a new tab, with the size of a laptop's screen.

@@ -89,20 +89,19 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts the nodes and then all peers at once. If the machine does not allow network namespaces, reports it and
-    /// returns `None`.
+    /// Starts the nodes and then all peers at once.
     #[track_caller]
-    pub fn start(shape: Shape) -> Option<Self> {
+    pub fn start(shape: Shape) -> Self {
         Self::start_with_options(shape, ClusterOptions::default())
     }
 
     /// Starts a cluster with optional settings; see [`Self::start`].
     #[track_caller]
-    pub fn start_with_options(shape: Shape, special: ClusterOptions) -> Option<Self> {
+    pub fn start_with_options(shape: Shape, special: ClusterOptions) -> Self {
         // Build the programs first: processes in a namespace have no access to the network.
         binary::evenkeel();
         binary::test_node();
-        let network = Network::of(shape.peers + shape.nodes + 1)?;
+        let network = Network::of(shape.peers + shape.nodes + 1);
         let key = tempfile::tempdir().expect("can create a temporary folder");
         // Use memory instead of a disk if possible, so that slow disks do not affect measured times.
         let memory =
@@ -135,7 +134,7 @@ impl Cluster {
         let spawned: Vec<Process> =
             (0..usize::from(cluster.shape.peers)).map(|peer| cluster.spawn_peer(peer)).collect();
         cluster.peers = spawned.into_iter().map(|process| Some(Peer::await_ready_of(process))).collect();
-        Some(cluster)
+        cluster
     }
 
     /// Returns the network, to inject faults.

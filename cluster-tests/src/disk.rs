@@ -5,23 +5,21 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::report;
+use crate::need;
 
 /// A mounted file system.
 #[derive(Debug)]
 pub struct Disk(PathBuf);
 
 impl Disk {
-    /// Mounts a file system of `kib` KiB on this folder. If mounting is not allowed, reports it and returns `None`.
-    pub fn mount(at: &Path, kib: u32) -> Option<Self> {
+    /// Mounts a file system of `kib` KiB on this folder.
+    pub fn mount(at: &Path, kib: u32) -> Self {
+        need::root();
         fs::create_dir_all(at).expect("can create a folder in the temporary folder");
         let size = format!("size={kib}k,mode=700");
         let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(at).status();
-        if !mounted.is_ok_and(|status| status.success()) {
-            report::print_notice("skipped: a test with a full or read-only disk requires the right to mount one");
-            return None;
-        }
-        Some(Self(at.to_path_buf()))
+        assert!(mounted.is_ok_and(|status| status.success()), "cannot mount a file system");
+        Self(at.to_path_buf())
     }
 
     /// Mounts the file system again with these options: `ro`, `rw`, `size=8m`.

@@ -76,29 +76,23 @@ pub struct NameServer {
 }
 
 impl NameServer {
-    /// Starts a server without records. If the machine does not allow this, reports it and returns `None`.
+    /// Starts a server without records.
     #[track_caller]
-    pub fn start() -> Option<Self> {
-        if !can_replace_resolv_conf() {
-            return None;
-        }
+    pub fn start() -> Self {
+        need_own_resolv_conf();
         let mut addresses =
             (0..ADDRESSES_TRIED).map(|_| Ipv4Addr::new(127, 53, fastrand::u8(..), fastrand::u8(1..255)));
-        let Some(socket) = addresses.find_map(|ip| UdpSocket::bind((ip, 53)).ok()) else {
-            need::missing("port 53 is in use on every loopback address that was tried");
-            return None;
-        };
-        Some(Self::serve_at(socket))
+        let socket =
+            addresses.find_map(|ip| UdpSocket::bind((ip, 53)).ok()).expect("port 53 is free on a loopback address");
+        Self::serve_at(socket)
     }
 
-    /// Starts a server without records on this host. If the machine does not allow this, reports it and returns `None`.
+    /// Starts a server without records on this host.
     #[track_caller]
-    pub fn start_on(host: &Host) -> Option<Self> {
-        if !can_replace_resolv_conf() {
-            return None;
-        }
+    pub fn start_on(host: &Host) -> Self {
+        need_own_resolv_conf();
         let socket = host.within(|| UdpSocket::bind((host.address(), 53)));
-        Some(Self::serve_at(socket.expect("port 53 of a new host is free")))
+        Self::serve_at(socket.expect("port 53 of a new host is free"))
     }
 
     fn serve_at(socket: UdpSocket) -> Self {
@@ -192,22 +186,14 @@ impl Drop for NameServer {
     }
 }
 
-/// Returns whether a process can have its own `/etc/resolv.conf`. If not, reports why.
+/// Fails unless a process can have its own `/etc/resolv.conf`.
 #[track_caller]
-fn can_replace_resolv_conf() -> bool {
-    if !rustix::process::geteuid().is_root() {
-        need::missing("listening on port 53 requires root");
-        return false;
-    }
-    if need::program("unshare").is_none() {
-        return false;
-    }
+fn need_own_resolv_conf() {
+    need::root();
+    need::program("unshare");
     let result = Command::new("unshare").args(["--mount", "mount", "--bind", RESOLV_CONF, RESOLV_CONF]).output();
     let is_possible = result.is_ok_and(|ended| ended.status.success());
-    if !is_possible {
-        need::missing("the machine does not allow a private resolv.conf for a process");
-    }
-    is_possible
+    assert!(is_possible, "the machine does not allow a private resolv.conf for a process");
 }
 
 fn lock(state: &Mutex<ServerState>) -> MutexGuard<'_, ServerState> {

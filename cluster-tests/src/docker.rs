@@ -54,16 +54,13 @@ pub struct Container {
 }
 
 impl Engine {
-    /// Connects to the engine of this machine. If there is none, reports that the test is skipped and returns `None`;
-    /// with `CI=true` this is a failure.
+    /// Connects to the engine of this machine.
     #[track_caller]
-    pub fn here() -> Option<Self> {
-        let docker = need::program("docker")?;
-        let (tar, ldd) = (need::program("tar")?, need::program("ldd")?);
-        if UnixStream::connect(SOCKET).is_err() || !run(&docker, ["version"]).status.success() {
-            need::missing(&format!("no Docker engine responds at {SOCKET}"));
-            return None;
-        }
+    pub fn here() -> Self {
+        let docker = need::program("docker");
+        let (tar, ldd) = (need::program("tar"), need::program("ldd"));
+        let responds = UnixStream::connect(SOCKET).is_ok() && run(&docker, ["version"]).status.success();
+        assert!(responds, "no Docker engine responds at {SOCKET}");
         static IMAGES: Mutex<Weak<Images>> = Mutex::new(Weak::new());
         let mut known: MutexGuard<'_, Weak<Images>> = IMAGES.lock().unwrap_or_else(PoisonError::into_inner);
         let images = known.upgrade().unwrap_or_else(|| {
@@ -71,7 +68,7 @@ impl Engine {
             *known = Arc::downgrade(&made);
             made
         });
-        Some(Self { images })
+        Self { images }
     }
 
     /// Returns the image of a node that listens on [`PORT`]. The container's command is passed to `test-node` as

@@ -14,9 +14,6 @@ use crate::peer::Peer;
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/examples");
 
-/// Configurations of other programs that examples replace.
-const ORIGINALS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/originals");
-
 const LOCATIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../src/core/geo/fixture.mmdb");
 
 /// The replacement for a file or folder that an example names.
@@ -72,8 +69,6 @@ const REPLACEMENTS: [(&str, &str, Replacement); 23] = [
 pub struct Example {
     name: String,
     text: String,
-    /// Configuration that the example replaces; empty if there is none in `originals`.
-    original: String,
     machine: Machine,
 }
 
@@ -113,11 +108,7 @@ impl Example {
             folder: tempfile::tempdir().expect("can create a temporary folder"),
             authority: Authority::new(),
         };
-        let original = ["conf", "cfg"]
-            .iter()
-            .find_map(|kind| std::fs::read_to_string(Path::new(ORIGINALS).join(name).with_extension(kind)).ok());
-        let original = original.unwrap_or_default();
-        let mut example = Self { name: name.to_owned(), text, original, machine };
+        let mut example = Self { name: name.to_owned(), text, machine };
         let mut key = String::new();
         for (_, path, made) in REPLACEMENTS.iter().filter(|(of, ..)| *of == name) {
             key = example.machine.make(path, *made, key);
@@ -130,19 +121,17 @@ impl Example {
         example
     }
 
-    /// Replaces all occurrences of a text, also in the original configuration; panics if there are none.
+    /// Replaces all occurrences of a text; panics if there are none.
     #[track_caller]
     pub fn put(mut self, from: &str, to: &str) -> Self {
         assert!(self.text.contains(from), "{} has no {from}", self.name);
         self.text = self.text.replace(from, to);
-        self.original = self.original.replace(from, to);
         self
     }
 
     /// Replaces the address of a node everywhere.
     #[track_caller]
     pub fn node(mut self, address: &str, replacement: SocketAddr) -> Self {
-        self.original = self.original.replace(address, &replacement.to_string());
         let quoted = format!("\"{replacement}\"");
         self = self.put(&format!("\"{address}\""), &quoted);
         // In `nodes`, the same address twice would be the same id twice.
@@ -166,11 +155,6 @@ impl Example {
     /// Returns the settings.
     pub fn text(&self) -> &str {
         &self.text
-    }
-
-    /// Returns the configuration that the example replaces.
-    pub fn original(&self) -> &str {
-        &self.original
     }
 
     /// Writes the example to the temporary folder.

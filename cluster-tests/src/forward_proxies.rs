@@ -21,15 +21,14 @@ pub struct ForwardProxy {
 pub type Login<'l> = Option<(&'l str, &'l str)>;
 
 impl ForwardProxy {
-    /// Starts an HTTP proxy on loopback. `tunnels_to` is the only port to which it opens tunnels; `None` allows all. If
-    /// tinyproxy is not installed, reports it and returns `None`.
-    pub fn http(login: Login<'_>, tunnels_to: Option<u16>) -> Option<Self> {
+    /// Starts an HTTP proxy on loopback. `tunnels_to` is the only port to which it opens tunnels.
+    pub fn http(login: Login<'_>, tunnels_to: Option<u16>) -> Self {
         Self::http_from(Ipv4Addr::LOCALHOST, login, tunnels_to)
     }
 
     /// Starts an HTTP proxy like [`Self::http`], whose connections leave from this loopback address.
-    pub fn http_from(source: Ipv4Addr, login: Login<'_>, tunnels_to: Option<u16>) -> Option<Self> {
-        let program = need::program("tinyproxy")?;
+    pub fn http_from(source: Ipv4Addr, login: Login<'_>, tunnels_to: Option<u16>) -> Self {
+        let program = need::program("tinyproxy");
         let address = ports::free();
         let folder = tempfile::tempdir().expect("can create a temporary folder");
         let file = folder.path().join("tinyproxy.conf");
@@ -41,17 +40,17 @@ impl ForwardProxy {
         );
         std::fs::write(&file, text).expect("can write to the temporary folder");
         let spawn = Spawn::new("tinyproxy", &program, Signal::TERM).arg("-d").arg("-c").arg(file);
-        Some(Self::await_open(spawn.start(folder), address))
+        Self::await_open(spawn.start(folder), address)
     }
 
-    /// Starts a SOCKS5 proxy on loopback. If microsocks is not installed, reports it and returns `None`.
-    pub fn socks(login: Login<'_>) -> Option<Self> {
+    /// Starts a SOCKS5 proxy on loopback.
+    pub fn socks(login: Login<'_>) -> Self {
         Self::socks_from(Ipv4Addr::LOCALHOST, login)
     }
 
     /// Starts a SOCKS5 proxy like [`Self::socks`], whose connections leave from this loopback address.
-    pub fn socks_from(source: Ipv4Addr, login: Login<'_>) -> Option<Self> {
-        let program = need::program("microsocks")?;
+    pub fn socks_from(source: Ipv4Addr, login: Login<'_>) -> Self {
+        let program = need::program("microsocks");
         let address = ports::free();
         let mut spawn =
             Spawn::new("microsocks", &program, Signal::TERM).args(socks_arguments(address.ip(), address.port()));
@@ -60,7 +59,7 @@ impl ForwardProxy {
             spawn = spawn.args(["-u", user, "-P", password]);
         }
         let folder = tempfile::tempdir().expect("can create a temporary folder");
-        Some(Self::await_open(spawn.start(folder), address))
+        Self::await_open(spawn.start(folder), address)
     }
 
     fn await_open(mut process: Process, address: SocketAddr) -> Self {

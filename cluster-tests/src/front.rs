@@ -1,5 +1,5 @@
 //! Starts the proxy under test. It is a peer, unless `CLUSTER_TESTS_FRONT` selects `nginx` or `haproxy`. This shows
-//! that a test can fail, and how other proxies handle the same input.
+//! that a test can fail, and how other proxies handle the same input. Other proxies need `--include-ignored`.
 
 use std::net::SocketAddr;
 
@@ -45,17 +45,17 @@ impl Kind {
 }
 
 impl Front {
-    /// Starts the selected proxy; returns `None` if it is not installed.
+    /// Starts the selected proxy.
     #[track_caller]
-    pub fn start(settings: &Settings) -> Option<Self> {
+    pub fn start(settings: &Settings) -> Self {
         if Kind::chosen() == Kind::Evenkeel {
-            return Some(Self::Evenkeel(Peer::start(settings)));
+            return Self::Evenkeel(Peer::start(settings));
         }
         let settings = settings.clone().with_fixed_ports();
         let listeners = settings.listeners.iter().map(|listener| (listener.name.clone(), listener.listen)).collect();
         match Kind::chosen() {
-            Kind::Haproxy => Haproxy::start_front(&settings).map(|front| Self::Haproxy(front, listeners)),
-            _ => Nginx::start_front(&settings, Shape::Single).map(|front| Self::Nginx(front, listeners)),
+            Kind::Haproxy => Self::Haproxy(Haproxy::start_front(&settings), listeners),
+            _ => Self::Nginx(Nginx::start_front(&settings, Shape::Single), listeners),
         }
     }
 

@@ -16,14 +16,13 @@ pub struct Grpc {
 }
 
 impl Grpc {
-    /// Starts a server, with TLS if a certificate and key are given. If the library is not installed, reports it and
-    /// returns `None`.
-    pub fn start(tls: Option<(&Path, &Path)>) -> Option<Self> {
+    /// Starts a server, with TLS if a certificate and key are given.
+    pub fn start(tls: Option<(&Path, &Path)>) -> Self {
         let address = ports::free();
         let tls =
             tls.into_iter().flat_map(|(certificate, key)| [certificate, key]).map(|file| file.as_os_str().to_owned());
-        let process = python::start("grpc_server.py", std::iter::once(address.to_string().into()).chain(tls))?;
-        Some(Self { address, process })
+        let process = python::start("grpc_server.py", std::iter::once(address.to_string().into()).chain(tls));
+        Self { address, process }
     }
 
     /// Returns the address of the server.
@@ -42,8 +41,7 @@ impl Grpc {
     }
 }
 
-/// Starts a client with a scenario of `apps/grpc_client.py`. If the library is not installed, reports it and returns
-/// `None`.
-pub fn start_client(scenario: &str, peers: &[SocketAddr]) -> Option<Process> {
+/// Starts a client with a scenario of `apps/grpc_client.py`.
+pub fn start_client(scenario: &str, peers: &[SocketAddr]) -> Process {
     python::start("grpc_client.py", std::iter::once(scenario.to_owned()).chain(peers.iter().map(ToString::to_string)))
 }

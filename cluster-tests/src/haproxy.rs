@@ -18,15 +18,15 @@ pub struct Haproxy {
 }
 
 impl Haproxy {
-    /// Starts a proxy with one thread. If HAProxy is not installed, reports it and returns `None`.
-    pub fn start_front(settings: &Settings) -> Option<Self> {
+    /// Starts a proxy with one thread.
+    pub fn start_front(settings: &Settings) -> Self {
         let address = settings.listeners.first().expect("the settings contain a listener").listen;
         Self::start(&configuration(settings), address, settings.core)
     }
 
     /// Starts HAProxy with a configuration that listens at this address, bound to a core if one is given.
-    pub fn start(configuration: &str, address: SocketAddr, core: Option<usize>) -> Option<Self> {
-        let program = need::program("haproxy")?;
+    pub fn start(configuration: &str, address: SocketAddr, core: Option<usize>) -> Self {
+        let program = need::program("haproxy");
         let folder = tempfile::tempdir().expect("can create a temporary folder");
         let file = folder.path().join("haproxy.cfg");
         std::fs::write(&file, configuration).expect("can write to the temporary folder");
@@ -34,7 +34,7 @@ impl Haproxy {
             Spawn::on_core("haproxy", &program, Signal::TERM, core).arg("-db").arg("-f").arg(&file).start(folder);
         let mut front = Self { address, process };
         front.process.wait_log("an open port", WAIT_TIMEOUT, |_| std::net::TcpStream::connect(address).ok());
-        Some(front)
+        front
     }
 
     /// Returns the address of the first listener.

@@ -52,16 +52,16 @@ impl HostEngine {
 
     /// Starts an engine with its files in a new folder, and imports the image.
     #[track_caller]
-    pub fn start(kind: EngineKind, host: &Host, folder: PathBuf) -> Option<Self> {
+    pub fn start(kind: EngineKind, host: &Host, folder: PathBuf) -> Self {
         let (names, settings) = match kind {
             EngineKind::Docker => (["dockerd", "docker"], "{}"),
             EngineKind::Podman => (["podman"; 2], PODMAN_SETTINGS),
         };
-        let (programs, ldd) = ([need::program(names[0])?, need::program(names[1])?], need::program("ldd")?);
+        let (programs, ldd) = ([need::program(names[0]), need::program(names[1])], need::program("ldd"));
         let (root, image) = (folder.join("image"), folder.join("image.tar").display().to_string());
         fs::create_dir_all(&root).expect("can create the folder of the engine");
         fs::write(folder.join("settings"), settings).expect("can write to the folder of the engine");
-        let holder = host.spawn("namespaces", &need::program("unshare")?, Signal::KILL);
+        let holder = host.spawn("namespaces", &need::program("unshare"), Signal::KILL);
         let holder = holder.args(["--mount", "sh", "-c", PRIVATE_FOLDERS]).start(temporary_folder());
         wait_until("the namespaces", || holder.log().contains("ready"));
         let mut engine = Self { kind, daemon: None, holder, programs, folder };
@@ -70,7 +70,7 @@ impl HostEngine {
         let packed = Command::new("tar").args(["--create", "--file", &image, "."]).current_dir(root).status();
         assert!(packed.expect("tar runs").success(), "tar failed to pack the files of the image");
         engine.run(&["import", r#"--change=ENTRYPOINT ["/test-node"]"#, "--change=EXPOSE 8000", &image, IMAGE]);
-        Some(engine)
+        engine
     }
 
     /// Shuts the engine down if it runs, and starts it again. Docker stops its containers meanwhile.

@@ -302,6 +302,7 @@ mod tests {
     use crate::wait::wait_until;
 
     #[test]
+    #[ignore = "system: measures time"]
     fn a_slow_node_does_not_reduce_the_request_rate() {
         run_alone(|| {
             let node = TestNode::start("slow");

@@ -22,20 +22,20 @@ pub struct MariaDb {
 }
 
 impl MariaDb {
-    /// Starts a server. If MariaDB is not installed, reports it and returns `None`.
-    pub fn start() -> Option<Self> {
+    /// Starts a server.
+    pub fn start() -> Self {
         Self::start_with(&[])
     }
 
     /// Starts a server with these further arguments.
-    pub fn start_with(arguments: &[&str]) -> Option<Self> {
-        let (server, client) = (need::program("mariadbd")?, need::program("mariadb")?);
+    pub fn start_with(arguments: &[&str]) -> Self {
+        let (server, client) = (need::program("mariadbd"), need::program("mariadb"));
         let folder = tempfile::tempdir().expect("can create a temporary folder");
         let mut own = vec!["--no-defaults".to_owned(), format!("--datadir={}", folder.path().join("data").display())];
         if rustix::process::geteuid().is_root() {
             own.push("--user=root".to_owned());
         }
-        let mut install = Command::new(need::program("mariadb-install-db")?);
+        let mut install = Command::new(need::program("mariadb-install-db"));
         let made = install.args(&own).args(["--auth-root-authentication-method=normal", "--skip-test-db"]).output();
         let made = made.expect("mariadb-install-db runs");
         assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
@@ -47,7 +47,7 @@ impl MariaDb {
             .args([format!("--bind-address={}", address.ip()), format!("--port={}", address.port())])
             .start(folder);
         process.wait_log("readiness", START_TIMEOUT, |log| log.contains("ready for connections").then_some(()));
-        Some(Self { address, client, process })
+        Self { address, client, process }
     }
 
     /// Returns the address of the server.

@@ -19,26 +19,26 @@ pub struct Mosquitto {
 }
 
 impl Mosquitto {
-    /// Starts a broker without logins. If mosquitto or its clients are not installed, reports it and returns `None`.
-    pub fn start() -> Option<Self> {
-        Self::start_with(|_| Some("allow_anonymous true".to_owned()))
+    /// Starts a broker without logins.
+    pub fn start() -> Self {
+        Self::start_with(|_| "allow_anonymous true".to_owned())
     }
 
     /// Starts a broker that accepts only this user.
-    pub fn start_for(user: &str, password: &str) -> Option<Self> {
-        let tool = need::program("mosquitto_passwd")?;
+    pub fn start_for(user: &str, password: &str) -> Self {
+        let tool = need::program("mosquitto_passwd");
         Self::start_with(|folder| {
             let file = folder.join("passwords");
             let made = Command::new(tool).args(["-b", "-c"]).arg(&file).args([user, password]).status();
             assert!(made.expect("mosquitto_passwd runs").success());
-            Some(format!("allow_anonymous false\npassword_file {}", file.display()))
+            format!("allow_anonymous false\npassword_file {}", file.display())
         })
     }
 
-    fn start_with(login_settings: impl FnOnce(&Path) -> Option<String>) -> Option<Self> {
-        let program = need::program("mosquitto")?;
+    fn start_with(login_settings: impl FnOnce(&Path) -> String) -> Self {
+        let program = need::program("mosquitto");
         for client in ["mosquitto_pub", "mosquitto_sub"] {
-            need::program(client)?;
+            need::program(client);
         }
         let (address, websockets) = (ports::free(), ports::free());
         let folder = tempfile::tempdir().expect("can create a temporary folder");
@@ -49,14 +49,14 @@ impl Mosquitto {
             address.ip(),
             websockets.port(),
             websockets.ip(),
-            login_settings(folder.path())?
+            login_settings(folder.path())
         );
         std::fs::write(&file, configuration).expect("can write to the temporary folder");
         let mut process = Spawn::new("mosquitto", &program, Signal::TERM).arg("-v").arg("-c").arg(file).start(folder);
         for port in [address, websockets] {
             process.wait_log("an open port", WAIT_TIMEOUT, |_| TcpStream::connect(port).ok());
         }
-        Some(Self { address, websockets, process })
+        Self { address, websockets, process }
     }
 
     /// Returns the address for MQTT.

@@ -1,23 +1,42 @@
-//! Checks what a test needs from the machine. If something is missing, the test is skipped with a message; in CI it
-//! fails.
+//! Checks what a system test needs from the machine. If something is missing, the test fails and says how to get it.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+
+use rustix::process::{Resource, Rlimit, geteuid, getrlimit, setrlimit};
 
 /// Folders of system programs, which may be missing in the `PATH` of an ordinary user.
 const SYSTEM_FOLDERS: [&str; 4] = ["/usr/sbin", "/usr/local/sbin", "/sbin", "/usr/bin"];
+/// The packages of Debian that tests use, each with its programs.
+const PACKAGES: &str = include_str!("../../.ci/packages");
 
-/// Returns the path of a program. If it is missing, reports that the test is skipped and returns `None`; with `CI=true`
-/// this is a failure.
+/// Fails if the test runs with a plain `cargo test`, also on a machine that has everything. So that command never comes
+/// to depend on the machine.
 #[track_caller]
-pub fn program(name: &str) -> Option<PathBuf> {
-    let found = find(name);
-    if found.is_none() {
-        missing(&format!("{name} is not installed"));
-    }
-    found
+pub fn system_tier(reason: &str) {
+    // The benchmark starts the same servers.
+    let is_test = std::env::current_exe().is_ok_and(|own| own.parent().is_some_and(|folder| folder.ends_with("deps")));
+    let runs_ignored = std::env::args().any(|argument| argument == "--ignored" || argument == "--include-ignored");
+    assert!(
+        !is_test || runs_ignored,
+        "give this test #[ignore = \"system: {reason}\"], and run it with --include-ignored"
+    );
 }
 
-/// Finds a program on `PATH` or in the folders of system programs, without reporting a missing one.
+/// Returns the path of a program.
+#[track_caller]
+pub fn program(name: &str) -> PathBuf {
+    system_tier(&format!("needs {name}"));
+    find(name).unwrap_or_else(|| {
+        panic!("{name} is missing; install Debian's package {}, or use `.ci/run system`", package_of(name))
+    })
+}
+
+fn package_of(program: &str) -> &str {
+    let line = PACKAGES.lines().find(|line| !line.starts_with('#') && line.split(' ').any(|word| word == program));
+    line.and_then(|line| line.split(' ').next()).unwrap_or(program)
+}
+
+/// Finds a program on `PATH` or in the folders of system programs.
 pub fn find(name: &str) -> Option<PathBuf> {
     let path = crate::environment::variable("PATH").unwrap_or_default();
     std::env::split_paths(&path)
@@ -26,56 +45,44 @@ pub fn find(name: &str) -> Option<PathBuf> {
         .find(|file| file.is_file())
 }
 
-/// Reports why this test is skipped; panics with `CI=true`, where nothing may be missing.
+/// Returns the path of a file or folder that `.ci/install` puts below `target`.
 #[track_caller]
-pub fn missing(reason: &str) {
-    let is_ci = crate::environment::variable("CI").is_some_and(|value| value == "true");
-    assert!(!is_ci, "{reason}, and CI=true does not allow skipped tests");
-    // The test harness gives a test's thread the name of the test.
-    let test = std::thread::current().name().unwrap_or("a test").to_owned();
-    crate::report::print_notice(&format!("skipped {test}: {reason}"));
+pub fn installed(name: &str) -> PathBuf {
+    system_tier(&format!("needs target/{name}"));
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target").join(name);
+    assert!(path.exists(), "target/{name} is missing; `.ci/run system` installs it");
+    path
 }
 
-/// Raises the limit of open files to at least `count`. If this is not allowed, reports it and returns `false`.
+/// Fails unless the test runs as root.
 #[track_caller]
-pub fn open_files(count: u64) -> bool {
-    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
-    let raised = rustix::process::Rlimit { current: limit.maximum, maximum: limit.maximum };
-    let enough = limit.maximum.is_none_or(|maximum| maximum >= count)
-        && rustix::process::setrlimit(rustix::process::Resource::Nofile, raised).is_ok();
-    if !enough {
-        missing(&format!("only {:?} open files are allowed, {count} are needed", limit.maximum));
-    }
-    enough
+pub fn root() {
+    system_tier("needs root");
+    assert!(geteuid().is_root(), "this test needs root");
+}
+
+/// Raises the limit of open files to at least `count`.
+#[track_caller]
+pub fn open_files(count: u64) {
+    system_tier("needs thousands of open files");
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    assert!(maximum.is_none_or(|maximum| maximum >= count), "this test needs `ulimit -Hn {count}`");
+    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).expect("a process can raise its soft limit");
 }
 
 #[cfg(test)]
 mod tests {
-    use std::process::{Command, Output};
-
     use super::*;
 
     #[test]
-    #[ignore = "the test below runs this one and checks its output"]
-    fn requires_a_missing_program() {
-        assert_eq!(program("a-program-that-no-machine-has"), None);
-    }
-
-    fn run(ci: Option<&str>) -> (Output, String) {
-        let mut harness = Command::new(std::env::current_exe().expect("can get the path of this program"));
-        harness.args(["--exact", "need::tests::requires_a_missing_program", "--ignored"]).env_remove("CI");
-        let output = harness.envs(ci.map(|ci| ("CI", ci))).output().expect("the harness runs");
-        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-        (output, stderr)
+    fn a_program_has_its_package() {
+        assert_eq!(["kdig", "nft", "curl"].map(package_of), ["knot-dnsutils", "nftables", "curl"]);
     }
 
     #[test]
-    fn a_missing_program_skips_a_test_or_fails_it_in_ci() {
-        let (output, stderr) = run(None);
-        assert!(output.status.success());
-        let line = "skipped need::tests::requires_a_missing_program: a-program-that-no-machine-has is not installed\n";
-        assert_eq!(stderr, line, "the reason must be visible although the test passes");
-        let (output, _) = run(Some("true"));
-        assert!(!output.status.success(), "with CI=true the test must fail");
+    #[ignore = "system: looks for a program"]
+    #[should_panic(expected = "install Debian's package no-such-program")]
+    fn a_missing_program_fails_a_test() {
+        program("no-such-program");
     }
 }

@@ -46,25 +46,15 @@ pub struct Host {
 }
 
 impl Network {
-    /// Creates a network in which all hosts reach each other. If the machine does not allow this, reports it and
-    /// returns `None`.
+    /// Creates a network in which all hosts reach each other.
     #[track_caller]
-    pub fn of(hosts: u8) -> Option<Self> {
+    pub fn of(hosts: u8) -> Self {
         assert!((1..=HOSTS_MAX).contains(&hosts), "1 to {HOSTS_MAX} hosts");
-        if !rustix::process::geteuid().is_root() {
-            need::missing("creating network namespaces requires root");
-            return None;
-        }
+        need::root();
         for program in ["ip", "tc", "nft", "nsenter", "unshare"] {
-            need::program(program)?;
+            need::program(program);
         }
-        match Self::build(hosts) {
-            Ok(network) => Some(network),
-            Err(why) => {
-                need::missing(&format!("cannot create network namespaces: {why}"));
-                None
-            }
-        }
+        Self::build(hosts).expect("can create network namespaces")
     }
 
     fn build(hosts: u8) -> Result<Self, String> {
@@ -193,21 +183,20 @@ impl Host {
     /// with the thread; use [`Self::spawn`] for longer ones.
     #[track_caller]
     pub fn within<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
-        let namespace = File::open(self.namespace()).expect("can open the namespace");
-        let own = std::thread::current();
-        std::thread::scope(|scope| {
-            let mut thread = std::thread::Builder::new();
-            if let Some(name) = own.name() {
-                thread = thread.name(name.to_owned());
-            }
-            let thread = thread.spawn_scoped(scope, || {
-                enter_namespace(&namespace);
-                work()
-            });
-            let done = thread.expect("can start a thread").join();
-            done.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-        })
+        self.namespace.within(work)
     }
+}
+
+/// Runs a test with a loopback interface of its own, and no other. Chromium cancels its requests when an interface
+/// appears, as it does whenever another test starts a container.
+#[track_caller]
+pub fn run_isolated(test: impl FnOnce() + Send) {
+    need::root();
+    // cargo may need the network.
+    crate::binary::evenkeel();
+    let namespace = Namespace::new().expect("can create a network namespace");
+    namespace.run("ip", &["link", "set", "lo", "up"], "").expect("the namespace has a loopback interface");
+    namespace.within(test);
 }
 
 /// Moves the calling thread, and all threads that it starts later, to the host with this namespace
@@ -241,6 +230,24 @@ impl Namespace {
         let read = BufReader::new(out).read_line(&mut output);
         let namespace = Self { holder };
         if read.is_ok() && output.trim_end() == READY { Ok(namespace) } else { Err(namespace.into_error()) }
+    }
+
+    #[track_caller]
+    fn within<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
+        let namespace = File::open(self.file()).expect("can open the namespace");
+        let own = std::thread::current();
+        std::thread::scope(|scope| {
+            let mut thread = std::thread::Builder::new();
+            if let Some(name) = own.name() {
+                thread = thread.name(name.to_owned());
+            }
+            let thread = thread.spawn_scoped(scope, || {
+                enter_namespace(&namespace);
+                work()
+            });
+            let done = thread.expect("can start a thread").join();
+            done.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        })
     }
 
     fn into_error(mut self) -> String {

@@ -20,9 +20,9 @@ pub struct Nghttpd {
 impl Nghttpd {
     /// Starts a node with these further arguments, with TLS if a file with certificate and key is given, and bound to a
     /// core if one is given. It has the files `/health`, `/small` (128 bytes), `/1m` (the shared pattern) and
-    /// `/call.grpc` (one message of gRPC). If nghttpd is not installed, reports it and returns `None`.
-    pub fn start(arguments: &[&str], tls: Option<&Path>, core: Option<usize>) -> Option<Self> {
-        let program = need::program("nghttpd")?;
+    /// `/call.grpc` (one message of gRPC).
+    pub fn start(arguments: &[&str], tls: Option<&Path>, core: Option<usize>) -> Self {
+        let program = need::program("nghttpd");
         let folder = tempfile::tempdir().expect("can create a temporary folder");
         for (file, content) in [
             ("health", b"up\n".to_vec()),
@@ -45,7 +45,7 @@ impl Nghttpd {
         }
         .start(folder);
         process.wait_log("an open port", WAIT_TIMEOUT, |_| std::net::TcpStream::connect(address).ok());
-        Some(Self { address, _process: process })
+        Self { address, _process: process }
     }
 
     /// Returns the address of the node.

@@ -35,15 +35,14 @@ pub enum Shape {
 
 impl Nginx {
     /// Starts a node with the files `/1k`, `/64k` and `/1m`, which contain the shared pattern and are also available
-    /// below `/static/`. `/health` is the health check, and `/` returns the name. If nginx is not installed, reports it
-    /// and returns `None`.
-    pub fn start_node(name: &str) -> Option<Self> {
+    /// below `/static/`. `/health` is the health check, and `/` returns the name.
+    pub fn start_node(name: &str) -> Self {
         Self::start_node_at(name, ports::free(), Shape::Single, None)
     }
 
     /// Starts a node at this address, bound to a core if one is given; see [`Self::start_node`].
-    pub fn start_node_at(name: &str, address: SocketAddr, shape: Shape, core: Option<usize>) -> Option<Self> {
-        let program = need::program("nginx")?;
+    pub fn start_node_at(name: &str, address: SocketAddr, shape: Shape, core: Option<usize>) -> Self {
+        let program = need::program("nginx");
         let folder = tempfile::tempdir().expect("can create a temporary folder");
         let www = folder.path().join("www");
         std::fs::create_dir(&www).expect("can create a folder in the temporary folder");
@@ -66,12 +65,12 @@ impl Nginx {
         );
         let mut node = Self { address, process: start(&program, folder, shape, core, &server, "") };
         node.process.wait_log("an answer", WAIT_TIMEOUT, |_| get_once(address, "/health"));
-        Some(node)
+        node
     }
 
     /// Starts a node that accepts only TLS and responds to `/health` with this text.
-    pub fn start_tls(certificate: &Path, key: &Path, health: &str) -> Option<Self> {
-        let program = need::program("nginx")?;
+    pub fn start_tls(certificate: &Path, key: &Path, health: &str) -> Self {
+        let program = need::program("nginx");
         let folder = tempfile::tempdir().expect("can create a temporary folder");
         let address = ports::free();
         let (certificate, key) = (certificate.display(), key.display());
@@ -81,16 +80,16 @@ impl Nginx {
         );
         let mut node = Self { address, process: start(&program, folder, Shape::Single, None, &server, "") };
         node.process.wait_log("an open port", WAIT_TIMEOUT, |_| std::net::TcpStream::connect(address).ok());
-        Some(node)
+        node
     }
 
     /// Starts a proxy with these settings.
-    pub fn start_front(settings: &Settings, shape: Shape) -> Option<Self> {
-        Self::start_front_with(&need::program("nginx")?, settings, shape)
+    pub fn start_front(settings: &Settings, shape: Shape) -> Self {
+        Self::start_front_with(&need::program("nginx"), settings, shape)
     }
 
     /// Starts this program of nginx as a proxy. Only Debian's can proxy TCP.
-    pub fn start_front_with(program: &Path, settings: &Settings, shape: Shape) -> Option<Self> {
+    pub fn start_front_with(program: &Path, settings: &Settings, shape: Shape) -> Self {
         let folder = tempfile::tempdir().expect("can create a temporary folder");
         let (mut http, mut stream) = (String::new(), String::new());
         for pool in &settings.pools {
@@ -103,23 +102,23 @@ impl Nginx {
             writeln!(text, "upstream {} {{ {} }}\n{proxies}", pool.name, upstream(pool, proxies.contains("location")))
                 .expect("writing to a string cannot fail");
         }
-        if !stream.is_empty() && !relays_tcp() {
-            need::missing("nginx without its stream module (libnginx-mod-stream) relays no TCP");
-            return None;
-        }
+        assert!(
+            stream.is_empty() || relays_tcp(),
+            "nginx without its stream module (libnginx-mod-stream) relays no TCP"
+        );
         let address = settings.listeners.first().expect("the settings contain a listener").listen;
         let mut front = Self { address, process: start(program, folder, shape, settings.core, &http, &stream) };
         front.process.wait_log("an open port", WAIT_TIMEOUT, |_| std::net::TcpStream::connect(address).ok());
-        Some(front)
+        front
     }
 
     /// Starts a server with these lines in its `http` section, which listens at this address.
-    pub fn start_http(lines: &str, address: SocketAddr) -> Option<Self> {
-        let program = need::program("nginx")?;
+    pub fn start_http(lines: &str, address: SocketAddr) -> Self {
+        let program = need::program("nginx");
         let folder = tempfile::tempdir().expect("can create a temporary folder");
         let mut server = Self { address, process: start(&program, folder, Shape::Single, None, lines, "") };
         server.process.wait_log("an open port", WAIT_TIMEOUT, |_| std::net::TcpStream::connect(address).ok());
-        Some(server)
+        server
     }
 
     /// Returns the address of the first listener.

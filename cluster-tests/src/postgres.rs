@@ -42,15 +42,15 @@ struct Host {
 }
 
 impl Postgres {
-    /// Starts a server. If PostgreSQL is not installed, reports it and returns `None`.
-    pub fn start() -> Option<Self> {
-        let host = Host::find()?;
+    /// Starts a server.
+    pub fn start() -> Self {
+        let host = Host::find();
         let folder = tempfile::tempdir().expect("can create a temporary folder");
         let data = host.data_folder(&folder);
         let mut initdb = host.command("initdb");
         initdb.arg("--pgdata").arg(&data).args(["--auth", "trust", "--username", "postgres", "--no-sync"]);
         run(initdb.args(["--encoding", "UTF8", "--locale", "C"]));
-        Some(Self::serve(host, folder, data, "ready to accept connections"))
+        Self::serve(host, folder, data, "ready to accept connections")
     }
 
     /// Starts a replica of this server and waits until it streams changes.
@@ -152,20 +152,13 @@ impl Postgres {
 }
 
 impl Host {
-    fn find() -> Option<Self> {
-        let Some(programs) = programs() else {
-            need::missing("postgresql is not installed");
-            return None;
-        };
-        if !rustix::process::geteuid().is_root() {
-            return Some(Self { programs, account: None });
-        }
-        let account = account(ACCOUNT);
-        if account.is_none() {
-            need::missing("the account postgres does not exist, and root may not run the server");
-            return None;
-        }
-        Some(Self { programs, account })
+    fn find() -> Self {
+        need::system_tier("needs postgresql");
+        let programs = programs().expect("Debian's package postgresql is installed");
+        // root may not run the server.
+        let account =
+            rustix::process::geteuid().is_root().then(|| account(ACCOUNT).expect("the account postgres exists"));
+        Self { programs, account }
     }
 
     /// Prepares a program that runs as the account.

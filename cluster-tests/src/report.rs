@@ -21,7 +21,7 @@ pub fn print_error(text: &str) {
 }
 
 /// Writes a line to the standard error of the whole run. The test harness hides the output of macros while a test
-/// passes, but a skipped test also passes, and its reason must be visible.
+/// passes.
 pub fn print_notice(text: &str) {
     // A single write keeps lines of concurrent tests apart. Errors are ignored because there is nowhere to report them.
     let _ = std::io::stderr().write_all(format!("{text}\n").as_bytes());

@@ -7,6 +7,7 @@
 
 use std::any::Any;
 use std::fs;
+use std::io::Write;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
@@ -17,8 +18,8 @@ use evenkeel::sys;
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
 use crate::procfs::Stolen;
-use crate::report;
 use crate::wait::pause;
+use crate::{environment, need, report};
 
 /// Greatest number of runs of one test.
 const RUNS_MAX: usize = 4;
@@ -144,7 +145,8 @@ impl Drop for Turn {
 ///
 /// The test runs again, alone, if it failed while another test ran or the machine was disturbed.
 pub fn run_beside_others(test: impl Fn()) {
-    run(Turn::wait_for(1), test);
+    need::system_tier("measures time");
+    run(Turn::wait_for(1), test, record_repeat);
 }
 
 /// Runs a test while no other test of this program runs: for tests that need all cores, or measure how fast something
@@ -152,7 +154,8 @@ pub fn run_beside_others(test: impl Fn()) {
 ///
 /// The test runs again if it failed while the machine was disturbed.
 pub fn run_alone(test: impl Fn()) {
-    run(Turn::wait_for(PLACES), test);
+    need::system_tier("measures time");
+    run(Turn::wait_for(PLACES), test, record_repeat);
 }
 
 /// Runs a test while no other test of this program runs, and never again: for tests that count lost or repeated work,
@@ -162,7 +165,17 @@ pub fn run_once(test: impl Fn()) {
     test();
 }
 
-fn run(mut turn: Turn, test: impl Fn()) {
+/// Prints that a test runs again, and adds that to the list which `.ci/run` prints at its end.
+fn record_repeat(text: &str) {
+    report::print_notice(text);
+    if let Some(path) = environment::variable("EVENKEEL_TEST_REPEATS") {
+        let line = format!("{:.500}\n", text.replace('\n', " "));
+        let file = fs::File::options().append(true).create(true).open(path);
+        file.and_then(|mut file| file.write_all(line.as_bytes())).expect("can write the list of repeats");
+    }
+}
+
+fn run(mut turn: Turn, test: impl Fn(), on_repeat: fn(&str)) {
     for _ in 1..RUNS_MAX {
         let watch = Watch::begin();
         let outcome = catch_unwind(AssertUnwindSafe(&test));
@@ -174,7 +187,7 @@ fn run(mut turn: Turn, test: impl Fn()) {
             (Err(failure), Some(why)) => {
                 let thread = thread::current();
                 let (name, message) = (thread.name().unwrap_or_default(), panic_message(&*failure));
-                report::print_notice(&format!("{name} failed and runs again, alone: {why}. The failure: {message}"));
+                on_repeat(&format!("{name} failed and runs again, alone: {why}. The failure: {message}"));
                 drop(turn);
                 turn = Turn::wait_for(PLACES);
             }
@@ -203,12 +216,12 @@ mod tests {
             runs.set(runs.get() + 1);
             assert!(runs.get() > RUNS_MAX, "it fails each time");
         };
-        let failed = catch_unwind(AssertUnwindSafe(|| run_beside_others(failing)));
+        let failed = catch_unwind(AssertUnwindSafe(|| run(Turn::wait_for(1), failing, |_| {})));
         // The machine of this test may stand still itself, so there may be more than two runs.
         assert!(failed.is_err() && (2..=RUNS_MAX).contains(&runs.get()), "{runs:?}");
 
         runs.set(0);
-        let failed = catch_unwind(AssertUnwindSafe(|| run_beside_others(failing)));
+        let failed = catch_unwind(AssertUnwindSafe(|| run(Turn::wait_for(1), failing, |_| {})));
         assert!(failed.is_err() && (1..=RUNS_MAX).contains(&runs.get()), "{runs:?}");
         let mut watch = Watch::begin();
         watch.cores.push(thread::spawn(|| Duration::from_secs(60)));

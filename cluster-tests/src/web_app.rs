@@ -21,22 +21,21 @@ pub struct WebApp {
 }
 
 impl WebApp {
-    /// Starts an app with this name. If Python is not installed, reports it and returns `None`.
-    pub fn start(name: &str) -> Option<Self> {
-        let program = need::program("python3")?;
+    /// Starts an app with this name.
+    pub fn start(name: &str) -> Self {
+        let program = need::program("python3");
         let address = ports::free();
         let mut process = Spawn::new(format!("web app {name}"), &program, Signal::TERM)
             .arg(PROGRAM)
             .args([name, &address.ip().to_string(), &address.port().to_string()])
             .start(tempfile::tempdir().expect("can create a temporary folder"));
         process.wait_log("readiness", WAIT_TIMEOUT, |log| log.lines().any(|line| line == "ready").then_some(()));
-        Some(Self { name: name.to_owned(), address, process })
+        Self { name: name.to_owned(), address, process }
     }
 
     /// Starts an app for each name.
-    pub fn start_each<const N: usize>(names: [&str; N]) -> Option<[Self; N]> {
-        let apps: Option<Vec<Self>> = names.into_iter().map(Self::start).collect();
-        apps?.try_into().ok()
+    pub fn start_each<const N: usize>(names: [&str; N]) -> [Self; N] {
+        names.map(Self::start)
     }
 
     /// Returns the name, which responses contain in the field `Node`.

@@ -70,8 +70,8 @@ pub struct AcmeWorld {
 impl AcmeWorld {
     /// Runs a test with this server and a cluster of this many peers, which have no catalog yet.
     pub fn run(kind: ServerKind, peers: usize, test: impl FnOnce(Self) + Send) {
-        let programs = [kind.program(), "unbound", "unshare"].map(need::program);
-        let ([Some(server), Some(unbound), Some(_)], Some(network)) = (programs, Network::of(1)) else { return };
+        let [server, unbound] = [kind.program(), "unbound"].map(need::program);
+        let network = Network::of(1);
         network.host(0).within(|| {
             let folder = tempfile::tempdir().expect("can create a temporary folder");
             fs::write(folder.path().join("resolv.conf"), format!("nameserver {RESOLVER}\n")).expect("can write");

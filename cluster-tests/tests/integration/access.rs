@@ -364,8 +364,9 @@ fn the_api_listens_on_a_unix_socket_and_removes_it_on_shutdown() {
 }
 
 #[test]
+#[ignore = "system: needs curl"]
 fn the_api_of_dashboard_setup_responds_to_every_name() {
-    let Some(curl) = need::program("curl") else { return };
+    let curl = need::program("curl");
     let folder = tempfile::tempdir().expect("a temporary folder");
     let file = |name: &str| folder.path().join(name).display().to_string();
     let printed = evenkeel(&["dashboard-setup", &file(""), "--name", "lb-7.example.org"], &[]).out;

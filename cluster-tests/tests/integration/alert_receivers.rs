@@ -39,10 +39,11 @@ fn alerts(peer: &Peer) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "system: needs prometheus-alertmanager"]
 fn alertmanager_receives_groups_and_resolves_alerts() {
     let nodes = ["web-1", "shop-1"].map(TestNode::start);
     let chat = WebhookServer::start();
-    let Some(alertmanager) = Alertmanager::start(&chat.url("/")) else { return };
+    let alertmanager = Alertmanager::start(&chat.url("/"));
     let settings = Settings::default().serve("http", pool("web", &nodes[0])).serve("http", pool("shop", &nodes[1]));
     let hook = webhook("am", &alertmanager.url(), "format = \"alertmanager\"");
     let file = format!("{}[alerts]\nnotify = [\"am\"]\n{SHORT_DELAYS}{hook}", settings.evenkeel_toml());
@@ -209,6 +210,7 @@ fn index_of(peer: &str) -> usize {
 
 /// Each peer has its own way to the service, and that of the leader is broken.
 #[test]
+#[ignore = "system: measures time"]
 fn another_peer_sends_a_message_that_the_leader_cannot_deliver() {
     // If a slow machine makes another peer the leader, that one delivers the message itself.
     run_beside_others(|| {

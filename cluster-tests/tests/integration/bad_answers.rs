@@ -16,7 +16,6 @@ use cluster_tests::peer::Peer;
 use cluster_tests::raw::{End, RawClient, ResponseError};
 use cluster_tests::report;
 use cluster_tests::settings::{Pool, Settings};
-use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::WAIT_TIMEOUT;
 
 use Expected::{Forwarded, Incomplete, LocalReply};
@@ -335,17 +334,15 @@ fn try_rows(rows: &[Row], front: &Front, node: &TestNode) -> Vec<String> {
 
 #[test]
 fn a_pool_can_accept_some_invalid_responses() {
-    run_beside_others(|| {
-        let node = TestNode::start("a");
-        let settings = settings_for(&node).pool_line("accept_invalid_responses = true");
-        let Some(front) = Front::start(&settings) else { return };
-        let failures = try_rows(&invalid_and_accepted(), &front, &node).join("\n");
-        if front.is_peer() {
-            assert!(failures.is_empty(), "{failures}");
-        } else {
-            report::line(&failures);
-        }
-    });
+    let node = TestNode::start("a");
+    let settings = settings_for(&node).pool_line("accept_invalid_responses = true");
+    let front = Front::start(&settings);
+    let failures = try_rows(&invalid_and_accepted(), &front, &node).join("\n");
+    if front.is_peer() {
+        assert!(failures.is_empty(), "{failures}");
+    } else {
+        report::line(&failures);
+    }
 }
 
 #[test]
@@ -379,26 +376,24 @@ fn each_kind_of_invalid_response_is_logged_once_per_node() {
 
 #[test]
 fn invalid_responses_fail_and_unusual_ones_pass() {
-    run_beside_others(|| {
-        let node = TestNode::start("a");
-        let Some(front) = Front::start(&settings_for(&node)) else { return };
-        let rows: Vec<Row> = [heads(), bodies(), unusual_but_valid()].into_iter().flatten().collect();
-        let invalid = rows.iter().filter(|row| !row.reused).count();
-        assert!(invalid >= 30, "only {invalid} rows of invalid responses");
+    let node = TestNode::start("a");
+    let front = Front::start(&settings_for(&node));
+    let rows: Vec<Row> = [heads(), bodies(), unusual_but_valid()].into_iter().flatten().collect();
+    let invalid = rows.iter().filter(|row| !row.reused).count();
+    assert!(invalid >= 30, "only {invalid} rows of invalid responses");
 
-        let failures = try_rows(&rows, &front, &node);
-        report::line(&format!(
-            "{invalid} invalid and {} unusual responses, {} with an unexpected result",
-            rows.len() - invalid,
-            failures.len()
-        ));
-        let failures = failures.join("\n");
-        if front.is_peer() {
-            assert!(failures.is_empty(), "{failures}");
-        } else {
-            report::line(&failures);
-        }
-    });
+    let failures = try_rows(&rows, &front, &node);
+    report::line(&format!(
+        "{invalid} invalid and {} unusual responses, {} with an unexpected result",
+        rows.len() - invalid,
+        failures.len()
+    ));
+    let failures = failures.join("\n");
+    if front.is_peer() {
+        assert!(failures.is_empty(), "{failures}");
+    } else {
+        report::line(&failures);
+    }
 }
 
 #[test]
@@ -409,7 +404,7 @@ fn an_invalid_response_to_an_idempotent_request_is_retried_on_another_node() {
         Behavior::raw("HTTP/1.1 200 OK\r\nContent-Length: 5\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n", Close),
     );
     let pool = Pool::new("web").unchecked().line("strategy = \"round_robin\"").nodes([good.address(), bad.address()]);
-    let Some(front) = Front::start(&Settings::default().serve("http", pool)) else { return };
+    let front = Front::start(&Settings::default().serve("http", pool));
     if !front.is_peer() {
         return;
     }
@@ -422,14 +417,12 @@ fn an_invalid_response_to_an_idempotent_request_is_retried_on_another_node() {
 
 #[test]
 fn bytes_after_a_response_never_reach_another_client() {
-    run_beside_others(|| {
-        let node = TestNode::start("a");
-        node.set_behavior("/row", Behavior::raw(format!("{}{EXTRA_RESPONSE}", ok("X: y")), Keep));
-        let Some(front) = Front::start(&settings_for(&node)) else { return };
-        for round in 0..200 {
-            let mut client = RawClient::connect(front.listener("web"));
-            assert_eq!(client.get("/row").text(), "hello", "round {round}");
-            assert_eq!(RawClient::connect(front.listener("web")).get("/other").text(), "a\n", "round {round}");
-        }
-    });
+    let node = TestNode::start("a");
+    node.set_behavior("/row", Behavior::raw(format!("{}{EXTRA_RESPONSE}", ok("X: y")), Keep));
+    let front = Front::start(&settings_for(&node));
+    for round in 0..200 {
+        let mut client = RawClient::connect(front.listener("web"));
+        assert_eq!(client.get("/row").text(), "hello", "round {round}");
+        assert_eq!(RawClient::connect(front.listener("web")).get("/other").text(), "a\n", "round {round}");
+    }
 }

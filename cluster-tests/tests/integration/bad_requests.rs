@@ -478,7 +478,7 @@ fn check_node_record(row: &Row, requests: &[&SeenRequest]) -> Result<(), String>
 #[test]
 fn invalid_requests_are_rejected_and_unusual_ones_served() {
     let node = TestNode::start("a");
-    let Some(front) = Front::start(&Settings::one("web", "http", [node.address()])) else { return };
+    let front = Front::start(&Settings::one("web", "http", [node.address()]));
     let mut other_client = RawClient::connect(front.listener("web"));
     let rows: Vec<Row> =
         [start_lines(), targets(), hosts(), fields(), lengths(), codings(), bodies(), unusual_but_valid()]
@@ -513,7 +513,7 @@ fn invalid_requests_are_rejected_and_unusual_ones_served() {
 #[test]
 fn an_incomplete_request_is_never_treated_as_complete() {
     let node = TestNode::start("a");
-    let Some(front) = Front::start(&Settings::one("web", "http", [node.address()])) else { return };
+    let front = Front::start(&Settings::one("web", "http", [node.address()]));
     for request in [
         "GET /row HT",
         "GET /row HTTP/1.1\r\nHost: test\r\n",

@@ -53,32 +53,31 @@ fn round_robin_follows_weights() {
 
 #[test]
 fn random_strategies_follow_weights_on_average() {
-    run_beside_others(|| {
-        for (strategy, weights, expected) in [
-            ("random", [1, 1, 1], [1.0, 1.0, 1.0]),
-            ("weighted", [1, 2, 5], [1.0, 2.0, 5.0]),
-            ("weighted_latency", [1, 1, 1], [1.0, 1.0, 1.0]),
-            ("health_score", [1, 1, 1], [1.0, 1.0, 1.0]),
-            ("p2c", [1, 1, 1], [1.0, 1.0, 1.0]),
-        ] {
-            let nodes = TestNode::start_many(3);
-            let lines: Vec<String> = weights.iter().map(|weight| format!("weight = {weight}")).collect();
-            let lines: Vec<[&str; 1]> = lines.iter().map(|line| [line.as_str()]).collect();
-            let peer = start_peer(strategy, &nodes, &lines.iter().map(<[&str; 1]>::as_slice).collect::<Vec<_>>());
-            send_requests(&peer, 4, 2_000);
-            let shares = request_counts(&nodes);
-            report::line(&format!("{strategy} by {weights:?}: {shares:?}"));
-            let (total, weight): (u64, f64) = (shares.iter().sum(), expected.iter().sum());
-            for (share, expected) in shares.iter().zip(expected) {
-                let (share, expected) = (*share as f64 / total as f64, expected / weight);
-                // Six standard deviations of 2,000 random picks are below 0.07.
-                assert!((share - expected).abs() < 0.07, "{strategy}: {shares:?}");
-            }
+    for (strategy, weights, expected) in [
+        ("random", [1, 1, 1], [1.0, 1.0, 1.0]),
+        ("weighted", [1, 2, 5], [1.0, 2.0, 5.0]),
+        ("weighted_latency", [1, 1, 1], [1.0, 1.0, 1.0]),
+        ("health_score", [1, 1, 1], [1.0, 1.0, 1.0]),
+        ("p2c", [1, 1, 1], [1.0, 1.0, 1.0]),
+    ] {
+        let nodes = TestNode::start_many(3);
+        let lines: Vec<String> = weights.iter().map(|weight| format!("weight = {weight}")).collect();
+        let lines: Vec<[&str; 1]> = lines.iter().map(|line| [line.as_str()]).collect();
+        let peer = start_peer(strategy, &nodes, &lines.iter().map(<[&str; 1]>::as_slice).collect::<Vec<_>>());
+        send_requests(&peer, 4, 2_000);
+        let shares = request_counts(&nodes);
+        report::line(&format!("{strategy} by {weights:?}: {shares:?}"));
+        let (total, weight): (u64, f64) = (shares.iter().sum(), expected.iter().sum());
+        for (share, expected) in shares.iter().zip(expected) {
+            let (share, expected) = (*share as f64 / total as f64, expected / weight);
+            // Six standard deviations of 2,000 random picks are below 0.07.
+            assert!((share - expected).abs() < 0.07, "{strategy}: {shares:?}");
         }
-    });
+    }
 }
 
 #[test]
+#[ignore = "system: measures time"]
 fn load_aware_strategies_avoid_a_slow_node() {
     run_beside_others(|| {
         for strategy in ["least_connections", "least_conn", "p2c", "health_score", "least_response_time", "ewma"] {

@@ -32,13 +32,13 @@ struct Setup {
 }
 
 impl Setup {
-    fn start() -> Option<Self> {
+    fn start() -> Self {
         let node = TestNode::start("a");
         node.set_behavior("/count", Behavior::of_target("/digest"));
-        let mut front = Front::start(&Settings::one("web", "http", [node.address()]))?;
+        let mut front = Front::start(&Settings::one("web", "http", [node.address()]));
         assert_eq!(RawClient::connect(front.listener("web")).get("/").status, 200);
         let resident_before = procfs::forget_peak(front.pid());
-        Some(Self { node, front, resident_before })
+        Self { node, front, resident_before }
     }
 
     fn connect(&self) -> RawClient {
@@ -97,7 +97,7 @@ fn upload(client: &mut RawClient, chunked: bool, length: u64, write_bytes: usize
 
 #[test]
 fn bodies_of_every_size_pass_in_both_directions() {
-    let Some(mut setup) = Setup::start() else { return };
+    let mut setup = Setup::start();
     let mut client = setup.connect();
     for length in SIZES {
         for chunked in [false, true] {
@@ -110,8 +110,9 @@ fn bodies_of_every_size_pass_in_both_directions() {
 }
 
 #[test]
+#[ignore = "system: creates load"]
 fn large_bodies_do_not_increase_memory() {
-    let Some(mut setup) = Setup::start() else { return };
+    let mut setup = Setup::start();
     let mut client = setup.connect();
     let size = if environment::is_soak() { 4 * GIB } else { GIB / 4 };
     let mib = size / MIB;
@@ -130,7 +131,7 @@ fn large_bodies_do_not_increase_memory() {
 
 #[test]
 fn requests_sent_byte_by_byte_are_served() {
-    let Some(setup) = Setup::start() else { return };
+    let setup = Setup::start();
     let mut client = setup.connect();
     for chunked in [false, true] {
         upload(&mut client, chunked, 2_000, 1, || ());
@@ -144,7 +145,7 @@ fn requests_sent_byte_by_byte_are_served() {
 
 #[test]
 fn a_slow_client_causes_backpressure_and_no_buffering() {
-    let Some(mut setup) = Setup::start() else { return };
+    let mut setup = Setup::start();
     let mut readers: Vec<RawClient> = (0..16).map(|_| setup.connect()).collect();
     for reader in &mut readers {
         reader.send(format!("GET /bytes/{} HTTP/1.1\r\nHost: test\r\n\r\n", 64 * MIB)).unwrap();
@@ -167,7 +168,7 @@ fn a_slow_client_causes_backpressure_and_no_buffering() {
 
 #[test]
 fn slow_bodies_pass_in_both_directions() {
-    let Some(mut setup) = Setup::start() else { return };
+    let mut setup = Setup::start();
     let mut client = setup.connect();
     for chunked in [false, true] {
         upload(&mut client, chunked, 256 * KIB, 4_096, || pause(Duration::from_millis(5)));
@@ -178,7 +179,7 @@ fn slow_bodies_pass_in_both_directions() {
 
 #[test]
 fn a_node_that_does_not_read_causes_backpressure() {
-    let Some(mut setup) = Setup::start() else { return };
+    let mut setup = Setup::start();
     setup.node.set_behavior("/stuck", Behavior { body_read: BodyRead::Last, ..Behavior::delayed(60_000) });
     let client = setup.connect();
     let mut stream = client.stream();

@@ -489,17 +489,18 @@ fn unknown_nodes_and_invalid_parameters_are_rejected() {
 }
 
 /// Starts three peers in front of one node, and returns them with the index of the leader.
-fn start_three_peers() -> Option<(Cluster, usize)> {
-    let cluster = Cluster::start(Shape { peers: 3, nodes: 1, preset: "lan", health: None })?;
+fn start_three_peers() -> (Cluster, usize) {
+    let cluster = Cluster::start(Shape { peers: 3, nodes: 1, preset: "lan", health: None });
     let ((leader, _), _) = cluster.wait_for_leader(&[0, 1, 2]);
     cluster.wait_for_agreement(WAIT_TIMEOUT);
     wait_until("the first catalog", || (0..3).all(|peer| cluster.json(peer, CATALOG)["source"] == "cluster"));
-    Some((cluster, leader))
+    (cluster, leader)
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn followers_accept_writes_like_the_leader() {
-    let Some((cluster, leader)) = start_three_peers() else { return };
+    let (cluster, leader) = start_three_peers();
     let (follower, other_follower) = ((leader + 1) % 3, (leader + 2) % 3);
     let read = cluster.send(follower, &Request::get(CATALOG));
     let post = Request::write("POST", "/api/v1/pools", json!({"name": "api"})).field("Idempotency-Key", "once");
@@ -538,8 +539,9 @@ fn followers_accept_writes_like_the_leader() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_drain_ends_when_no_peer_has_active_requests_on_the_node() {
-    let Some((cluster, leader)) = start_three_peers() else { return };
+    let (cluster, leader) = start_three_peers();
     let (first, second, third) = (leader, (leader + 1) % 3, (leader + 2) % 3);
     let drain = |body: Value| cluster.send(third, &Request::write("POST", "/api/v1/nodes/web-1/drain", body));
     let node = || cluster.json(third, "/api/v1/nodes/web-1");
@@ -601,8 +603,9 @@ fn a_drain_ends_when_no_peer_has_active_requests_on_the_node() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_drain_is_incomplete_while_a_peer_is_unreachable() {
-    let Some((mut cluster, leader)) = start_three_peers() else { return };
+    let (mut cluster, leader) = start_three_peers();
     let (follower, frozen) = ((leader + 1) % 3, (leader + 2) % 3);
     let drain = |cluster: &Cluster| cluster.json(follower, "/api/v1/nodes/web-1")["drain"].clone();
     cluster.peer(frozen).process().signal(Signal::STOP);
@@ -618,8 +621,9 @@ fn a_drain_is_incomplete_while_a_peer_is_unreachable() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn electors_can_be_removed_and_added_and_unknown_ones_are_rejected() {
-    let Some((cluster, _)) = start_three_peers() else { return };
+    let (cluster, _) = start_three_peers();
     let ((leader, _), _) = cluster.wait_for_leader(&[0, 1, 2]);
     let (follower, removed_peer) = ((leader + 1) % 3, (leader + 2) % 3);
     let ids = |response: &Value| -> Vec<String> {

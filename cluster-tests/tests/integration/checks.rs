@@ -77,9 +77,10 @@ fn a_degraded_node_gets_half_its_weight_and_an_unhealthy_node_nothing() {
 }
 
 #[test]
+#[ignore = "system: needs mosquitto_passwd"]
 fn an_mqtt_broker_is_up_while_it_accepts_the_credentials() {
-    let Some(mut broker) = Mosquitto::start_for("probe", "s3cr3t-pw") else { return };
-    let Some(open) = Mosquitto::start() else { return };
+    let mut broker = Mosquitto::start_for("probe", "s3cr3t-pw");
+    let open = Mosquitto::start();
     let health = |credentials: &str| format!("{{ type = \"mqtt\", {TIMING}{credentials} }}");
     let pool = |name: &str, broker: &Mosquitto, credentials: &str| {
         Pool::new(name).checked(&health(credentials)).nodes([broker.address()])
@@ -107,8 +108,9 @@ fn an_mqtt_broker_is_up_while_it_accepts_the_credentials() {
 }
 
 #[test]
+#[ignore = "system: needs mariadbd"]
 fn a_mysql_check_logs_in_so_that_the_server_counts_no_aborted_connection() {
-    let Some(mut server) = MariaDb::start() else { return };
+    let mut server = MariaDb::start();
     server.query("CREATE USER evenkeel; CREATE USER locked IDENTIFIED BY 'pw'");
     let pool = |name: &str, more: &str| {
         Pool::new(name).checked(&format!("{{ type = \"mysql\", {TIMING}{more} }}")).nodes([server.address()])
@@ -132,8 +134,9 @@ fn a_mysql_check_logs_in_so_that_the_server_counts_no_aborted_connection() {
 }
 
 #[test]
+#[ignore = "system: needs postgresql"]
 fn a_postgres_check_reports_the_role_before_and_after_a_promotion() {
-    let Some(mut primary) = Postgres::start() else { return };
+    let mut primary = Postgres::start();
     primary.create_user("probe", "s3cr3t-pw");
     let (replica, authority) = (primary.replica(), Authority::new());
     replica.enable_tls(&authority, &["127.0.0.1"]);
@@ -169,11 +172,12 @@ fn a_postgres_check_reports_the_role_before_and_after_a_promotion() {
 }
 
 #[test]
+#[ignore = "system: needs nginx"]
 fn https_checks_verify_the_response_and_the_certificate() {
     let (authority, folder) = (Authority::new(), tempfile::tempdir().unwrap());
     let (certificate, key) = authority.issue_to(folder.path(), "nginx", &["127.0.0.1"]);
     let body = r#"{"status":"ok","cpu_percent":12.5,"memory_mb":64}"#;
-    let Some(nginx) = Nginx::start_tls(&certificate, &key, body) else { return };
+    let nginx = Nginx::start_tls(&certificate, &key, body);
     let pool = |name: &str, check: &str| {
         Pool::new(name).checked(&format!("{{ {check}, {TIMING} }}")).node(&format!("https://{}", nginx.address()), &[])
     };
@@ -191,12 +195,13 @@ fn https_checks_verify_the_response_and_the_certificate() {
 }
 
 #[test]
+#[ignore = "system: needs Python packages"]
 fn a_grpc_check_reports_the_status_of_a_service() {
     let authority = Authority::new();
     let folder = tempfile::tempdir().unwrap();
     let (certificate, key) = authority.issue_to(folder.path(), "grpc", &["127.0.0.1"]);
-    let Some(server) = Grpc::start(None) else { return };
-    let Some(over_tls) = Grpc::start(Some((&certificate, &key))) else { return };
+    let server = Grpc::start(None);
+    let over_tls = Grpc::start(Some((&certificate, &key)));
     let pool = |name: &str, service: &str| {
         Pool::new(name).checked(&format!("{{ type = \"grpc\", service = \"{service}\", {TIMING} }}"))
     };
@@ -260,8 +265,9 @@ fn a_failed_check_that_is_not_critical_only_degrades_the_node() {
 }
 
 #[test]
+#[ignore = "system: needs docker"]
 fn a_docker_check_follows_the_health_of_the_container() {
-    let Some(engine) = Engine::here() else { return };
+    let engine = Engine::here();
     let id = format!("checked-{}", std::process::id());
     let container = engine.run_first(&id, engine.image_with_health(), &[]);
     let ip = engine.inspect(&container)["NetworkSettings"]["IPAddress"].as_str().unwrap().to_owned();
@@ -308,8 +314,9 @@ fn drivers_of_second_peer(peer: usize) -> String {
 }
 
 #[test]
+#[ignore = "system: needs docker"]
 fn a_frozen_docker_engine_hides_no_result_of_another_engine() {
-    let Some(engine) = Engine::here() else { return };
+    let engine = Engine::here();
     // The socket accepts connections, like that of a stopped process.
     let frozen = UnixListener::bind(frozen_engine_socket()).expect("the socket is created");
     let id = format!("elsewhere-{}", std::process::id());
@@ -323,7 +330,7 @@ fn a_frozen_docker_engine_hides_no_result_of_another_engine() {
     let special =
         ClusterOptions { catalog: catalog.leak(), sections: Some(drivers_of_second_peer), ..ClusterOptions::default() };
     let shape = Shape { peers: 2, nodes: 1, preset: "local", health: None };
-    let Some(cluster) = Cluster::start_with_options(shape, special) else { return };
+    let cluster = Cluster::start_with_options(shape, special);
     let wait_both = |result: &str| {
         let path = format!("/api/v1/nodes/{id}/observations");
         let reports_result = |peer: usize| {
@@ -358,8 +365,9 @@ fn start_first_process(python: &Path, node: &TestNode, script: &str) -> Peer {
 }
 
 #[test]
+#[ignore = "system: needs python3"]
 fn the_first_process_of_a_container_reaps_the_processes_of_slow_checks() {
-    let Some(python) = need::program("python3") else { return };
+    let python = need::program("python3");
     let node = TestNode::start("a");
     let peer = start_first_process(&python, &node, "sleep 30 & sleep 30");
     wait_until("the first check to end", || node_health(&peer, "web-1").0 == "down");
@@ -367,8 +375,9 @@ fn the_first_process_of_a_container_reaps_the_processes_of_slow_checks() {
 }
 
 #[test]
+#[ignore = "system: needs python3"]
 fn the_first_process_of_a_container_reaps_processes_that_commands_leave_behind() {
-    let Some(python) = need::program("python3") else { return };
+    let python = need::program("python3");
     let node = TestNode::start("a");
     let peer = start_first_process(&python, &node, "(setsid sleep 0.1 & sleep 0.1 &) > /dev/null 2>&1");
     wait_until("the first check to end", || node_health(&peer, "web-1").0 == "up");

@@ -17,10 +17,10 @@ use evenkeel::model::{PeerId, Term};
 use evenkeel_cluster::election::{Ballot, Vote};
 use serde_json::{Value, json};
 
-fn start_cluster() -> Option<Cluster> {
-    let cluster = Cluster::start(Shape { peers: 3, nodes: 1, preset: "lan", health: None })?;
+fn start_cluster() -> Cluster {
+    let cluster = Cluster::start(Shape { peers: 3, nodes: 1, preset: "lan", health: None });
     cluster.wait_for_first_commit();
-    Some(cluster)
+    cluster
 }
 
 fn election_folder(cluster: &Cluster, peer: usize) -> PathBuf {
@@ -141,8 +141,9 @@ const DAMAGES: [(&str, Damage); 4] = [
 ];
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_peer_with_damaged_election_files_serves_and_votes_again() {
-    let Some(mut cluster) = start_cluster() else { return };
+    let mut cluster = start_cluster();
     with_vote_checks(&mut cluster, |cluster| {
         for (index, (damage_name, damage)) in DAMAGES.into_iter().enumerate() {
             for damages_ballot in [true, false] {
@@ -174,8 +175,9 @@ fn a_peer_with_damaged_election_files_serves_and_votes_again() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn forgetting_electors_that_lost_their_disks_restores_a_leader() {
-    let Some(mut cluster) = start_cluster() else { return };
+    let mut cluster = start_cluster();
     with_vote_checks(&mut cluster, |cluster| {
         let written = write_region(cluster, 0, "kept");
         wait_for_revision(cluster, &written);
@@ -217,13 +219,14 @@ fn forgetting_electors_that_lost_their_disks_restores_a_leader() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_peer_with_a_full_or_read_only_disk_serves_and_recovers() {
-    let Some(mut cluster) = start_cluster() else { return };
+    let mut cluster = start_cluster();
     with_vote_checks(&mut cluster, |cluster| {
         let ((leader, _), _) = cluster.wait_for_leader(&[0, 1, 2]);
         let victim = (leader + 1) % 3;
         cluster.kill_peer(victim);
-        let Some(disk) = Disk::mount(&cluster.memory(victim), 256) else { return };
+        let disk = Disk::mount(&cluster.memory(victim), 256);
         for disk_state in ["full", "read-only", "full from its start"] {
             match disk_state {
                 "full" => {

@@ -88,8 +88,9 @@ fn name_of(done: &EffectResult) -> String {
 }
 
 #[tokio::test]
+#[ignore = "system: needs docker"]
 async fn a_switch_can_be_undone_or_finished() {
-    let Some(engine) = Engine::here() else { return };
+    let engine = Engine::here();
     let node = node("made");
     let mut settings = settings(engine.image());
     settings.environment = BTreeMap::from([("VPN".into(), "{server.id} at {server.host}".into())]);
@@ -155,8 +156,9 @@ async fn a_switch_can_be_undone_or_finished() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs docker"]
 async fn a_node_is_started_and_stopped() {
-    let Some(engine) = Engine::here() else { return };
+    let engine = Engine::here();
     let node = node("started");
     let driver = driver(DockerSettings { publish: PublishMode::Nowhere, ..settings(engine.image()) });
     let mut start = effect(DriverAction::Start, &node, 1);
@@ -187,8 +189,9 @@ async fn a_node_is_started_and_stopped() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs docker"]
 async fn a_container_that_exits_fails_the_switch_with_its_log() {
-    let Some(engine) = Engine::here() else { return };
+    let engine = Engine::here();
     let node = node("failing");
     let mut settings = settings(engine.image());
     settings.command.push("--no-such-word".into());
@@ -209,8 +212,9 @@ async fn a_container_that_exits_fails_the_switch_with_its_log() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs docker"]
 async fn a_container_that_cannot_be_created_leaves_the_node_running() {
-    let Some(engine) = Engine::here() else { return };
+    let engine = Engine::here();
     let node = node("missing");
     engine.run_first(&node, engine.image(), &["--publish", "127.0.0.1::8000"]);
     let assert_fails = async |settings: DockerSettings, action: DriverAction, text: &str| {
@@ -245,8 +249,9 @@ async fn a_container_that_cannot_be_created_leaves_the_node_running() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs docker"]
 async fn a_switch_succeeds_only_when_the_container_is_healthy() {
-    let Some(engine) = Engine::here() else { return };
+    let engine = Engine::here();
     let node = node("health");
     let driver = driver(settings(engine.image_with_health()));
     let done = driver.act(&effect(DriverAction::Switch, &node, 1)).await.expect("the switch succeeds");
@@ -278,8 +283,9 @@ async fn a_switch_succeeds_only_when_the_container_is_healthy() {
 }
 
 #[tokio::test]
+#[ignore = "system: needs docker"]
 async fn a_container_joins_all_networks_and_is_reached_on_the_first() {
-    let Some(engine) = Engine::here() else { return };
+    let engine = Engine::here();
     let node = node("networks");
     let networks = [format!("{node}-vpn"), format!("{node}-metrics")];
     for network in &networks {
@@ -359,8 +365,9 @@ const UNDO_REQUESTS: usize = 5;
 
 /// Interrupts a switch after each of its requests; repeating the switch or the undo completes the work.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "system: needs docker"]
 async fn an_interrupted_switch_can_be_repeated_or_undone() {
-    let Some(engine) = Engine::here() else { return };
+    let engine = Engine::here();
     let engine = Arc::new(engine);
     let mut scenarios = JoinSet::new();
     for requests in 1..=SWITCH_REQUESTS {
@@ -414,8 +421,9 @@ async fn usage_of(driver: &Docker, node: &str) -> Option<NodeUsage> {
 }
 
 #[tokio::test]
+#[ignore = "system: needs docker"]
 async fn the_cpu_and_memory_usage_of_a_busy_node_is_reported() {
-    let Some(engine) = Engine::here() else { return };
+    let engine = Engine::here();
     let node = node("busy");
     let driver = driver(settings(engine.image()));
     assert_eq!(usage_of(&driver, &node).await, None);

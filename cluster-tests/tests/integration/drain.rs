@@ -23,6 +23,7 @@ fn start_peer(node: &TestNode, lines: &[&str]) -> Peer {
 }
 
 #[test]
+#[ignore = "system: measures time"]
 fn no_request_fails_when_a_peer_stops_under_load() {
     run_beside_others(|| {
         let node = TestNode::start("a");
@@ -77,6 +78,7 @@ fn no_request_fails_when_a_peer_stops_under_load() {
 }
 
 #[test]
+#[ignore = "system: measures time"]
 fn a_service_that_restarts_accepts_connections_until_all_of_them_are_short() {
     run_beside_others(|| {
         let node = TestNode::start("a");
@@ -203,6 +205,7 @@ fn a_stopping_peer_serves_one_more_request_on_a_keep_alive_connection() {
 }
 
 #[test]
+#[ignore = "system: measures time"]
 fn a_second_signal_stops_a_peer_immediately() {
     run_beside_others(|| {
         let node = TestNode::start("a");

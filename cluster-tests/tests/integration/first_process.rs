@@ -12,12 +12,11 @@ use rustix::process::{Pid, Signal, kill_process};
 const AS_FIRST_PROCESS: [&str; 3] = ["--pid", "--fork", "--kill-child"];
 
 #[test]
+#[ignore = "system: needs unshare"]
 fn a_signal_ends_the_first_process_of_a_container_while_it_loads_its_settings() {
-    let Some(unshare) = need::program("unshare") else { return };
+    let unshare = need::program("unshare");
     let result = Command::new(&unshare).args(AS_FIRST_PROCESS).arg("true").output();
-    if !result.is_ok_and(|ended| ended.status.success()) {
-        return need::missing("the machine does not allow a new process namespace");
-    }
+    assert!(result.is_ok_and(|ended| ended.status.success()), "the machine does not allow a new process namespace");
     for (signal, exit_code) in [(Signal::TERM, 143), (Signal::INT, 130)] {
         let folder = tempfile::tempdir().expect("can create a temporary folder");
         // Reading the settings lasts until the other end of this pipe is closed.

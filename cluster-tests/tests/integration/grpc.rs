@@ -22,8 +22,9 @@ fn call(client: &Http2, method: &str, message: &str, fields: &[(&str, &str)]) ->
 }
 
 #[test]
+#[ignore = "system: needs Python packages"]
 fn the_status_of_a_call_is_logged_and_counts_for_its_node() {
-    let Some(server) = Grpc::start(None) else { return };
+    let server = Grpc::start(None);
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("access.log");
     let pool =

@@ -58,10 +58,9 @@ fn curl(peer: &Peer, authority: Option<&Path>, arguments: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "system: needs curl"]
 fn http_2_is_used_when_the_client_selects_it_and_the_listener_allows_it() {
-    if need::program("curl").is_none() {
-        return;
-    }
+    need::program("curl");
     let node = TestNode::start("a");
     let (peer, authority, folder) = start_tls_peer(settings_for(&[&node]));
     let trusted = authority.write(folder.path());
@@ -277,6 +276,7 @@ fn trailers_are_forwarded_in_both_directions() {
 }
 
 #[test]
+#[ignore = "system: needs nghttp"]
 fn empty_and_interim_responses_and_expect_continue_are_forwarded() {
     let node = TestNode::start("a");
     node.set_behavior("/hints", Behavior { interim: vec![103], ..Behavior::default() });
@@ -293,7 +293,7 @@ fn empty_and_interim_responses_and_expect_continue_are_forwarded() {
     let response = client.run(http2::send_request(client.sender(), request.body(()).unwrap(), &[b"hello"])).unwrap();
     assert!(response.text().starts_with("5 "), "{response:?}");
 
-    let Some(nghttp) = need::program("nghttp") else { return };
+    let nghttp = need::program("nghttp");
     let url = |path: &str| format!("http://{}{path}", peer.listener("web"));
     let output = Command::new(&nghttp).args(["--verbose", "--null-out", &url("/hints")]).output().expect("nghttp runs");
     let output = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -558,8 +558,9 @@ fn websockets_over_http_2_reach_http_1_nodes() {
 }
 
 #[test]
+#[ignore = "system: needs h2load"]
 fn all_10000_requests_of_h2load_succeed() {
-    let Some(h2load) = need::program("h2load") else { return };
+    let h2load = need::program("h2load");
     let node = TestNode::start("a");
     // 800 connections at once overflow the accept queue of the node, and the kernel tries again after seconds.
     let (peer, _authority, _folder) = start_tls_peer(settings_for(&[&node]).pool_line("connect_timeout = \"1m\""));

@@ -33,7 +33,7 @@ fn node_counter(peer: &Peer, name: &str) -> f64 {
 
 /// Sends requests with h2load, 8 × 25 at a time, and asserts that all succeed.
 fn assert_all_succeed(peer: &Peer, requests: u32, arguments: &[&str]) {
-    let Some(h2load) = need::program("h2load") else { return };
+    let h2load = need::program("h2load");
     let (url, count) = (format!("http://{}/small", peer.listener("web")), requests.to_string());
     let output = Command::new(h2load).args(["-n", &count, "-c", "8", "-m", "25", &url]).args(arguments).output();
     let output = String::from_utf8_lossy(&output.expect("h2load runs").stdout).into_owned();
@@ -41,6 +41,7 @@ fn assert_all_succeed(peer: &Peer, requests: u32, arguments: &[&str]) {
 }
 
 #[test]
+#[ignore = "system: needs nghttpd"]
 fn requests_and_checks_reach_nghttpd_over_shared_connections() {
     let (authority, folder) = (Authority::new(), tempfile::tempdir().expect("a folder"));
     let certificate = authority.issue_in_one(folder.path(), &["127.0.0.1"]);
@@ -51,7 +52,7 @@ fn requests_and_checks_reach_nghttpd_over_shared_connections() {
         (&["--padding=200", "--header-table-size=0", "--window-bits=12"], Some(&*certificate), 4.0),
         (&["--max-concurrent-streams=2"], None, 200.0),
     ] {
-        let Some(node) = Nghttpd::start(&[arguments, &["--echo-upload"]].concat(), tls, None) else { return };
+        let node = Nghttpd::start(&[arguments, &["--echo-upload"]].concat(), tls, None);
         let pool = Pool::new("web").checked("{ type = \"http\", path = \"/health\", contains = \"up\" }");
         let pool = if tls.is_some() { pool.line("tls = \"inner\"") } else { pool };
         let peer = Peer::start_file(&format!("{}{profile}", settings(pool, [node.address()]).evenkeel_toml()), &[]);
@@ -69,11 +70,12 @@ fn requests_and_checks_reach_nghttpd_over_shared_connections() {
 }
 
 #[test]
+#[ignore = "system: needs nginx"]
 fn no_post_fails_at_a_node_that_ends_each_connection_after_some_requests() {
     let address = ports::free();
     let server =
         format!("server {{ listen {address} http2; keepalive_requests 70; lingering_close always; return 200 done; }}");
-    let Some(_node) = Nginx::start_http(&server, address) else { return };
+    let _node = Nginx::start_http(&server, address);
     let peer = Peer::start(&settings(Pool::new("web").unchecked().line("retries = 0"), [address]));
     let body = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&body, "order=1").expect("a file");
@@ -82,10 +84,11 @@ fn no_post_fails_at_a_node_that_ends_each_connection_after_some_requests() {
 }
 
 #[test]
+#[ignore = "system: needs nginx"]
 fn a_head_that_makes_nginx_close_its_connection_fails_no_other_request() {
     let address = ports::free();
     let server = format!("server {{ listen {address} http2; return 200 done; }}");
-    let Some(_node) = Nginx::start_http(&server, address) else { return };
+    let _node = Nginx::start_http(&server, address);
     let peer = Peer::start(&settings(Pool::new("web").unchecked().line("retries = 0"), [address]));
     for (bytes, status) in [(10, 200), (7_500, 200), (9_000, 502), (10, 200)] {
         let request = format!("GET / HTTP/1.1\r\nHost: test\r\nCookie: {}\r\n\r\n", "x".repeat(bytes));

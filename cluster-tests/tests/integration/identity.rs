@@ -32,8 +32,9 @@ fn is_from(peer: &Peer, path: &str, server: &str) -> bool {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_node_with_a_stale_dns_address_gets_no_requests() {
-    let Some(dns) = NameServer::start() else { return };
+    let dns = NameServer::start();
     let (one, other) = (Ipv4Addr::new(127, 0, 0, 1), Ipv4Addr::new(127, 0, 0, 2));
     let paris = TestNode::start("paris");
     let port = paris.address().port();

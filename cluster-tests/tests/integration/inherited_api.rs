@@ -163,10 +163,9 @@ const API_CASES: &[ApiCase] = &[
 ];
 
 #[test]
+#[ignore = "system: needs curl"]
 fn curl_commands_of_replaced_systems_work_at_a_follower() {
-    if need::program("curl").is_none() {
-        return;
-    }
+    need::program("curl");
     let special = ClusterOptions {
         node_lines: vec!["server = \"s-us\"\nlabels = { tailscale_ip = \"100.73.33.15\" }", "server = \"s-uk\""],
         node_regions: vec!["us", "uk"],
@@ -180,7 +179,7 @@ fn curl_commands_of_replaced_systems_work_at_a_follower() {
         ..ClusterOptions::default()
     };
     let shape = Shape { peers: 3, nodes: 2, preset: "lan", health: Some(HEALTH) };
-    let Some(cluster) = Cluster::start_with_options(shape, special) else { return };
+    let cluster = Cluster::start_with_options(shape, special);
     let ((leader, _), _) = cluster.wait_for_leader(&[0, 1, 2]);
     cluster.wait_for_first_commit();
     cluster.wait_for_agreement(WAIT_TIMEOUT);

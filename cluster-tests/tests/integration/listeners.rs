@@ -53,6 +53,7 @@ fn upgrade(mut raw: RawClient) -> RawClient {
 }
 
 #[test]
+#[ignore = "system: creates load"]
 fn changing_listeners_and_certificates_interrupts_no_client() {
     let (authority, folder, node) = (Authority::new(), tempfile::tempdir().expect("a folder"), TestNode::start("a"));
     let (certificate, key) = authority.issue_to(folder.path(), "shop", &["shop.test"]);

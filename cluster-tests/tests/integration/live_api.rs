@@ -59,9 +59,10 @@ impl EventStream {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn an_event_stream_resumes_after_the_last_event_id() {
     let shape = Shape { peers: 2, nodes: 2, preset: "lan", health: Some(HEALTH) };
-    let Some(mut cluster) = Cluster::start(shape) else { return };
+    let mut cluster = Cluster::start(shape);
     cluster.wait_for_agreement(WAIT_TIMEOUT);
     let down = |node: &'static str| {
         move |event: &Value| event["kind"] == "verdict_changed" && event["node"] == node && event["verdict"] == "down"

@@ -46,8 +46,9 @@ fn reachability(one: &UdpSocket, other: &UdpSocket) -> (bool, bool) {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn hosts_reach_each_other_and_have_separate_loopbacks() {
-    let Some(network) = Network::of(3) else { return };
+    let network = Network::of(3);
     let address: SocketAddr = (network.host(1).address(), 80).into();
     let mut node = network
         .host(1)
@@ -66,8 +67,9 @@ fn hosts_reach_each_other_and_have_separate_loopbacks() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_cut_blocks_all_traffic_between_two_hosts_until_it_is_healed() {
-    let Some(network) = Network::of(3) else { return };
+    let network = Network::of(3);
     let sockets: Vec<UdpSocket> = (0..3).map(|host| open_socket(network.host(host))).collect();
     let listener = network.host(1).within(|| TcpListener::bind((network.host(1).address(), 0))).unwrap();
     let address = listener.local_addr().unwrap();
@@ -87,8 +89,9 @@ fn a_cut_blocks_all_traffic_between_two_hosts_until_it_is_healed() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_one_way_cut_keeps_the_opposite_direction() {
-    let Some(network) = Network::of(2) else { return };
+    let network = Network::of(2);
     let (one, other) = (open_socket(network.host(0)), open_socket(network.host(1)));
     network.cut_one_way(0, 1);
     assert_eq!(reachability(&one, &other), (false, true));
@@ -98,9 +101,10 @@ fn a_one_way_cut_keeps_the_opposite_direction() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn packet_loss_matches_the_configured_percentage() {
     const SENT: usize = 1_000;
-    let Some(network) = Network::of(2) else { return };
+    let network = Network::of(2);
     let (one, other) = (open_socket(network.host(0)), open_socket(network.host(1)));
     network.lose(0, 1, 30);
     for (from, to) in [(&one, &other), (&other, &one)] {
@@ -114,13 +118,14 @@ fn packet_loss_matches_the_configured_percentage() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn dropping_a_network_stops_all_its_processes() {
     let count_processes = |links: &[std::path::PathBuf]| {
         let processes = std::fs::read_dir("/proc").unwrap();
         let used = processes.filter_map(|process| std::fs::read_link(process.ok()?.path().join("ns/net")).ok());
         used.filter(|used| links.contains(used)).count()
     };
-    let Some(network) = Network::of(2) else { return };
+    let network = Network::of(2);
     let links: Vec<_> = (0..2).map(|host| std::fs::read_link(network.host(host).namespace()).unwrap()).collect();
     // Open files keep the kernel from reusing the namespace numbers for the network of another test.
     let open_files = [0, 1].map(|host| std::fs::File::open(network.host(host).namespace()).unwrap());

@@ -29,13 +29,12 @@ fn open_relay(listener: SocketAddr) -> Option<TcpStream> {
 }
 
 #[test]
+#[ignore = "system: needs thousands of open files"]
 fn ten_thousand_relays_reach_one_node_with_default_settings() {
     // Each relay needs two descriptors here and two in the peer, and other tests need some too.
     let allowed = getrlimit(Resource::Nofile).maximum.map_or(u64::MAX, |files| files.saturating_sub(5_000) / 2);
     let count = allowed.clamp(1_100, 10_000);
-    if !need::open_files(2 * count + 1_000) {
-        return;
-    }
+    need::open_files(2 * count + 1_000);
     for protocol in ["tcp", "http"] {
         let node = TestNode::start("a");
         let peer = Peer::start(&Settings::one("web", protocol, [node.address()]));
@@ -51,6 +50,7 @@ fn ten_thousand_relays_reach_one_node_with_default_settings() {
 }
 
 #[test]
+#[ignore = "system: needs thousands of open files"]
 fn a_limit_that_is_set_applies_to_relays() {
     for (protocol, line, count, timeout) in [
         ("tcp", "max_connections = 1024", 1_024, "100ms"),
@@ -58,9 +58,7 @@ fn a_limit_that_is_set_applies_to_relays() {
         // A peer starts with one place of these, and gets the others within about a second.
         ("tcp", "max_connections_total = 4", 4, "5s"),
     ] {
-        if !need::open_files(4_000) {
-            return;
-        }
+        need::open_files(4_000);
         let node = TestNode::start("a");
         let pool = Pool::new("web").unchecked().line(format!("queue_timeout = \"{timeout}\""));
         let peer = Peer::start(&Settings::default().serve(protocol, pool.node(&node.address().to_string(), &[line])));
@@ -153,8 +151,9 @@ fn a_client_that_reads_steadily_keeps_its_response_while_a_request_waits() {
 }
 
 #[test]
+#[ignore = "system: needs nghttpd"]
 fn streams_that_are_not_read_share_a_limit_of_memory() {
-    let Some(node) = Nghttpd::start(&[], None, None) else { return };
+    let node = Nghttpd::start(&[], None, None);
     let pool = Pool::new("web").unchecked().line("http2 = true").nodes([node.address()]);
     let peer = Peer::start(&Settings::default().serve("http", pool).listener_line("http2_max_streams = 600"));
     let mut frames = request_without_reading(&peer, "/1m", 600);

@@ -77,10 +77,9 @@ fn a_peer_without_the_tls_profile_sends_nothing_to_nodes() {
 }
 
 #[test]
+#[ignore = "system: needs openssl"]
 fn the_suggested_openssl_command_creates_a_certificate_that_can_be_trusted() {
-    if need::program("openssl").is_none() {
-        return;
-    }
+    need::program("openssl");
     let (authority, folder) = (Authority::new(), tempfile::tempdir().expect("a folder"));
     let ca = authority.write(folder.path());
     let start = |node: &TestNode, ca: &Path| {
@@ -113,10 +112,11 @@ fn the_suggested_openssl_command_creates_a_certificate_that_can_be_trusted() {
 }
 
 #[test]
+#[ignore = "system: needs Python packages"]
 fn a_tcp_listener_forwards_grpc_calls_to_nodes_with_tls() {
     let (authority, folder) = (Authority::new(), tempfile::tempdir().expect("a folder"));
     let (certificate, key) = authority.issue_to(folder.path(), "grpc", &["127.0.0.1"]);
-    let Some(server) = Grpc::start(Some((&certificate, &key))) else { return };
+    let server = Grpc::start(Some((&certificate, &key)));
     let pool = |name: &str| Pool::new(name).checked("{ type = \"grpc\", interval = \"100ms\", rise = 1 }");
     let calls = pool("shop").line("tls = \"inner\"").nodes([server.address()]);
     let profile = format!("[[tls]]\nname = \"inner\"\nca_file = {:?}\n", authority.write(folder.path()));

@@ -2,7 +2,6 @@
 //! role.
 
 use std::fs;
-use std::path::Path;
 use std::process::Command;
 
 use cluster_tests::environment::is_soak;
@@ -12,12 +11,9 @@ use cluster_tests::peer::{Peer, evenkeel};
 use cluster_tests::settings::Settings;
 
 #[test]
+#[ignore = "system: needs schemathesis"]
 fn responses_match_the_openapi_document_for_every_role() {
-    let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/python/bin/schemathesis");
-    if !program.is_file() {
-        need::missing("there is no schemathesis in target/python, where .ci/run puts it");
-        return;
-    }
+    let program = need::installed("python/bin/schemathesis");
     // A short run always sends the same requests; a soak run sends random ones.
     let is_soak = is_soak();
     let (examples, seed) = if is_soak { ("200", None) } else { ("2", Some("1")) };

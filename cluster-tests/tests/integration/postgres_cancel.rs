@@ -39,8 +39,9 @@ fn wait_for_queries(server: &Postgres, count: usize) {
 }
 
 #[test]
+#[ignore = "system: needs postgresql"]
 fn interrupting_psql_cancels_its_query_on_every_replica() {
-    let Some(primary) = Postgres::start() else { return };
+    let primary = Postgres::start();
     primary.enable_tls(&Authority::new(), &["127.0.0.1"]);
     let (one, other) = (primary.replica(), primary.replica());
     let peer = Peer::start(&settings(&[&primary, &one, &other], 3).listener_line("role = \"reader\""));
@@ -92,8 +93,9 @@ fn cancel_through_both(sessions: Vec<Session>, peer: &Peer, other: &Peer) {
 }
 
 #[test]
+#[ignore = "system: needs postgresql"]
 fn a_cancel_request_reaches_the_session_through_any_peer() {
-    let Some(primary) = Postgres::start() else { return };
+    let primary = Postgres::start();
     let replica = primary.replica();
     let servers = [&primary, &replica];
     let (peer, other) = (Peer::start(&settings(&servers, 2)), Peer::start(&settings(&servers, 2)));
@@ -105,8 +107,9 @@ fn a_cancel_request_reaches_the_session_through_any_peer() {
 }
 
 #[test]
+#[ignore = "system: needs postgresql"]
 fn cancel_requests_work_with_tcp_health_checks() {
-    let Some(primary) = Postgres::start() else { return };
+    let primary = Postgres::start();
     let replica = primary.replica();
     let servers = [&primary, &replica];
     // Two servers of three sessions each: neither has all four.
@@ -120,8 +123,9 @@ fn cancel_requests_work_with_tcp_health_checks() {
 }
 
 #[test]
+#[ignore = "system: needs postgresql"]
 fn cancel_requests_ignore_shares_and_limits_of_routes() {
-    let Some(primary) = Postgres::start() else { return };
+    let primary = Postgres::start();
     let replica = primary.replica();
     let servers = [&primary, &replica];
     let pool = |name: &str, server: &Postgres| Pool::new(name).unchecked().nodes([server.address()]);

@@ -33,8 +33,9 @@ fn expressions() -> Vec<String> {
 }
 
 #[test]
+#[ignore = "system: needs prometheus"]
 fn promtool_accepts_the_settings_and_every_dashboard_panel_has_data() {
-    let (Some(prometheus), Some(promtool)) = (need::program("prometheus"), need::program("promtool")) else { return };
+    let (prometheus, promtool) = (need::program("prometheus"), need::program("promtool"));
     let node = TestNode::start("web-1");
     let peer = Peer::start(&Settings::one("web", "http", [node.address()]));
     let load = Load::start(&Plan::get(peer.listener("web"), 50));

@@ -41,7 +41,7 @@ fn is_closed(client: &mut RawClient) -> bool {
     matches!(client.end(WAIT_TIMEOUT), End::Closed | End::Reset)
 }
 
-fn start_haproxy(lines: &str) -> Option<Haproxy> {
+fn start_haproxy(lines: &str) -> Haproxy {
     let address = ports::free();
     let defaults =
         "defaults\ntimeout connect 10s\ntimeout client 30s\ntimeout server 30s\nlog stdout format raw local0";
@@ -49,12 +49,12 @@ fn start_haproxy(lines: &str) -> Option<Haproxy> {
 }
 
 /// Starts HAProxy in front of a listener. All its clients seem to have the address 203.0.113.7.
-fn start_front(listener: SocketAddr, options: &str) -> Option<Haproxy> {
+fn start_front(listener: SocketAddr, options: &str) -> Haproxy {
     start_haproxy(&format!("\ntcp-request connection set-src ipv4(203.0.113.7)\nserver peer {listener} {options}"))
 }
 
 /// Starts nginx as a node that needs a header, and logs and tells its addresses and the number of the connection.
-fn start_nginx() -> Option<Nginx> {
+fn start_nginx() -> Nginx {
     let (address, seen) = (ports::free(), "$proxy_protocol_addr $proxy_protocol_server_addr $connection");
     let lines = format!(
         "log_format seen 'client {seen}'; \
@@ -72,8 +72,9 @@ fn wait_until_all_nodes_are_up(peer: &Peer) {
 }
 
 #[test]
+#[ignore = "system: needs nginx"]
 fn the_client_of_haproxy_is_in_the_logs_of_the_peer_and_of_nginx() {
-    let Some(mut nginx) = start_nginx() else { return };
+    let mut nginx = start_nginx();
     let (authority, folder) = (Authority::new(), tempfile::tempdir().unwrap());
     let certificate = authority.issue_in_one(folder.path(), &["shop.test"]);
     for (protocol, received, sent, is_tls) in [
@@ -90,7 +91,7 @@ fn the_client_of_haproxy_is_in_the_logs_of_the_peer_and_of_nginx() {
         let peer = Peer::start(&if is_tls { settings.over_tls(&certificate) } else { settings });
         wait_until_all_nodes_are_up(&peer);
         // The health checks of HAProxy send a header too, which names no client in version 2.
-        let Some(front) = start_front(peer.listener("web"), &format!("{received} check inter 50")) else { return };
+        let front = start_front(peer.listener("web"), &format!("{received} check inter 50"));
         let mut client = match is_tls {
             true => RawClient::connect_tls(front.address(), &authority.client("shop.test")),
             false => RawClient::connect(front.address()),
@@ -105,11 +106,12 @@ fn the_client_of_haproxy_is_in_the_logs_of_the_peer_and_of_nginx() {
 }
 
 #[test]
+#[ignore = "system: needs haproxy"]
 fn haproxy_gets_the_client_and_the_server_name() {
     let seen = "%[src] %[fc_pp_authority]";
     let lines =
         format!("mode http\nlog-format \"{seen}\"\nhttp-request return content-type text/plain lf-string \"{seen}\"");
-    let Some(mut node) = start_haproxy(&format!("accept-proxy\n{lines}")) else { return };
+    let mut node = start_haproxy(&format!("accept-proxy\n{lines}"));
     let (authority, folder) = (Authority::new(), tempfile::tempdir().unwrap());
     let pool = |name: &str| Pool::new(name).checked_fast().line("proxy_protocol = \"v2\"").nodes([node.address()]);
     let settings = Settings::default().serve("http", pool("plain")).listener_line(FROM_LOOPBACK);
@@ -124,24 +126,26 @@ fn haproxy_gets_the_client_and_the_server_name() {
 }
 
 #[test]
+#[ignore = "system: needs mariadbd"]
 fn mariadb_logs_the_client() {
     let arguments =
         ["--skip-name-resolve", "--proxy-protocol-networks=127.0.0.0/8", "--general-log", "--log-output=TABLE"];
-    let Some(server) = MariaDb::start_with(&arguments) else { return };
+    let server = MariaDb::start_with(&arguments);
     server.query("CREATE USER root@'203.0.113.7', evenkeel@'127.0.0.1'");
     let pool =
         Pool::new("db").checked("{ type = \"mysql\" }").line("proxy_protocol = \"v2\"").nodes([server.address()]);
     let peer = Peer::start(&Settings::default().serve("tcp", pool).listener_line(FROM_LOOPBACK));
     wait_until_all_nodes_are_up(&peer);
-    let Some(front) = start_front(peer.listener("db"), "send-proxy") else { return };
+    let front = start_front(peer.listener("db"), "send-proxy");
     assert_eq!(server.query_at(front.address(), "SELECT USER()"), "root@203.0.113.7");
     let log = server.query("SELECT argument FROM mysql.general_log WHERE command_type = 'Connect'");
     assert!(log.contains("root@203.0.113.7"), "{log}");
 }
 
 #[test]
+#[ignore = "system: needs nginx"]
 fn clients_share_no_connection_to_a_node() {
-    let Some(nginx) = start_nginx() else { return };
+    let nginx = start_nginx();
     let settings = Settings::one("web", "http", [nginx.address()]).pool_line("proxy_protocol = \"v1\"");
     let peer = Peer::start(&settings.listener_line("trusted_proxies = [\"127.0.0.1\"]"));
     // One connection of a proxy carries the requests of two clients.

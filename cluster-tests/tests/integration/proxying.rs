@@ -28,10 +28,10 @@ fn settings(nodes: &[&TestNode]) -> Settings {
 }
 
 #[test]
+#[ignore = "system: needs nginx"]
 fn nginx_files_pass_through_unchanged() {
-    let nodes: Option<Vec<Nginx>> = ["a", "b"].iter().map(|name| Nginx::start_node(name)).collect();
-    let Some(nodes) = nodes else { return };
-    let Some(front) = Front::start(&Settings::one("web", "http", nodes.iter().map(Nginx::address))) else { return };
+    let nodes = ["a", "b"].map(Nginx::start_node);
+    let front = Front::start(&Settings::one("web", "http", nodes.iter().map(Nginx::address)));
     let mut client = RawClient::connect(front.listener("web"));
 
     for (path, length) in [("/1k", 1 << 10), ("/64k", 64 << 10), ("/1m", 1 << 20)] {
@@ -65,7 +65,7 @@ fn nginx_files_pass_through_unchanged() {
 fn connections_are_reused_on_both_sides() {
     let node = TestNode::start("a");
     // Each worker has its own connection pool.
-    let Some(front) = Front::start(&settings(&[&node]).peer_line("workers = 1")) else { return };
+    let front = Front::start(&settings(&[&node]).peer_line("workers = 1"));
     let mut client = RawClient::connect(front.listener("web"));
     for _ in 0..100 {
         assert_eq!(client.get("/").text(), "a\n");
@@ -82,7 +82,7 @@ fn connections_are_reused_on_both_sides() {
 #[test]
 fn pipelined_requests_are_answered_in_order() {
     let node = TestNode::start("a");
-    let Some(front) = Front::start(&settings(&[&node])) else { return };
+    let front = Front::start(&settings(&[&node]));
     let mut client = RawClient::connect(front.listener("web"));
     let requests: String =
         (1..=20).map(|number| format!("GET /bytes/{number} HTTP/1.1\r\nHost: test\r\n\r\n")).collect();
@@ -95,7 +95,7 @@ fn pipelined_requests_are_answered_in_order() {
 #[test]
 fn requests_before_a_half_close_are_all_answered() {
     let node = TestNode::start("a");
-    let Some(front) = Front::start(&settings(&[&node])) else { return };
+    let front = Front::start(&settings(&[&node]));
     // The peer notices the half close while it waits for the first response.
     for (path, length) in [("/delay/200", 2), ("/slow/50000", 50_000)] {
         let mut client = RawClient::connect(front.listener("web"));
@@ -146,7 +146,7 @@ fn a_late_body_never_reaches_another_client() {
         ("GET", "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nhi", "\r\n"),
     ] {
         let node = start_node_with_late_bytes(head, late, false);
-        let Some(front) = Front::start(&Settings::one("web", "http", [node]).peer_line("workers = 1")) else { return };
+        let front = Front::start(&Settings::one("web", "http", [node]).peer_line("workers = 1"));
         let (mut first, mut second) =
             (RawClient::connect(front.listener("web")), RawClient::connect(front.listener("web")));
         for number in 0..20 {
@@ -162,7 +162,7 @@ fn a_late_body_never_reaches_another_client() {
 #[test]
 fn few_posts_are_lost_at_a_node_that_closes_each_connection_early() {
     let node = start_node_with_late_bytes("", "", true);
-    let Some(front) = Front::start(&Settings::one("web", "http", [node]).peer_line("workers = 1")) else { return };
+    let front = Front::start(&Settings::one("web", "http", [node]).peer_line("workers = 1"));
     let mut lost = 0;
     for _ in 0..100 {
         let mut client = RawClient::connect(front.listener("web"));
@@ -176,7 +176,7 @@ fn few_posts_are_lost_at_a_node_that_closes_each_connection_early() {
 #[test]
 fn http_1_0_clients_get_no_chunked_encoding() {
     let node = TestNode::start("a");
-    let Some(front) = Front::start(&settings(&[&node])) else { return };
+    let front = Front::start(&settings(&[&node]));
     let mut client = RawClient::connect(front.listener("web"));
     client.send("GET /chunked/100000 HTTP/1.0\r\nHost: test\r\n\r\n").unwrap();
     let response = client.read_response("GET").unwrap();
@@ -197,7 +197,7 @@ fn hop_by_hop_fields_are_not_forwarded() {
     let response = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: X-Hop, Keep-Alive\r\nX-Hop: 1\r\nKeep-Alive: \
         timeout=9\r\nProxy-Connection: keep-alive\r\nX-End: 2\r\n\r\n";
     node.set_behavior("*", Behavior::raw(response, Then::Keep));
-    let Some(front) = Front::start(&settings(&[&node])) else { return };
+    let front = Front::start(&settings(&[&node]));
     let request = "GET / HTTP/1.1\r\nHost: test\r\nConnection: X-Hop, keep-alive, TE\r\nX-Hop: 1\r\nKeep-Alive: \
         timeout=9\r\nProxy-Connection: keep-alive\r\nTE: trailers\r\nUpgrade: h2c\r\nX-End: 2\r\nx-END: 3\r\n\r\n";
     let response = RawClient::connect(front.listener("web")).request(request).unwrap();
@@ -232,7 +232,7 @@ fn forwarding_headers_are_believed_only_from_trusted_proxies() {
         https\r\nX-Forwarded-Host: evil.example\r\nForwarded: for=203.0.113.9\r\nX-Forwarded-Ssl: \
         on\r\nX-Forwarded-Client-Cert: root\r\nX-Real-IP: 203.0.113.9\r\nX_Forwarded_For: \
         203.0.113.9\r\nContent_Length: 5\r\nX_Request_Id: 7\r\n\r\n";
-    let Some(front) = Front::start(&settings(&[&node])) else { return };
+    let front = Front::start(&settings(&[&node]));
     if !front.is_peer() {
         return;
     }
@@ -253,7 +253,7 @@ fn forwarding_headers_are_believed_only_from_trusted_proxies() {
 
     node.forget();
     let trusting_settings = settings(&[&node]).listener_line("trusted_proxies = [\"127.0.0.0/8\"]");
-    let Some(front) = Front::start(&trusting_settings) else { return };
+    let front = Front::start(&trusting_settings);
     assert_eq!(RawClient::connect(front.listener("web")).request(forged).unwrap().status, 200);
     let seen = node.seen();
     let request = &seen.requests[0];
@@ -280,7 +280,7 @@ fn ip_hash_uses_forwarded_addresses_only_from_trusted_proxies() {
         pool.nodes(nodes.iter().map(TestNode::address))
     };
     let settings = Settings::default().serve("http", pool("open")).serve("http", pool("behind"));
-    let Some(front) = Front::start(&settings.listener_line("trusted_proxies = [\"127.0.0.0/8\"]")) else { return };
+    let front = Front::start(&settings.listener_line("trusted_proxies = [\"127.0.0.0/8\"]"));
     if !front.is_peer() {
         return;
     }
@@ -301,7 +301,7 @@ fn ip_hash_uses_forwarded_addresses_only_from_trusted_proxies() {
 #[test]
 fn an_upgraded_connection_relays_any_bytes() {
     let node = TestNode::start("a");
-    let Some(front) = Front::start(&settings(&[&node])) else { return };
+    let front = Front::start(&settings(&[&node]));
     if front.kind() == cluster_tests::front::Kind::Nginx {
         return;
     }
@@ -327,7 +327,7 @@ fn an_upgraded_connection_relays_any_bytes() {
 #[test]
 fn a_request_with_a_body_can_change_the_protocol() {
     let node = TestNode::start("a");
-    let Some(front) = Front::start(&settings(&[&node])) else { return };
+    let front = Front::start(&settings(&[&node]));
     if !front.is_peer() {
         return;
     }
@@ -350,7 +350,7 @@ fn a_request_with_a_body_can_change_the_protocol() {
 #[test]
 fn a_connection_is_a_tunnel_only_after_status_101() {
     let node = TestNode::start("a");
-    let Some(front) = Front::start(&settings(&[&node])) else { return };
+    let front = Front::start(&settings(&[&node]));
     let mut client = RawClient::connect(front.listener("web"));
     // The node responds with 200, so the bytes after the request are the next request.
     let requests = "GET /no HTTP/1.1\r\nHost: test\r\nConnection: Upgrade\r\nUpgrade: echo\r\n\r\n\
@@ -372,7 +372,7 @@ fn a_connection_is_a_tunnel_only_after_status_101() {
 #[test]
 fn expect_100_continue_gets_a_100_response() {
     let node = TestNode::start("a");
-    let Some(front) = Front::start(&settings(&[&node])) else { return };
+    let front = Front::start(&settings(&[&node]));
     let mut client = RawClient::connect(front.listener("web"));
     client.send("POST /digest HTTP/1.1\r\nHost: test\r\nExpect: 100-continue\r\nContent-Length: 5\r\n\r\n").unwrap();
     assert_eq!(client.head().unwrap().status(), Ok(100));
@@ -386,7 +386,7 @@ fn expect_100_continue_gets_a_100_response() {
 fn interim_responses_reach_http_1_1_clients_only() {
     let node = TestNode::start("a");
     node.set_behavior("/hints", Behavior { interim: vec![103, 103], ..Behavior::default() });
-    let Some(front) = Front::start(&settings(&[&node])) else { return };
+    let front = Front::start(&settings(&[&node]));
     if !front.is_peer() {
         return;
     }
@@ -405,7 +405,7 @@ fn interim_responses_reach_http_1_1_clients_only() {
 fn an_early_response_reaches_a_client_that_is_still_sending() {
     let node = TestNode::start("a");
     node.set_behavior("/large", Behavior { body_read: BodyRead::Never, ..Behavior::status(413) });
-    let Some(front) = Front::start(&settings(&[&node])) else { return };
+    let front = Front::start(&settings(&[&node]));
     let mut client = RawClient::connect(front.listener("web"));
     client.send("POST /large HTTP/1.1\r\nHost: test\r\nContent-Length: 100000000\r\n\r\n").unwrap();
     client.send(Pattern::shared().at(0, 10_000)).unwrap();
@@ -430,7 +430,7 @@ fn only_idempotent_requests_are_retried() {
         "http",
         Pool::new("web").unchecked().line("strategy = \"round_robin\"").nodes([good.address(), bad.address()]),
     );
-    let Some(front) = Front::start(&settings) else { return };
+    let front = Front::start(&settings);
     if !front.is_peer() {
         return;
     }
@@ -454,7 +454,7 @@ fn a_retry_resends_the_whole_chunked_body_and_no_pipelined_request() {
     let (good, bad) = (TestNode::start("good"), TestNode::start_many(2));
     let pool = Pool::new("web").unchecked().line("retries = 2").nodes(bad.iter().map(TestNode::address));
     let pool = pool.node(&good.address().to_string(), &["backup = true"]);
-    let Some(front) = Front::start(&Settings::default().serve("http", pool)) else { return };
+    let front = Front::start(&Settings::default().serve("http", pool));
     if !front.is_peer() {
         return;
     }
@@ -502,7 +502,7 @@ fn gateway_errors_reveal_no_addresses_or_node_names() {
     let settings = Settings::one("gone", "http", [closed_port])
         .serve("http", Pool::new("slow").unchecked().line("response_timeout = \"300ms\"").nodes([slow.address()]))
         .serve("http", Pool::new("broken").unchecked().nodes([broken.address()]));
-    let Some(front) = Front::start(&settings) else { return };
+    let front = Front::start(&settings);
     if !front.is_peer() {
         return;
     }
@@ -521,7 +521,7 @@ fn gateway_errors_reveal_no_addresses_or_node_names() {
 #[test]
 fn a_client_disconnect_cancels_its_request() {
     let node = TestNode::start("a");
-    let Some(front) = Front::start(&settings(&[&node])) else { return };
+    let front = Front::start(&settings(&[&node]));
     let mut client = RawClient::connect(front.listener("web"));
     client.send("GET /bytes/1000000000 HTTP/1.1\r\nHost: test\r\n\r\n").unwrap();
     assert_eq!(client.head().unwrap().status(), Ok(200));
@@ -541,7 +541,7 @@ fn a_truncated_response_is_not_completed() {
         "/chunk",
         Behavior::raw("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n4\r\nhalf\r\n", Then::Reset),
     );
-    let Some(front) = Front::start(&settings(&[&node])) else { return };
+    let front = Front::start(&settings(&[&node]));
     for path in ["/cut", "/chunk"] {
         let mut client = RawClient::connect(front.listener("web"));
         let error = client.request(format!("GET {path} HTTP/1.1\r\nHost: test\r\n\r\n")).unwrap_err();

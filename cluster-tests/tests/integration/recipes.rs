@@ -100,8 +100,9 @@ fn check_accepts_every_example() {
 }
 
 #[test]
+#[ignore = "system: needs docker"]
 fn vpn_exits_example_replaces_a_failed_exit_within_its_country() {
-    let Some(engine) = Engine::here() else { return };
+    let engine = Engine::here();
     let servers = ["us5063", "us5070", "jp210", "jp211"].map(TestNode::start);
     let mut example = Example::of("vpn-exits.toml")
         .put("users = \"*\"", "")
@@ -193,8 +194,9 @@ fn start_with_dns(dns: &NameServer, example: &Example) -> Peer {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn regions_example_uses_every_address_of_an_endpoint() {
-    let Some(dns) = NameServer::start() else { return };
+    let dns = NameServer::start();
     let (_servers, ips, port) = start_at_one_port(&["us", "eu-a", "eu-b"]);
     dns.set("us.example.com", ips[0], 1);
     dns.set_all("eu.example.com", &ips[1..], 1);
@@ -219,8 +221,9 @@ fn start_app_with_api(apps: &[WebApp; 4]) -> Running {
 }
 
 #[test]
+#[ignore = "system: needs python3"]
 fn nginx_app_with_api_routes_by_path_limits_rates_and_serves_files() {
-    let Some(apps) = WebApp::start_each(["a", "b", "c", "d"]) else { return };
+    let apps = WebApp::start_each(["a", "b", "c", "d"]);
     let Running { peer, machine } = start_app_with_api(&apps);
     let static_folder = machine.path("/var/www/portal/static");
     fs::write(static_folder.join("app.css"), "p {}\n").unwrap();
@@ -262,8 +265,9 @@ fn nginx_app_with_api_routes_by_path_limits_rates_and_serves_files() {
 }
 
 #[test]
+#[ignore = "system: needs python3"]
 fn nginx_app_with_api_fails_over_and_uses_the_backup_last() {
-    let Some(mut apps) = WebApp::start_each(["a", "b", "c", "d"]) else { return };
+    let mut apps = WebApp::start_each(["a", "b", "c", "d"]);
     let Running { peer, machine: _machine } = start_app_with_api(&apps);
     let http = peer.listener("http");
     apps[0].set_status("/api/broken", 500);
@@ -290,8 +294,9 @@ fn nginx_app_with_api_fails_over_and_uses_the_backup_last() {
 }
 
 #[test]
+#[ignore = "system: needs python3"]
 fn nginx_fallback_fails_over_from_unhealthy_apps() {
-    let Some(mut apps) = WebApp::start_each(["a", "b", "c", "d"]) else { return };
+    let mut apps = WebApp::start_each(["a", "b", "c", "d"]);
     let mut example = Example::of("nginx-fallback.toml");
     for (at, app) in apps.iter().enumerate() {
         example = example.node(&format!("10.0.1.1{at}:8000"), app.address());
@@ -311,8 +316,9 @@ fn nginx_fallback_fails_over_from_unhealthy_apps() {
 }
 
 #[test]
+#[ignore = "system: needs python3"]
 fn nginx_lua_sessions_spreads_sessions_and_keeps_them_sticky() {
-    let Some(apps) = WebApp::start_each(["a", "b", "c"]) else { return };
+    let apps = WebApp::start_each(["a", "b", "c"]);
     let mut example = Example::of("nginx-lua-sessions.toml");
     for (at, app) in apps.iter().enumerate() {
         example = example.node(&format!("10.0.1.1{at}:8000"), app.address());
@@ -339,10 +345,11 @@ fn nginx_lua_sessions_spreads_sessions_and_keeps_them_sticky() {
 }
 
 #[test]
+#[ignore = "system: needs python3"]
 fn haproxy_app_with_api_redirects_to_https_and_selects_the_backend() {
-    let Some(mut api) = WebApp::start_each(["a", "b", "c", "d"]) else { return };
-    let Some(mut web) = WebApp::start_each(["web-1", "web-2", "web-3"]) else { return };
-    let (Some(one), Some(two)) = (Nginx::start_node("static-1"), Nginx::start_node("static-2")) else { return };
+    let mut api = WebApp::start_each(["a", "b", "c", "d"]);
+    let mut web = WebApp::start_each(["web-1", "web-2", "web-3"]);
+    let (one, two) = (Nginx::start_node("static-1"), Nginx::start_node("static-2"));
     let syslog = UdpSocket::bind("127.0.0.1:0").unwrap();
     syslog.set_read_timeout(Some(SILENCE_MAX)).unwrap();
     let example = || {
@@ -397,8 +404,9 @@ fn haproxy_app_with_api_redirects_to_https_and_selects_the_backend() {
 }
 
 #[test]
+#[ignore = "system: needs python3"]
 fn nginx_web_app_redirects_compresses_and_keeps_clients_sticky() {
-    let Some(mut apps) = WebApp::start_each(["a", "b", "c", "d"]) else { return };
+    let mut apps = WebApp::start_each(["a", "b", "c", "d"]);
     let mut example = Example::of("nginx-web-app.toml");
     for (at, app) in apps.iter().enumerate() {
         example = example.node(&format!("10.0.1.{}:8000", at + 1), app.address());
@@ -450,8 +458,9 @@ fn nginx_web_app_redirects_compresses_and_keeps_clients_sticky() {
 }
 
 #[test]
+#[ignore = "system: needs curl"]
 fn nginx_status_serves_only_metrics_and_only_to_allowed_clients() {
-    let Some(curl) = need::program("curl") else { return };
+    let curl = need::program("curl");
     let api = ports::free();
     let example = Example::of("nginx-status.toml").put("127.0.0.1:8090", &api.to_string());
     let Running { peer, machine: _machine } = example.start();
@@ -473,9 +482,10 @@ fn nginx_status_serves_only_metrics_and_only_to_allowed_clients() {
 }
 
 #[test]
+#[ignore = "system: needs python3"]
 fn haproxy_web_app_keeps_sessions_by_cookie_and_has_error_pages() {
-    let Some(mut apps) = WebApp::start_each(["a", "b", "c", "d"]) else { return };
-    let (Some(one), Some(two)) = (Nginx::start_node("static-1"), Nginx::start_node("static-2")) else { return };
+    let mut apps = WebApp::start_each(["a", "b", "c", "d"]);
+    let (one, two) = (Nginx::start_node("static-1"), Nginx::start_node("static-2"));
     let folder = tempfile::tempdir().unwrap();
     let socket = folder.path().join("log");
     let syslog = UnixDatagram::bind(&socket).unwrap();
@@ -531,8 +541,9 @@ fn haproxy_web_app_keeps_sessions_by_cookie_and_has_error_pages() {
 }
 
 #[test]
+#[ignore = "system: needs python3"]
 fn aws_alb_balances_over_targets_and_drains_one() {
-    let Some(apps) = WebApp::start_each(["a", "b"]) else { return };
+    let apps = WebApp::start_each(["a", "b"]);
     let example = Example::of("aws-alb.toml").node("10.0.1.1:8000", apps[0].address());
     let Running { peer, machine } = example.node("10.0.1.2:8000", apps[1].address()).start();
     let redirect = RawClient::connect(peer.listener("http")).get("/a?b=c");
@@ -613,11 +624,9 @@ const CONNECT: &[u8] = b"\x10\x0c\x00\x04MQTT\x04\x02\x00\x3c\x00\x00";
 const CONNACK: &[u8] = b"\x20\x02\x00\x00";
 
 #[test]
+#[ignore = "system: needs mosquitto"]
 fn nginx_mqtt_keeps_mqtt_clients_sticky_and_idle_ones_connected() {
-    let (Some(mut one), Some(mut two), Some(mut three)) = (Mosquitto::start(), Mosquitto::start(), Mosquitto::start())
-    else {
-        return;
-    };
+    let (mut one, mut two, mut three) = (Mosquitto::start(), Mosquitto::start(), Mosquitto::start());
     let (mqtt, websockets) =
         ([&one, &two, &three].map(Mosquitto::address), [&one, &two, &three].map(Mosquitto::websockets));
     let Running { peer, machine: _machine } = brokers("nginx-mqtt.toml", mqtt, websockets);
@@ -650,8 +659,9 @@ fn nginx_mqtt_keeps_mqtt_clients_sticky_and_idle_ones_connected() {
 }
 
 #[test]
+#[ignore = "system: needs mosquitto"]
 fn haproxy_mqtt_balances_mqtt_clients_and_fails_over() {
-    let (Some(mut one), Some(mut two)) = (Mosquitto::start(), Mosquitto::start()) else { return };
+    let (mut one, mut two) = (Mosquitto::start(), Mosquitto::start());
     let (closed_port, other_closed_port) = (ports::free(), ports::free());
     let mqtt = [one.address(), two.address(), closed_port];
     let Running { peer, machine: _machine } =
@@ -682,8 +692,9 @@ fn haproxy_mqtt_balances_mqtt_clients_and_fails_over() {
 }
 
 #[test]
+#[ignore = "system: needs python3"]
 fn nginx_api_routes_by_path_and_keeps_websockets_sticky() {
-    let Some(mut apps) = WebApp::start_each(["a", "b", "c"]) else { return };
+    let mut apps = WebApp::start_each(["a", "b", "c"]);
     let mut example = Example::of("nginx-api.toml");
     for (at, app) in apps.iter().enumerate() {
         example = example.node(&format!("telemetry-{}:8080", at + 1), app.address());
@@ -712,9 +723,10 @@ fn nginx_api_routes_by_path_and_keeps_websockets_sticky() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn kubernetes_ingress_uses_every_pod_of_a_service() {
-    let Some(dns) = NameServer::start() else { return };
-    let (Some(one), Some(two)) = (Mosquitto::start(), Mosquitto::start()) else { return };
+    let dns = NameServer::start();
+    let (one, two) = (Mosquitto::start(), Mosquitto::start());
     let (_pods, ips, port) = start_at_one_port(&["a", "b", "c"]);
     let service = "telemetry.production.svc.cluster.local";
     dns.set_all(service, &ips, 1);
@@ -745,8 +757,9 @@ fn kubernetes_ingress_uses_every_pod_of_a_service() {
 }
 
 #[test]
+#[ignore = "system: needs postgresql"]
 fn postgresql_example_writes_to_the_primary_and_reads_from_replicas() {
-    let Some(primary) = Postgres::start() else { return };
+    let primary = Postgres::start();
     primary.create_user("evenkeel", "change-me");
     let replica = primary.replica();
     let example = Example::of("postgresql.toml").node("postgresql-1:5432", primary.address());

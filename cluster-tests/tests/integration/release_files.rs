@@ -28,14 +28,14 @@ struct Workspace {
 }
 
 impl Workspace {
-    fn new() -> Option<Self> {
+    fn new() -> Self {
         for program in ["python3", "objcopy", "dpkg-deb"] {
-            need::program(program)?;
+            need::program(program);
         }
         let workspace = Self { folder: tempfile::tempdir().expect("a temporary folder") };
         fs::write(workspace.path("program.rs"), PROGRAM).expect("a temporary folder takes a file");
         workspace.sh("rustc --edition 2021 -C debuginfo=line-tables-only program.rs");
-        Some(workspace)
+        workspace
     }
 
     fn path(&self, file: impl AsRef<Path>) -> PathBuf {
@@ -66,8 +66,9 @@ impl Workspace {
 }
 
 #[test]
+#[ignore = "system: needs python3"]
 fn a_release_has_all_its_files() {
-    let Some(workspace) = Workspace::new() else { return };
+    let workspace = Workspace::new();
     let printed = workspace.sh("package deb archive");
     workspace.sh("mkdir archive; tar --extract --file package/*-linux.tar.gz --directory archive --strip-components 1");
     workspace.sh("dpkg-deb --extract package/*.deb deb; cmp archive/evenkeel deb/usr/bin/evenkeel");
@@ -169,8 +170,9 @@ fn check_licenses(workspace: &Workspace, sbom: &Value) {
 }
 
 #[test]
+#[ignore = "system: needs docker"]
 fn the_image_has_the_licenses_of_its_libraries() {
-    let (Some(_engine), Some(workspace)) = (Engine::here(), Workspace::new()) else { return };
+    let (_engine, workspace) = (Engine::here(), Workspace::new());
     let name = format!("evenkeel-licenses-{}", std::process::id());
     let files = workspace.sh(&format!(
         "trap 'docker rm --volumes {name} >&2 || true; docker rmi {name} >&2' EXIT
@@ -192,8 +194,9 @@ fn the_image_has_the_licenses_of_its_libraries() {
 }
 
 #[test]
+#[ignore = "system: needs python3"]
 fn a_release_rejects_a_program_that_needs_a_new_glibc() {
-    let Some(workspace) = Workspace::new() else { return };
+    let workspace = Workspace::new();
     // Each program that is linked with glibc 2.34 or later needs at least that version.
     let needs_new_glibc = workspace.try_sh("readelf --version-info program | grep -q GLIBC_2.34").status.success();
     let output = workspace.try_sh("package --release archive");

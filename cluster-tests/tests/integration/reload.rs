@@ -230,6 +230,7 @@ fn a_listener_keeps_its_old_pool_until_the_catalog_has_the_new_one() {
 }
 
 #[test]
+#[ignore = "system: measures time"]
 fn rotating_the_cluster_key_keeps_links_open() {
     run_beside_others(|| {
         let folder = tempfile::tempdir().unwrap();

@@ -22,10 +22,11 @@ use serde_json::json;
 const QUERY: &[u8] = b"\0\x07\x01\0\0\x01\0\0\0\0\0\0\x03web\x07example\0\0\x01\0\x01";
 
 #[test]
+#[ignore = "system: needs root"]
 fn the_first_requests_of_a_peer_avoid_nodes_that_are_down_or_drained() {
     let health = "{ type = \"http\", path = \"/health\", interval = \"250ms\", timeout = \"3s\", rise = 1, fall = 2 }";
     let shape = Shape { peers: 3, nodes: 3, preset: "lan", health: Some(health) };
-    let Some(mut cluster) = Cluster::start(shape) else { return };
+    let mut cluster = Cluster::start(shape);
     cluster.wait_for_first_commit();
     cluster.wait_for_agreement(WAIT_TIMEOUT);
 
@@ -55,6 +56,7 @@ fn the_first_requests_of_a_peer_avoid_nodes_that_are_down_or_drained() {
 }
 
 #[test]
+#[ignore = "system: measures time"]
 fn a_peer_serves_soon_although_no_seed_and_not_every_node_responds() {
     run_beside_others(|| {
         let node = TestNode::start("a");
@@ -81,27 +83,25 @@ fn a_peer_serves_soon_although_no_seed_and_not_every_node_responds() {
 
 #[test]
 fn the_first_dns_answer_of_a_peer_has_no_node_that_is_down() {
-    run_beside_others(|| {
-        let node = TestNode::start("a");
-        // It lets the peer wait as long as it ever does. Nothing listens at the third address.
-        let silent_node = TcpListener::bind("127.0.0.2:0").expect("a free port");
-        let nodes = [node.address(), silent_node.local_addr().unwrap(), SocketAddr::from(([127, 0, 0, 3], 1))];
-        let settings = Settings::default().serve("http", Pool::new("web").nodes(nodes)).evenkeel_toml();
-        let dns = "[dns]\nlisten = \"127.0.0.1:0\"\n[[dns.name]]\nname = \"web.example\"\npool = \"web\"\ncount = 3\n";
-        let folder = tempfile::tempdir().unwrap();
-        let file = write_settings(folder.path(), &format!("{settings}{dns}"));
-        let spawn = Spawn::new("evenkeel", &binary::evenkeel(), Signal::KILL).arg("run").arg("--config").arg(file);
-        let mut peer = spawn.start(folder);
-        let server: SocketAddr = peer.wait_log("the address of the DNS server", WAIT_TIMEOUT, |log| {
-            log.lines().find_map(|line| line.strip_prefix("dns ")?.parse().ok())
-        });
-
-        let client = UdpSocket::bind("127.0.0.1:0").expect("a free port");
-        client.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
-        client.send_to(QUERY, server).unwrap();
-        let mut response = [0; 512];
-        let length = client.recv(&mut response).expect("an answer");
-        let has_address = |last: u8| response[..length].windows(4).any(|bytes| bytes == [127, 0, 0, last]);
-        assert!(has_address(1) && !has_address(3), "{:?}", &response[..length]);
+    let node = TestNode::start("a");
+    // It lets the peer wait as long as it ever does. Nothing listens at the third address.
+    let silent_node = TcpListener::bind("127.0.0.2:0").expect("a free port");
+    let nodes = [node.address(), silent_node.local_addr().unwrap(), SocketAddr::from(([127, 0, 0, 3], 1))];
+    let settings = Settings::default().serve("http", Pool::new("web").nodes(nodes)).evenkeel_toml();
+    let dns = "[dns]\nlisten = \"127.0.0.1:0\"\n[[dns.name]]\nname = \"web.example\"\npool = \"web\"\ncount = 3\n";
+    let folder = tempfile::tempdir().unwrap();
+    let file = write_settings(folder.path(), &format!("{settings}{dns}"));
+    let spawn = Spawn::new("evenkeel", &binary::evenkeel(), Signal::KILL).arg("run").arg("--config").arg(file);
+    let mut peer = spawn.start(folder);
+    let server: SocketAddr = peer.wait_log("the address of the DNS server", WAIT_TIMEOUT, |log| {
+        log.lines().find_map(|line| line.strip_prefix("dns ")?.parse().ok())
     });
+
+    let client = UdpSocket::bind("127.0.0.1:0").expect("a free port");
+    client.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+    client.send_to(QUERY, server).unwrap();
+    let mut response = [0; 512];
+    let length = client.recv(&mut response).expect("an answer");
+    let has_address = |last: u8| response[..length].windows(4).any(|bytes| bytes == [127, 0, 0, last]);
+    assert!(has_address(1) && !has_address(3), "{:?}", &response[..length]);
 }

@@ -237,6 +237,7 @@ fn restart_under_load(restarts: u32, interval: Duration, rate: u32, long: Durati
 }
 
 #[test]
+#[ignore = "system: creates load"]
 fn clients_do_not_notice_that_a_peer_restarts() {
     let second = Duration::from_secs(1);
     match is_soak() {
@@ -318,47 +319,43 @@ fn a_drain_waits_for_requests_of_the_old_process() {
 
 #[test]
 fn logs_that_are_rotated_during_a_restart_are_reopened() {
-    run_beside_others(|| {
-        let node = TestNode::start("a");
-        // It responds to no health check, so the new process needs a second until it accepts connections.
-        let silent_node = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("access.log");
-        let settings = Settings::one("web", "http", [node.address()])
-            .listener_line(format!("access_log = {{ to = \"file:{}\" }}", file.display()))
-            .serve("http", Pool::new("silent").nodes([silent_node.local_addr().unwrap()]));
-        let peer = RestartingPeer::start_with(settings);
-        let output = thread::scope(|scope| {
-            let restart = scope.spawn(|| peer.restart());
-            // The new process has opened the file by then, and signals still go to the old one.
-            wait_until("the new process", || peer.peer.log().contains("takes the place of this one"));
-            fs::rename(&file, folder.path().join("access.log.1")).unwrap();
-            send_signal(peer.peer.pid().into(), Signal::USR1);
-            restart.join().expect("the command runs")
-        });
-        assert!(output.status.success(), "{output:?}");
-        assert_eq!(RawClient::connect(peer.address()).get("/after").status, 200);
-        wait_until("a line in the new file", || fs::read_to_string(&file).is_ok_and(|text| text.contains("/after")));
+    let node = TestNode::start("a");
+    // It responds to no health check, so the new process needs a second until it accepts connections.
+    let silent_node = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("access.log");
+    let settings = Settings::one("web", "http", [node.address()])
+        .listener_line(format!("access_log = {{ to = \"file:{}\" }}", file.display()))
+        .serve("http", Pool::new("silent").nodes([silent_node.local_addr().unwrap()]));
+    let peer = RestartingPeer::start_with(settings);
+    let output = thread::scope(|scope| {
+        let restart = scope.spawn(|| peer.restart());
+        // The new process has opened the file by then, and signals still go to the old one.
+        wait_until("the new process", || peer.peer.log().contains("takes the place of this one"));
+        fs::rename(&file, folder.path().join("access.log.1")).unwrap();
+        send_signal(peer.peer.pid().into(), Signal::USR1);
+        restart.join().expect("the command runs")
     });
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(RawClient::connect(peer.address()).get("/after").status, 200);
+    wait_until("a line in the new file", || fs::read_to_string(&file).is_ok_and(|text| text.contains("/after")));
 }
 
 #[test]
 fn a_reload_during_a_restart_reaches_the_new_process() {
-    run_beside_others(|| {
-        // It responds to no health check, so the new process needs a second until it accepts connections.
-        let silent_node = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let pool = Pool::new("silent").nodes([silent_node.local_addr().unwrap()]);
-        let peer = RestartingPeer::start_with(Settings::default().serve("http", pool));
-        let output = thread::scope(|scope| {
-            let restart = scope.spawn(|| peer.restart());
-            // The new process has read its settings by then, and signals still go to the old one.
-            wait_until("the new process", || peer.peer.log().contains("takes the place of this one"));
-            send_signal(peer.peer.pid().into(), Signal::HUP);
-            restart.join().expect("the command runs")
-        });
-        assert!(output.status.success(), "{output:?}");
-        wait_until("the reload", || peer.peer.log().contains("Settings reloaded"));
+    // It responds to no health check, so the new process needs a second until it accepts connections.
+    let silent_node = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let pool = Pool::new("silent").nodes([silent_node.local_addr().unwrap()]);
+    let peer = RestartingPeer::start_with(Settings::default().serve("http", pool));
+    let output = thread::scope(|scope| {
+        let restart = scope.spawn(|| peer.restart());
+        // The new process has read its settings by then, and signals still go to the old one.
+        wait_until("the new process", || peer.peer.log().contains("takes the place of this one"));
+        send_signal(peer.peer.pid().into(), Signal::HUP);
+        restart.join().expect("the command runs")
     });
+    assert!(output.status.success(), "{output:?}");
+    wait_until("the reload", || peer.peer.log().contains("Settings reloaded"));
 }
 
 /// The new processes of peers, which do not end with the test by themselves.
@@ -373,24 +370,22 @@ impl Drop for NewProcesses {
 
 #[test]
 fn a_signal_to_a_starting_peer_restarts_it_when_it_is_ready() {
-    run_beside_others(|| {
-        // It responds to no health check, so the peer needs a second until it accepts connections.
-        let silent_node = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let pool = Pool::new("silent").nodes([silent_node.local_addr().unwrap()]);
-        let folder = tempfile::tempdir().unwrap();
-        let file = write_settings(folder.path(), &Settings::default().serve("http", pool).evenkeel_toml());
-        let spawn = Spawn::new("evenkeel", &binary::evenkeel(), Signal::KILL).arg("run").arg("--config").arg(file);
-        let mut peer = spawn.start(folder);
-        peer.wait_log("the address of the API", WAIT_TIMEOUT, |log| log.contains("\napi ").then_some(()));
-        peer.signal(Signal::USR2);
-        let process = peer.wait_log("the new process", WAIT_TIMEOUT, |log| {
-            let (_, rest) = log.split_once("takes the place of this one process=")?;
-            rest.split_once('\n')?.0.parse().ok()
-        });
-        let _process = NewProcesses(vec![process]);
-        peer.wait_log("its first connection", WAIT_TIMEOUT, |log| {
-            log.contains("The new process accepts connections").then_some(())
-        });
+    // It responds to no health check, so the peer needs a second until it accepts connections.
+    let silent_node = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let pool = Pool::new("silent").nodes([silent_node.local_addr().unwrap()]);
+    let folder = tempfile::tempdir().unwrap();
+    let file = write_settings(folder.path(), &Settings::default().serve("http", pool).evenkeel_toml());
+    let spawn = Spawn::new("evenkeel", &binary::evenkeel(), Signal::KILL).arg("run").arg("--config").arg(file);
+    let mut peer = spawn.start(folder);
+    peer.wait_log("the address of the API", WAIT_TIMEOUT, |log| log.contains("\napi ").then_some(()));
+    peer.signal(Signal::USR2);
+    let process = peer.wait_log("the new process", WAIT_TIMEOUT, |log| {
+        let (_, rest) = log.split_once("takes the place of this one process=")?;
+        rest.split_once('\n')?.0.parse().ok()
+    });
+    let _process = NewProcesses(vec![process]);
+    peer.wait_log("its first connection", WAIT_TIMEOUT, |log| {
+        log.contains("The new process accepts connections").then_some(())
     });
 }
 
@@ -426,8 +421,9 @@ fn a_restart_succeeds_when_the_api_gets_another_port() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn peers_restart_one_after_the_other() {
-    let Some(cluster) = Cluster::start(Shape { peers: 3, nodes: 1, preset: "lan", health: None }) else { return };
+    let cluster = Cluster::start(Shape { peers: 3, nodes: 1, preset: "lan", health: None });
     cluster.wait_for_first_commit();
     cluster.wait_for_leader(&[0, 1, 2]);
     let mut processes = NewProcesses::default();

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_tests::certificates::Authority;
+use cluster_tests::network::run_isolated;
 use cluster_tests::node::TestNode;
 use cluster_tests::peer::Peer;
 use cluster_tests::process::{Process, Spawn};
@@ -31,12 +32,12 @@ struct Site {
 }
 
 impl Site {
-    fn start() -> Option<Self> {
+    fn start() -> Self {
         let (authority, folder, web) =
             (Authority::new(), tempfile::tempdir().expect("a temporary folder"), TestNode::start("web app"));
         let (mail_address, inner) = (ports::free(), ports::free());
         let (certificate, key) = authority.issue_to(folder.path(), "mail", &["mail.test"]);
-        let mut mail = Spawn::new("s_server", &need::program("openssl")?, Signal::KILL)
+        let mut mail = Spawn::new("s_server", &need::program("openssl"), Signal::KILL)
             .args(["s_server", "-www", "-accept", &mail_address.to_string()])
             .args(["-cert".as_ref(), certificate.as_path(), "-key".as_ref(), key.as_path()])
             .start(tempfile::tempdir().expect("a temporary folder"));
@@ -74,13 +75,13 @@ route = [
             local = "['127.0.0.0/8']",
             mail = "{ pool = 'mail', passthrough = true }",
         );
-        Some(Self { peer: Peer::start_file(&toml, &[]), web, authority, folder, _mail: mail })
+        Self { peer: Peer::start_file(&toml, &[]), web, authority, folder, _mail: mail }
     }
 
     /// Returns the output of a client program that requests `https://host/` at this address.
-    fn request(&self, program: &str, host: &str, at: SocketAddr) -> Option<String> {
+    fn request(&self, program: &str, host: &str, at: SocketAddr) -> String {
         let (ca, port) = (self.authority.write(self.folder.path()), at.port());
-        let mut command = Command::new(need::program(program)?);
+        let mut command = Command::new(need::program(program));
         let url = format!("https://{host}:{port}/");
         match program {
             "curl" => command
@@ -108,7 +109,7 @@ route = [
         // Only openssl reads it.
         let _ = write!(child.stdin.take().expect("its input is a pipe"), "GET / HTTP/1.0\r\nHost: {host}\r\n\r\n");
         let output = child.wait_with_output().expect("the client ends");
-        Some(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
     }
 
     /// Begins a handshake with a ClientHello of at least 1,800 bytes, and returns that.
@@ -125,21 +126,25 @@ route = [
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn clients_reach_a_web_app_and_a_tls_server_on_one_port() {
-    let Some(site) = Site::start() else { return };
-    for program in ["curl", "openssl", "chromium"] {
-        for listener in ["https", "shared"] {
-            for (host, expected) in [("shop.test", "web app"), ("mail.test", OPENSSL_PAGE)] {
-                let Some(output) = site.request(program, host, site.peer.listener(listener)) else { return };
-                assert!(output.contains(expected), "{program} for {host} at {listener}: {output}");
+    run_isolated(|| {
+        let site = Site::start();
+        for program in ["curl", "openssl", "chromium"] {
+            for listener in ["https", "shared"] {
+                for (host, expected) in [("shop.test", "web app"), ("mail.test", OPENSSL_PAGE)] {
+                    let output = site.request(program, host, site.peer.listener(listener));
+                    assert!(output.contains(expected), "{program} for {host} at {listener}: {output}");
+                }
             }
         }
-    }
+    });
 }
 
 #[test]
+#[ignore = "system: needs openssl"]
 fn a_long_client_hello_may_arrive_in_three_segments() {
-    let Some(site) = Site::start() else { return };
+    let site = Site::start();
     for (listener, name, expected) in [
         ("https", "mail.test", OPENSSL_PAGE),
         ("https", "shop.test", "web app"),
@@ -166,8 +171,9 @@ fn a_long_client_hello_may_arrive_in_three_segments() {
 }
 
 #[test]
+#[ignore = "system: needs openssl"]
 fn a_decrypted_request_for_a_name_that_is_passed_through_gets_421() {
-    let Some(site) = Site::start() else { return };
+    let site = Site::start();
     let mut client = RawClient::connect_tls(site.peer.listener("https"), &site.authority.client("shop.test"));
     for (host, status) in [("mail.test", 421), ("MAIL.test.:443", 421), ("shop.test", 200)] {
         let response = client.request(format!("GET / HTTP/1.1\r\nHost: {host}\r\n\r\n")).unwrap();
@@ -177,8 +183,9 @@ fn a_decrypted_request_for_a_name_that_is_passed_through_gets_421() {
 }
 
 #[test]
+#[ignore = "system: needs openssl"]
 fn what_is_no_tls_goes_to_the_pool_of_a_tcp_listener() {
-    let Some(site) = Site::start() else { return };
+    let site = Site::start();
     // The clients of SSH and OpenVPN, and one that waits for its server.
     for first in [&b"SSH-2.0-OpenSSH_9.2\r\n"[..], b"\0\x0e\x38\x01\x02\x03\x04\x05\x06\x07\x08\0\0\0\0\0", b""] {
         let mut client = RawClient::connect(site.peer.listener("shared"));
@@ -196,8 +203,9 @@ fn what_is_no_tls_goes_to_the_pool_of_a_tcp_listener() {
 }
 
 #[test]
+#[ignore = "system: needs openssl"]
 fn explain_shows_what_happens_to_a_connection() {
-    let Some(site) = Site::start() else { return };
+    let site = Site::start();
     for (arguments, expected) in [
         ("https://mail.test/", "Route mail forwards to pool mail without decrypting"),
         ("https://mail.test/ --from 203.0.113.8", "Route block rejects the request with 403"),
@@ -216,9 +224,11 @@ fn explain_shows_what_happens_to_a_connection() {
 }
 
 #[test]
+#[ignore = "system: needs thousands of open files"]
 fn half_a_client_hello_occupies_little_memory_for_ten_seconds() {
     const CLIENTS: usize = 1_000;
-    let Some(site) = Site::start().filter(|_| need::open_files(4 * CLIENTS as u64)) else { return };
+    need::open_files(4 * CLIENTS as u64);
+    let site = Site::start();
     let (_, hello) = site.long_hello("mail.test");
     let before = procfs::forget_peak(site.peer.pid());
     let connect = |number: usize| {

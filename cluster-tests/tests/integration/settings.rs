@@ -110,9 +110,10 @@ fn an_unknown_environment_variable_prevents_the_start() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_peer_runs_with_only_regional_endpoints() {
     // The peer uses the documented default ports. Other processes may use them here, but not in a separate network.
-    let Some(network) = Network::of(1) else { return };
+    let network = Network::of(1);
     // A build may need the network of this machine, so it runs before the test enters the other network.
     binary::evenkeel();
     let taken = ["127.0.0.1:8000", "127.0.0.1:8080"].map(TcpListener::bind);

@@ -44,13 +44,12 @@ struct Site {
 
 impl Site {
     /// Starts a server on each of these ports, with the names `node-0`, `node-1` and so on, and a peer with the node
-    /// `web-1` at this address. `set_records` sets the first records of the name server. If the machine does not allow
-    /// this, reports it and returns `None`.
-    fn start(ports: &[u16], address: &str, set_records: impl FnOnce(&NameServer, &[Ipv4Addr])) -> Option<Self> {
+    /// `web-1` at this address. `set_records` sets the first records of the name server.
+    fn start(ports: &[u16], address: &str, set_records: impl FnOnce(&NameServer, &[Ipv4Addr])) -> Self {
         // Processes in a namespace cannot build the program.
         binary::evenkeel();
-        let network = Network::of(u8::try_from(ports.len()).expect("a few servers") + 2)?;
-        let dns = NameServer::start_on(network.host(1))?;
+        let network = Network::of(u8::try_from(ports.len()).expect("a few servers") + 2);
+        let dns = NameServer::start_on(network.host(1));
         let start = |(number, port): (usize, &u16)| {
             let host = network.host(number + 2);
             host.within(|| TestNode::start_at(&format!("node-{number}"), SocketAddr::new(host.address(), *port)))
@@ -60,7 +59,7 @@ impl Site {
         set_records(&dns, &ips);
         let pool = Pool::new("web").checked_fast().line("strategy = \"round_robin\"").node(address, &[]);
         let peer = dns.start_peer_on(network.host(0), &Settings::default().serve("http", pool).evenkeel_toml());
-        Some(Self { peer, dns, servers, network })
+        Self { peer, dns, servers, network }
     }
 
     /// Returns the host of the peer, on which its clients run too.
@@ -123,9 +122,10 @@ fn next_shares(load: &Load, count: usize) -> BTreeMap<String, usize> {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn each_address_gets_its_share_while_dns_changes_under_load() {
     let web = |dns: &NameServer, ips: &[Ipv4Addr]| dns.set_all("web.test", &ips[..3], 1);
-    let Some(site) = Site::start(&[PORT; 4], &format!("web.test:{PORT}"), web) else { return };
+    let site = Site::start(&[PORT; 4], &format!("web.test:{PORT}"), web);
     let set = |servers: &[usize]| site.dns.set_all("web.test", &site.ips(servers), 1);
     site.await_servers(&[0, 1, 2]);
     let load = site.start_load();
@@ -164,10 +164,11 @@ fn each_address_gets_its_share_while_dns_changes_under_load() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_new_address_gets_no_requests_before_it_responds() {
     // Nothing listens yet at the port of the node on the second host.
     let web = |dns: &NameServer, ips: &[Ipv4Addr]| dns.set("web.test", ips[0], 1);
-    let Some(site) = Site::start(&[PORT, PORT + 1], &format!("web.test:{PORT}"), web) else { return };
+    let site = Site::start(&[PORT, PORT + 1], &format!("web.test:{PORT}"), web);
     let verdict = || site.host().within(|| site.peer.json("/api/v1/nodes/web-1"))["state"]["verdict"].clone();
     wait_until("the node to be up", || verdict() == "up");
     let load = site.start_load();
@@ -183,9 +184,10 @@ fn a_new_address_gets_no_requests_before_it_responds() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_name_server_that_fails_changes_nothing() {
     let web = |dns: &NameServer, ips: &[Ipv4Addr]| dns.set_all("web.test", ips, 1);
-    let Some(site) = Site::start(&[PORT; 2], &format!("web.test:{PORT}"), web) else { return };
+    let site = Site::start(&[PORT; 2], &format!("web.test:{PORT}"), web);
     site.await_servers(&[0, 1]);
     let load = site.start_load();
     for mode in [ServerMode::Silent, ServerMode::Failing, ServerMode::Empty] {
@@ -208,8 +210,9 @@ fn a_name_server_that_fails_changes_nothing() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_peer_starts_with_its_last_addresses_while_no_name_server_responds() {
-    let (Some(dns), folder) = (NameServer::start(), tempfile::tempdir().expect("a temporary folder")) else { return };
+    let (dns, folder) = (NameServer::start(), tempfile::tempdir().expect("a temporary folder"));
     let servers = [TestNode::start("one"), TestNode::start("two")];
     let names = ["one", "two"];
     let pools = names.iter().zip(&servers).map(|(name, server)| {
@@ -233,6 +236,7 @@ fn a_peer_starts_with_its_last_addresses_while_no_name_server_responds() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn srv_records_set_ports_weights_and_priorities() {
     const NAME: &str = "_http._tcp.web.test";
     const PORTS: [u16; 3] = [9_001, 9_002, 9_003];
@@ -242,7 +246,7 @@ fn srv_records_set_ports_weights_and_priorities() {
         SERVICES.iter().zip(ips).for_each(|(service, ip)| dns.set(service.3, *ip, 1));
         dns.set_services(NAME, &SERVICES, 1);
     };
-    let Some(site) = Site::start(&PORTS, NAME, set_records) else { return };
+    let site = Site::start(&PORTS, NAME, set_records);
     site.await_servers(&[0, 1, 2]);
     let load = site.start_load();
     let by_weight = next_shares(&load, 400);
@@ -272,8 +276,9 @@ fn localhost_is_one_node() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_peer_whose_only_address_is_dead_sends_it_no_requests() {
-    let (Some(wrong), Some(right)) = (NameServer::start(), NameServer::start()) else { return };
+    let (wrong, right) = (NameServer::start(), NameServer::start());
     let (server, spare) = (TestNode::start("live"), TestNode::start("spare"));
     let port = server.address().port();
     // Nothing listens at the address that the first peer gets.

@@ -108,8 +108,9 @@ fn line(response: &(u16, String), number: usize) -> &str {
 }
 
 #[test]
+#[ignore = "system: needs php"]
 fn no_spelling_skips_a_login_in_front_of_tomcat_php_or_node() {
-    let Some(servers) = AppServer::start_all() else { return };
+    let servers = AppServer::start_all();
     let auth = TestNode::start("auth");
     auth.set_behavior("/verify", Behavior::raw("HTTP/1.1 204 No Content\r\nRemote-User: bob\r\n\r\n", Then::Keep));
     let mut nodes: Vec<_> = servers.iter().map(|server| (server.name, server.address)).collect();

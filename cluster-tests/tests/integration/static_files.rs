@@ -163,8 +163,9 @@ fn folders_have_an_index_and_applications_a_fallback_page() {
 }
 
 #[test]
+#[ignore = "system: needs curl"]
 fn precompressed_files_are_served() {
-    let Some(curl) = need::program("curl") else { return };
+    let curl = need::program("curl");
     let (node, folder) = (TestNode::start("a"), tempfile::tempdir().unwrap());
     let site = create_site(folder.path());
     let gzip = std::process::Command::new("gzip").args(["-k", "-9"]).arg(site.join("app.js")).status().unwrap();

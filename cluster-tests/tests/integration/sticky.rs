@@ -72,11 +72,12 @@ fn count_moves(sessions: &[Session], peers: &[SocketAddr]) -> BTreeMap<String, u
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn peers_with_their_own_authority_share_a_key_for_cookies() {
     let shape = Shape { peers: 3, nodes: 3, preset: "lan", health: Some(FAST_CHECK) };
     let pool_lines = vec!["sticky = { by = \"cookie\" }"];
     let special = ClusterOptions { pool_lines, authority: Some(Authority::new()), ..ClusterOptions::default() };
-    let Some(mut cluster) = Cluster::start_with_options(shape, special) else { return };
+    let mut cluster = Cluster::start_with_options(shape, special);
     cluster.wait_for_first_commit();
     let traffic: Vec<SocketAddr> = (0..3).map(|peer| cluster.traffic(peer)).collect();
     let moves = |cluster: &Cluster, sessions: &[Session]| cluster.client().within(|| count_moves(sessions, &traffic));
@@ -90,13 +91,14 @@ fn peers_with_their_own_authority_share_a_key_for_cookies() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn sessions_survive_a_leader_failure_and_a_node_drain() {
     let shape = Shape { peers: 3, nodes: 3, preset: "lan", health: Some(FAST_CHECK) };
     let special = ClusterOptions {
         pool_lines: vec!["sticky = { by = \"cookie\", name = \"SERVERID\", ttl = \"1h\" }"],
         ..ClusterOptions::default()
     };
-    let Some(mut cluster) = Cluster::start_with_options(shape, special) else { return };
+    let mut cluster = Cluster::start_with_options(shape, special);
     cluster.wait_for_first_commit();
     let traffic: Vec<SocketAddr> = (0..3).map(|peer| cluster.traffic(peer)).collect();
     let sessions: Vec<Session> = cluster.client().within(|| (0..SESSIONS).map(|at| begin(traffic[at % 3])).collect());

@@ -22,7 +22,7 @@ use evenkeel::sys;
 const MIB: usize = 1 << 20;
 
 /// Starts a peer that relays TCP connections to these nodes.
-fn start_relay(nodes: impl IntoIterator<Item = SocketAddr>) -> Option<Front> {
+fn start_relay(nodes: impl IntoIterator<Item = SocketAddr>) -> Front {
     Front::start(&Settings::one("relay", "tcp", nodes))
 }
 
@@ -60,9 +60,10 @@ fn read_all(mut stream: &TcpStream) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "system: needs mosquitto"]
 fn mqtt_messages_pass_through_the_relay() {
-    let Some(mut broker) = Mosquitto::start() else { return };
-    let Some(front) = start_relay([broker.address()]) else { return };
+    let mut broker = Mosquitto::start();
+    let front = start_relay([broker.address()]);
     let listener = front.listener("relay");
     let payload = Pattern::shared().body(MIB);
     let folder = tempfile::tempdir().unwrap();
@@ -107,9 +108,10 @@ fn mqtt_messages_pass_through_the_relay() {
 }
 
 #[test]
+#[ignore = "system: needs postgresql"]
 fn postgresql_and_pgbench_work_through_the_relay() {
-    let Some(database) = Postgres::start() else { return };
-    let Some(front) = start_relay([database.address()]) else { return };
+    let database = Postgres::start();
+    let front = start_relay([database.address()]);
     let listener = front.listener("relay");
 
     // Reads 30 MB of rows, which must be the same as without the relay.
@@ -179,7 +181,7 @@ fn either_side_may_half_close_first() {
             assert_pattern(&read_all(&stream), 8 * MIB);
         }
     });
-    let Some(front) = start_relay([address]) else { return };
+    let front = start_relay([address]);
 
     let mut client = RawClient::connect(front.listener("relay"));
     client.send("c").unwrap();
@@ -210,7 +212,7 @@ fn a_reset_is_passed_on_to_the_other_side() {
             socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO)).unwrap();
         }
     });
-    let Some(front) = start_relay([address]) else { return };
+    let front = start_relay([address]);
 
     let mut client = RawClient::connect(front.listener("relay"));
     client.send("c").unwrap();
@@ -235,7 +237,7 @@ fn a_response_that_precedes_a_reset_reaches_the_client() {
         stream.write_all(b"too large").unwrap();
         // The kernel resets the connection, because the rest of the request was not read.
     });
-    let Some(front) = start_relay([address]) else { return };
+    let front = start_relay([address]);
     let request = Pattern::shared().body(16 * MIB);
     for round in 0..ROUNDS {
         let mut client = RawClient::connect(front.listener("relay"));
@@ -252,7 +254,7 @@ fn the_node_may_send_first() {
         stream.write_all(b"220 ready\r\n").unwrap();
         assert_eq!(read_all(&stream), b"quit\r\n");
     });
-    let Some(front) = start_relay([address]) else { return };
+    let front = start_relay([address]);
     let mut client = RawClient::connect(front.listener("relay"));
     assert_eq!(client.bytes(11).unwrap(), b"220 ready\r\n");
     client.send("quit\r\n").unwrap();
@@ -268,7 +270,7 @@ fn a_slow_reader_slows_down_the_sender() {
             stream.write_all(&Pattern::shared().body(MIB)).unwrap();
         }
     });
-    let Some(mut front) = start_relay([address]) else { return };
+    let mut front = start_relay([address]);
     let before = procfs::forget_peak(front.pid());
     let mut clients: Vec<RawClient> = (0..8).map(|_| RawClient::connect(front.listener("relay"))).collect();
     pause(Duration::from_millis(500));
@@ -315,7 +317,7 @@ fn a_node_that_refuses_connections_is_skipped() {
         "tcp",
         Pool::new("relay").unchecked().line("strategy = \"round_robin\"").nodes([ports::free(), address]),
     );
-    let Some(front) = Front::start(&settings) else { return };
+    let front = Front::start(&settings);
     for _ in 0..20 {
         assert_eq!(RawClient::connect(front.listener("relay")).read_to_end().unwrap(), b"here");
     }
@@ -324,7 +326,7 @@ fn a_node_that_refuses_connections_is_skipped() {
 
 #[test]
 fn a_client_is_disconnected_when_all_nodes_refuse_connections() {
-    let Some(front) = start_relay([ports::free()]) else { return };
+    let front = start_relay([ports::free()]);
     for _ in 0..3 {
         // The reset may come while the socket is still being set up.
         let end = RawClient::try_connect(front.listener("relay")).map(|mut client| client.end(Duration::from_secs(5)));
@@ -333,6 +335,7 @@ fn a_client_is_disconnected_when_all_nodes_refuse_connections() {
 }
 
 #[test]
+#[ignore = "system: measures time"]
 fn only_idle_connections_time_out() {
     run_beside_others(|| {
         let (address, serving) = start_server(2, |mut stream| {
@@ -342,7 +345,7 @@ fn only_idle_connections_time_out() {
             }
         });
         let settings = Settings::one("relay", "tcp", [address]).listener_line("idle_timeout = \"1500ms\"");
-        let Some(front) = Front::start(&settings) else { return };
+        let front = Front::start(&settings);
         if !front.is_peer() {
             return;
         }
@@ -361,6 +364,7 @@ fn only_idle_connections_time_out() {
 }
 
 #[test]
+#[ignore = "system: measures time"]
 fn connections_are_closed_if_the_machine_of_their_node_is_dead() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let node = listener.local_addr().unwrap();

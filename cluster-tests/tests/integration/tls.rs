@@ -72,6 +72,7 @@ fn s_client(at: SocketAddr, more: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "system: needs openssl"]
 fn clients_get_only_the_certificate_of_the_requested_name() {
     let fixture = Fixture::new();
     let peer = fixture.peer("http", &fixture.two_tenants());
@@ -89,9 +90,8 @@ fn clients_get_only_the_certificate_of_the_requested_name() {
     assert_eq!(request.field("x-forwarded-proto"), Some("https"));
     assert!(request.field("forwarded").is_some_and(|value| value.ends_with(";proto=https")), "{request:?}");
 
-    if need::program("openssl").is_none() || need::program("curl").is_none() {
-        return;
-    }
+    need::program("openssl");
+    need::program("curl");
     for host in ["shop.test", "a.blog.test"] {
         let output = fixture.curl(&peer, host, &[]);
         assert_eq!(String::from_utf8_lossy(&output.stdout).trim_end(), "a", "{host}: {output:?}");
@@ -112,10 +112,9 @@ fn clients_get_only_the_certificate_of_the_requested_name() {
 }
 
 #[test]
+#[ignore = "system: needs openssl"]
 fn clients_without_a_known_name_get_the_address_or_default_certificate() {
-    if need::program("openssl").is_none() {
-        return;
-    }
+    need::program("openssl");
     let fixture = Fixture::new();
     let address = fixture.certificate("address", &["shop.test", "127.0.0.1"]);
     let blog = fixture.certificate("blog", &["blog.test"]);
@@ -144,10 +143,9 @@ fn clients_without_a_known_name_get_the_address_or_default_certificate() {
 }
 
 #[test]
+#[ignore = "system: needs openssl"]
 fn old_tls_versions_are_rejected() {
-    if need::program("openssl").is_none() {
-        return;
-    }
+    need::program("openssl");
     let fixture = Fixture::new();
     let peer = fixture.peer("http", &fixture.two_tenants());
     let at = peer.listener("web");
@@ -164,10 +162,9 @@ fn old_tls_versions_are_rejected() {
 }
 
 #[test]
+#[ignore = "system: needs curl"]
 fn client_certificates_are_verified_and_can_be_required() {
-    if need::program("curl").is_none() {
-        return;
-    }
+    need::program("curl");
     let fixture = Fixture::new();
     let ca = fixture.authority.write(fixture.folder.path());
     let (certificate, key) = fixture.authority.issue_to(fixture.folder.path(), "client", &["client.test"]);
@@ -193,10 +190,9 @@ fn client_certificates_are_verified_and_can_be_required() {
 }
 
 #[test]
+#[ignore = "system: needs curl"]
 fn a_self_signed_client_certificate_is_accepted_only_if_listed() {
-    if need::program("curl").is_none() {
-        return;
-    }
+    need::program("curl");
     let fixture = Fixture::new();
     let path = |name: &str| fixture.folder.path().join(name).to_str().expect("a path in UTF-8").to_owned();
     let [listed, other] = ["named", "other"].map(|name| {
@@ -216,10 +212,9 @@ fn a_self_signed_client_certificate_is_accepted_only_if_listed() {
 }
 
 #[test]
+#[ignore = "system: needs openssl"]
 fn a_name_can_have_an_ecdsa_and_an_rsa_certificate() {
-    if need::program("openssl").is_none() {
-        return;
-    }
+    need::program("openssl");
     let fixture = Fixture::new();
     let [ecdsa, rsa] = [("ecdsa", &PKCS_ECDSA_P384_SHA384), ("rsa", &PKCS_RSA_SHA256)].map(|(name, kind)| {
         let key = KeyPair::generate_for(kind).expect("a key");
@@ -305,8 +300,9 @@ fn tls_sessions_are_resumed_and_counted() {
 }
 
 #[test]
+#[ignore = "system: needs sslscan"]
 fn sslscan_finds_no_old_version_and_no_weak_cipher() {
-    let Some(program) = need::program("sslscan") else { return };
+    let program = need::program("sslscan");
     let fixture = Fixture::new();
     let peer = fixture.peer("http", &fixture.two_tenants());
     let result = Command::new(program)

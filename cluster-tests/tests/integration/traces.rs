@@ -51,9 +51,10 @@ fn last_traceparent(node: &TestNode) -> String {
 }
 
 #[test]
+#[ignore = "system: needs Python packages"]
 fn a_retried_request_is_one_trace_with_a_span_for_each_attempt() {
     let collector_at = ports::free();
-    let Some(collector) = python::start("collector.py", [collector_at.to_string()]) else { return };
+    let collector = python::start("collector.py", [collector_at.to_string()]);
     let (bad, good) = (TestNode::start("bad"), TestNode::start("good"));
     bad.set_behavior("/cart?token=secret", Behavior::raw("", Then::Reset));
     let peer = start_traced([bad.address(), good.address()], collector_at, "follow = \"everybody\"\n");

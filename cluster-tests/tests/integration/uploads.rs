@@ -292,8 +292,9 @@ fn upload_in_chunks(listener: SocketAddr, expects_continue: bool) -> String {
 }
 
 #[test]
+#[ignore = "system: needs gunicorn"]
 fn django_gets_a_slow_body_without_a_length() {
-    let Some(gunicorn) = need::program("gunicorn") else { return };
+    let gunicorn = need::program("gunicorn");
     let (address, apps) = (ports::free(), concat!(env!("CARGO_MANIFEST_DIR"), "/apps"));
     let arguments = ["--pythonpath", apps, "--bind", &address.to_string(), "--preload", "django_app"];
     let spawn = Spawn::new("gunicorn", &gunicorn, Signal::TERM).env("PYTHONDONTWRITEBYTECODE", "1").args(arguments);

@@ -25,7 +25,7 @@ use cluster_tests::peer::{Peer, evenkeel, write_settings};
 use cluster_tests::process::{Process, Spawn};
 use cluster_tests::raw::get_once;
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_for, wait_until};
-use cluster_tests::{binary, environment, need, ports};
+use cluster_tests::{binary, environment, ports};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -190,14 +190,13 @@ fn damaged(folder: &Path) -> Vec<PathBuf> {
 
 #[test]
 fn a_cluster_continues_with_the_data_folders_of_every_release() {
-    let Some(tar) = need::program("tar") else { return };
     let releases = releases();
     assert!(!releases.is_empty());
     for release in releases {
         let folders = tempfile::tempdir().expect("a temporary folder");
         for peer in PEERS {
             let archive = release.join(format!("data_folder_{peer}.tar.gz"));
-            let unpacked = Command::new(&tar).arg("-xmzf").arg(archive).arg("-C").arg(folders.path()).status();
+            let unpacked = Command::new("tar").arg("-xmzf").arg(archive).arg("-C").arg(folders.path()).status();
             assert!(unpacked.is_ok_and(|status| status.success()), "the data folder of {peer} is unpacked");
         }
         let recorded = fs::read(release.join("data_folder.json")).expect("the recorded responses of the release");

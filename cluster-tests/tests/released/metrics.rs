@@ -38,10 +38,24 @@ address = "@nobody@"
 
 #[test]
 fn released_metrics_keep_their_names_types_and_labels() {
+    // A recording needs the labels of all metrics.
+    compare_metrics(&if released::recording().is_some() { start_databases() } else { Vec::new() });
+}
+
+#[test]
+#[ignore = "system: needs postgresql"]
+fn released_metrics_of_databases_keep_their_labels() {
+    compare_metrics(&start_databases());
+}
+
+fn start_databases() -> Vec<Postgres> {
+    let primary = Postgres::start();
+    vec![primary.replica(), primary]
+}
+
+/// Compares the metrics of a peer with the recorded ones. Without databases, the labels of theirs are not compared.
+fn compare_metrics(databases: &[Postgres]) {
     let (node, folder) = (TestNode::start("web-1"), tempfile::tempdir().expect("a temporary folder"));
-    // Without an installed PostgreSQL, the labels of its metrics are not compared.
-    let databases: Vec<Postgres> =
-        Postgres::start().into_iter().flat_map(|primary| [primary.replica(), primary]).collect();
     let mut pools = pool("web", "type = \"http\", path = \"/health\"", &node.address().to_string());
     for (at, database) in databases.iter().enumerate() {
         pools +=

@@ -1,5 +1,5 @@
 //! Tests clusters of different versions: a peer of a release works with two of the current source, whichever of them is
-//! the leader. Runs only with `EVENKEEL_SOAK=1`.
+//! the leader.
 
 use std::path::PathBuf;
 
@@ -20,8 +20,9 @@ const OLD: usize = 0;
 const ELECTIONS_MAX: usize = 35;
 
 #[test]
-fn a_released_peer_works_with_peers_of_the_current_source() {
-    for (release, program) in released_programs("a_released_peer_works_with_peers_of_the_current_source") {
+#[ignore = "soak: builds the releases"]
+fn soak_a_released_peer_works_with_peers_of_the_current_source() {
+    for (release, program) in released_programs() {
         let mut cluster = Cluster::start(program);
         for is_old in [true, false] {
             cluster.elect(is_old);

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use cluster_tests::environment::{is_soak, variable};
+use cluster_tests::environment::variable;
 use cluster_tests::report;
 
 /// Commits of the releases.
@@ -12,21 +12,16 @@ const RELEASES: [&str; 3] = ["712bda5", "2723688d", "873e26b1"];
 const BINARY: &str = "EVENKEEL_RELEASED_BINARY";
 
 /// Returns the program of each release with its commit: the one that the variable names, or those built from the
-/// history of this repository. Without `EVENKEEL_SOAK=1`, prints that `test` is skipped, and returns none.
-pub(super) fn released_programs(test: &str) -> Vec<(String, PathBuf)> {
-    if !is_soak() {
-        report::print_notice(&format!("skipped {test}: EVENKEEL_SOAK=1 runs it"));
-        return Vec::new();
-    }
+/// history of this repository.
+pub(super) fn released_programs() -> Vec<(String, PathBuf)> {
     if let Some(named) = variable(BINARY) {
         return vec![(named.to_string_lossy().into_owned(), named.into())];
     }
-    RELEASES.iter().filter_map(|release| Some(((*release).to_owned(), build(release, test)?))).collect()
+    RELEASES.iter().map(|release| ((*release).to_owned(), build(release))).collect()
 }
 
-/// Builds the program of a release. If the history is too short, prints that `test` is skipped for this release, and
-/// returns `None`.
-fn build(release: &str, test: &str) -> Option<PathBuf> {
+/// Builds the program of a release.
+fn build(release: &str) -> PathBuf {
     let repository = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
     let git = |arguments: &[&str]| {
         let mut git = Command::new("git");
@@ -35,13 +30,7 @@ fn build(release: &str, test: &str) -> Option<PathBuf> {
     };
     let commit = format!("{release}^{{commit}}");
     let is_here = git(&["cat-file", "-e", &commit]).stderr(Stdio::null()).status().is_ok_and(|status| status.success());
-    if !is_here {
-        report::print_notice(&format!(
-            "skipped {test}: the history has no {release}; `git fetch --unshallow` gets it, or {BINARY} names its \
-                program"
-        ));
-        return None;
-    }
+    assert!(is_here, "the history has no {release}; `git fetch --unshallow` gets it, or {BINARY} names its program");
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("released").join(release);
     let source = folder.join("source");
     std::fs::create_dir_all(&source).expect("a folder below the target folder");
@@ -58,5 +47,5 @@ fn build(release: &str, test: &str) -> Option<PathBuf> {
     build.args(["build", "--quiet", "--locked", "--package", "evenkeel", "--bin", "evenkeel", "--target-dir"]);
     let built = build.arg(folder.join("target")).current_dir(&source).status().expect("cargo runs");
     assert!(built.success(), "{release} builds");
-    Some(folder.join("target/debug/evenkeel"))
+    folder.join("target/debug/evenkeel")
 }

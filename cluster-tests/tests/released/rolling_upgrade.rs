@@ -1,5 +1,5 @@
 //! Tests a rolling upgrade under load: the peers of a release are replaced one by one by the current source, with their
-//! data folders, and clients lose no request. Runs only with `EVENKEEL_SOAK=1`.
+//! data folders, and clients lose no request.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -91,8 +91,9 @@ fn sees_a_complete_cluster(peer: &Peer) -> bool {
 }
 
 #[test]
-fn a_rolling_upgrade_under_load_loses_no_request() {
-    for (release, program) in released_programs("a_rolling_upgrade_under_load_loses_no_request") {
+#[ignore = "soak: builds the releases"]
+fn soak_a_rolling_upgrade_under_load_loses_no_request() {
+    for (release, program) in released_programs() {
         upgrade_under_load(&release, &program);
     }
 }

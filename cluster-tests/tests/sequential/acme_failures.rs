@@ -17,6 +17,7 @@ fn wait_for_error(world: &AcmeWorld, name: &str, part: &str) {
 }
 
 #[test]
+#[ignore = "system: needs pebble"]
 fn a_failed_order_has_its_likely_cause_and_an_alert() {
     run_beside_others(|| {
         AcmeWorld::run(PEBBLE, 3, |world| {
@@ -48,6 +49,7 @@ fn a_failed_order_has_its_likely_cause_and_an_alert() {
 }
 
 #[test]
+#[ignore = "system: needs pebble"]
 fn a_check_finds_the_cause_before_the_first_order() {
     run_beside_others(|| {
         AcmeWorld::run(PEBBLE, 3, |world| {
@@ -73,6 +75,7 @@ fn a_check_finds_the_cause_before_the_first_order() {
 }
 
 #[test]
+#[ignore = "system: needs pebble"]
 fn the_cluster_waits_for_an_authority_that_is_down_limited_or_slow() {
     run_beside_others(|| {
         AcmeWorld::run(PEBBLE, 3, |mut world| {
@@ -101,6 +104,7 @@ fn the_cluster_waits_for_an_authority_that_is_down_limited_or_slow() {
 }
 
 #[test]
+#[ignore = "system: needs pebble"]
 fn an_account_is_bound_with_a_key_and_a_command_writes_dns_records() {
     run_beside_others(|| {
         AcmeWorld::run(ServerKind::PebbleWithBinding, 1, |mut world| {

@@ -28,6 +28,7 @@ fn name_of_follower(world: &AcmeWorld, label: &str) -> String {
 }
 
 #[test]
+#[ignore = "system: needs caddy"]
 fn three_peers_get_a_certificate_with_one_order_for_each_kind_of_challenge() {
     run_beside_others(|| {
         for (kind, [new_account, new_order]) in
@@ -56,6 +57,7 @@ fn three_peers_get_a_certificate_with_one_order_for_each_kind_of_challenge() {
 }
 
 #[test]
+#[ignore = "system: needs pebble"]
 fn a_wildcard_is_issued_with_the_printed_record_and_serves_the_names_that_it_covers() {
     run_beside_others(|| {
         AcmeWorld::run(PEBBLE, 1, |mut world| {
@@ -81,6 +83,7 @@ fn a_wildcard_is_issued_with_the_printed_record_and_serves_the_names_that_it_cov
 }
 
 #[test]
+#[ignore = "system: needs pebble"]
 fn no_attempt_is_lost_if_the_authority_lacks_a_challenge_or_refuses_a_replacement() {
     run_beside_others(|| {
         AcmeWorld::run(PEBBLE, 1, |world| {
@@ -106,6 +109,7 @@ fn no_attempt_is_lost_if_the_authority_lacks_a_challenge_or_refuses_a_replacemen
 }
 
 #[test]
+#[ignore = "system: needs pebble"]
 fn the_next_leader_gets_the_certificate_if_the_leader_is_killed_at_any_step() {
     run_beside_others(|| {
         AcmeWorld::run(PEBBLE, 3, |mut world| {
@@ -131,6 +135,7 @@ fn the_next_leader_gets_the_certificate_if_the_leader_is_killed_at_any_step() {
 }
 
 #[test]
+#[ignore = "system: needs pebble"]
 fn one_of_two_peers_renews_without_a_leader_and_fails_no_handshake() {
     run_beside_others(|| {
         AcmeWorld::run(ServerKind::Pebble(24), 2, |mut world| {
@@ -165,6 +170,7 @@ pub(super) fn saved_secrets(world: &AcmeWorld, peer: usize) -> String {
 }
 
 #[test]
+#[ignore = "system: needs pebble"]
 fn a_certificate_is_renewed_when_the_authority_suggests_it() {
     run_beside_others(|| {
         // Without the suggestion, the renewal would come after a minute.
@@ -187,6 +193,7 @@ fn a_certificate_is_renewed_when_the_authority_suggests_it() {
 }
 
 #[test]
+#[ignore = "system: needs pebble"]
 fn a_session_is_resumed_at_every_peer_and_names_can_change() {
     run_beside_others(|| {
         AcmeWorld::run(PEBBLE, 3, |world| {
@@ -212,6 +219,7 @@ fn a_session_is_resumed_at_every_peer_and_names_can_change() {
 }
 
 #[test]
+#[ignore = "system: needs pebble"]
 fn the_file_of_one_peer_serves_all_until_it_is_renewed() {
     run_beside_others(|| {
         AcmeWorld::run(PEBBLE, 3, |mut world| {

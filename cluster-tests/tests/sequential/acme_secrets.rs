@@ -38,6 +38,7 @@ fn key_samples(secrets: &str) -> Vec<Vec<u8>> {
 }
 
 #[test]
+#[ignore = "system: needs pebble"]
 fn private_keys_are_only_in_the_files_of_the_secrets() {
     run_beside_others(|| {
         AcmeWorld::run(PEBBLE, 3, |world| {
@@ -83,6 +84,7 @@ fn private_keys_are_only_in_the_files_of_the_secrets() {
 }
 
 #[test]
+#[ignore = "system: needs pebble"]
 fn a_witness_gets_no_key_and_its_status_hides_no_lost_certificate() {
     run_beside_others(|| {
         AcmeWorld::run(PEBBLE, 3, |mut world| {
@@ -117,6 +119,7 @@ fn a_witness_gets_no_key_and_its_status_hides_no_lost_certificate() {
 }
 
 #[test]
+#[ignore = "system: needs pebble"]
 fn invented_names_cause_no_order_and_need_no_memory() {
     run_beside_others(|| {
         AcmeWorld::run(PEBBLE, 1, |world| {

@@ -1,7 +1,7 @@
 //! Five peers after faults of networks, machines and disks. Two minutes after the end of a fault at the latest, the
 //! cluster is healthy, all peers use the same revision, each node runs once, and all five vote.
 //!
-//! Each fault has a cluster of its own, and all clusters run at the same time. `EVENKEEL_SOAK=1` runs the test.
+//! Each fault has a cluster of its own, and all clusters run at the same time.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use cluster_tests::api::Request;
 use cluster_tests::cluster::{Cluster, ClusterOptions, Shape};
-use cluster_tests::environment::is_soak;
 use cluster_tests::turns::run_once;
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_for};
 use cluster_tests::{binary, report};
@@ -212,7 +211,7 @@ fn running_copies(cluster: &Cluster) -> usize {
     (0..PEERS).filter(|peer| run_driver(cluster, *peer, "locate").contains("moving")).count()
 }
 
-fn start_cluster() -> Option<Cluster> {
+fn start_cluster() -> Cluster {
     let driver = |peer: usize| {
         let command = json!(driver_command(peer));
         format!("[[driver]]\nname = \"machines\"\ntype = \"exec\"\nlocates = true\ncommand = {command}\n")
@@ -250,7 +249,7 @@ fn differences(cluster: &Cluster) -> Vec<String> {
 
 /// Causes a fault, and asserts that all is as before soon after its end.
 fn run((name, cause, spared): Fault) {
-    let Some(mut cluster) = start_cluster() else { return };
+    let mut cluster = start_cluster();
     run_driver(&cluster, MACHINE, "switch");
     wait_for(&format!("a healthy cluster before: {name}"), WHOLE_AGAIN_MAX, || {
         differences(&cluster).is_empty().then_some(())
@@ -274,12 +273,9 @@ fn run((name, cause, spared): Fault) {
 }
 
 #[test]
-fn a_cluster_is_whole_two_minutes_after_any_fault() {
+#[ignore = "soak: takes minutes"]
+fn soak_a_cluster_is_whole_two_minutes_after_any_fault() {
     run_once(|| {
-        if !is_soak() {
-            report::print_notice("skipped a_cluster_is_whole_two_minutes_after_any_fault: EVENKEEL_SOAK=1 runs it");
-            return;
-        }
         std::fs::create_dir_all(machines()).expect("can create a folder");
         std::fs::write(machines().join("driver"), DRIVER).expect("can write the driver");
         thread::scope(|scope| {

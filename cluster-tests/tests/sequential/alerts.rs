@@ -25,7 +25,7 @@ fn webhook_section(peer: usize) -> String {
     if peer == 2 { section.to_owned() } else { String::new() }
 }
 
-fn start_cluster() -> Option<Cluster> {
+fn start_cluster() -> Cluster {
     let shape = Shape { peers: 3, nodes: NODES, preset: "lan", health: Some(HEALTH) };
     // The nodes have no region, so alerts must not depend on the region of the leader.
     let peer_regions = vec!["here", "there", "elsewhere"];
@@ -36,11 +36,11 @@ fn start_cluster() -> Option<Cluster> {
         peer_regions,
         ..ClusterOptions::default()
     };
-    let cluster = Cluster::start_with_options(shape, special)?;
+    let cluster = Cluster::start_with_options(shape, special);
     cluster.wait_for_leader(&[0, 1, 2]);
     cluster.wait_for_first_commit();
     cluster.wait_for_agreement(WAIT_TIMEOUT);
-    Some(cluster)
+    cluster
 }
 
 /// Counts the notifications about a condition that the webhook received, by state: `raised` or `cleared`. A leader that
@@ -71,9 +71,10 @@ fn list_events(cluster: &Cluster, peer: usize, kind: &str, condition: &str) -> V
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn an_alert_is_raised_and_cleared_once_although_the_leader_dies() {
     run_beside_others(|| {
-        let Some(mut cluster) = start_cluster() else { return };
+        let mut cluster = start_cluster();
         // Kills the leader below, unless it is the peer with the webhook.
         let ((leader, _), _) = cluster.wait_for_leader(&[0, 1, 2]);
         (0..2).for_each(|node| cluster.kill_node(node));
@@ -126,9 +127,10 @@ fn an_alert_is_raised_and_cleared_once_although_the_leader_dies() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_missing_leader_raises_an_alert_and_unsent_alerts_follow() {
     run_beside_others(|| {
-        let Some(mut cluster) = start_cluster() else { return };
+        let mut cluster = start_cluster();
         cluster.kill_spare(0);
         cluster.kill_node(3);
         let raised_at = |peer: usize, condition: &str| find_alert(&cluster, peer, condition).is_some();
@@ -161,6 +163,7 @@ fn a_missing_leader_raises_an_alert_and_unsent_alerts_follow() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_node_whose_score_is_critical_is_moved_once() {
     run_beside_others(|| {
         const SERVERS: &str = "
@@ -184,7 +187,7 @@ address = \"10.77.0.5:9100\"
             ..ClusterOptions::default()
         };
         let shape = Shape { peers: 3, nodes: 1, preset: "lan", health: Some(CHECK) };
-        let Some(cluster) = Cluster::start_with_options(shape, special) else { return };
+        let cluster = Cluster::start_with_options(shape, special);
         cluster.wait_for_first_commit();
         cluster.wait_for_agreement(WAIT_TIMEOUT);
         let body = r#"{"cpu_percent":100,"memory_mb":9000}"#;

@@ -64,10 +64,11 @@ fn sees_dead(cluster: &Cluster, observer: usize, peer: usize) -> bool {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn reads_take_at_most_a_second_and_writes_are_rejected_while_peers_are_lost() {
     run_beside_others(|| {
         let shape = Shape { peers: 3, nodes: 1, preset: "lan", health: None };
-        let Some(mut cluster) = Cluster::start(shape) else { return };
+        let mut cluster = Cluster::start(shape);
         let ((leader, _), _) = cluster.wait_for_leader(&[0, 1, 2]);
         cluster.wait_for_first_commit();
         let (reader, other) = ((leader + 1) % 3, (leader + 2) % 3);

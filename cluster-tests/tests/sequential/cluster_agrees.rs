@@ -13,11 +13,12 @@ use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_for};
 use evenkeel::sys;
 
 #[test]
+#[ignore = "system: needs root"]
 fn three_peers_agree_on_peers_and_nodes_within_two_seconds() {
     run_beside_others(|| {
         let began = sys::now();
         let shape = Shape { peers: 3, nodes: 2, preset: "lan", health: None };
-        let Some(cluster) = Cluster::start(shape) else { return };
+        let cluster = Cluster::start(shape);
         cluster.wait_for_agreement(WAIT_TIMEOUT);
         let took = began.elapsed();
         let names = |peer: usize, path: &str| -> Vec<String> {
@@ -34,10 +35,11 @@ fn three_peers_agree_on_peers_and_nodes_within_two_seconds() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_killed_peer_is_dead_within_a_second_and_alive_after_its_restart() {
     run_beside_others(|| {
         let shape = Shape { peers: 5, nodes: 1, preset: "lan", health: None };
-        let Some(mut cluster) = Cluster::start(shape) else { return };
+        let mut cluster = Cluster::start(shape);
         cluster.wait_for_agreement(WAIT_TIMEOUT);
         let mut slowest = Duration::ZERO;
         for killed_peer in [4, 0, 2] {
@@ -64,10 +66,11 @@ fn a_killed_peer_is_dead_within_a_second_and_alive_after_its_restart() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn every_peer_shows_the_connections_of_all_peers_within_two_seconds() {
     run_beside_others(|| {
         let shape = Shape { peers: 5, nodes: 1, preset: "lan", health: None };
-        let Some(cluster) = Cluster::start(shape) else { return };
+        let cluster = Cluster::start(shape);
         cluster.wait_for_agreement(WAIT_TIMEOUT);
         let addresses: Vec<_> = (0..5).map(|peer| cluster.traffic(peer)).zip([170, 10, 10, 5, 5]).collect();
         let send_request = |address| {
@@ -98,10 +101,11 @@ fn every_peer_shows_the_connections_of_all_peers_within_two_seconds() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_killed_node_fails_no_request_and_is_down_within_half_a_second() {
     run_beside_others(|| {
         let shape = Shape { peers: 3, nodes: 3, preset: "lan", health: None };
-        let Some(mut cluster) = Cluster::start(shape) else { return };
+        let mut cluster = Cluster::start(shape);
         cluster.wait_for_agreement(WAIT_TIMEOUT);
         let rate = 500 / 3;
         let traffic: Vec<_> = (0..3).map(|peer| cluster.traffic(peer)).collect();

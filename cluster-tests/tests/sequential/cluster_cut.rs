@@ -18,10 +18,10 @@ const HEALTH: &str = "{ type = \"http\", path = \"/health\", interval = \"500ms\
 /// Maximum time until all peers agree after the network is healed.
 const AGREED_MAX: Duration = Duration::from_secs(2);
 
-fn start_five_peers(nodes: u8) -> Option<Cluster> {
-    let cluster = Cluster::start(Shape { peers: 5, nodes, preset: "lan", health: Some(HEALTH) })?;
+fn start_five_peers(nodes: u8) -> Cluster {
+    let cluster = Cluster::start(Shape { peers: 5, nodes, preset: "lan", health: Some(HEALTH) });
     cluster.wait_for_agreement(WAIT_TIMEOUT);
-    Some(cluster)
+    cluster
 }
 
 /// Every link between the first two peers and the other three.
@@ -53,9 +53,10 @@ fn assert_peers_serve(cluster: &Cluster, peers: impl IntoIterator<Item = usize>)
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_node_is_down_only_if_a_majority_cannot_reach_it() {
     run_beside_others(|| {
-        let Some(cluster) = start_five_peers(3) else { return };
+        let cluster = start_five_peers(3);
         let node = cluster.node_host(0);
         cluster.network().cut(0, node);
         wait_for("the disconnected peer to eject the node", WAIT_TIMEOUT, || {
@@ -88,9 +89,10 @@ fn a_node_is_down_only_if_a_majority_cannot_reach_it() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_peer_that_reaches_no_node_is_doubtful_and_takes_no_node_down() {
     run_beside_others(|| {
-        let Some(cluster) = start_five_peers(4) else { return };
+        let cluster = start_five_peers(4);
         for node in 0..4 {
             cluster.network().cut(0, cluster.node_host(node));
         }
@@ -110,9 +112,10 @@ fn a_peer_that_reaches_no_node_is_doubtful_and_takes_no_node_down() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn partitioned_peers_serve_clients_and_agree_within_two_seconds_after_healing() {
     run_beside_others(|| {
-        let Some(cluster) = start_five_peers(2) else { return };
+        let cluster = start_five_peers(2);
         partition(&cluster);
         wait_for("both sides to see each other as dead", WAIT_TIMEOUT, || {
             let dead = |by: usize, of: usize| cluster.peer_state_at(by, of).as_deref() == Some("dead");
@@ -124,13 +127,14 @@ fn partitioned_peers_serve_clients_and_agree_within_two_seconds_after_healing() 
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn more_lost_peers_than_parallel_dials_reconnect_within_two_seconds() {
     run_beside_others(|| {
         // Longer than the timeout of a dial and the pause after it, so that dials are in progress when the network is
         // healed.
         const PARTITIONED_FOR: Duration = Duration::from_secs(7);
         let shape = Shape { peers: 10, nodes: 1, preset: "lan", health: Some(HEALTH) };
-        let Some(cluster) = Cluster::start(shape) else { return };
+        let cluster = Cluster::start(shape);
         cluster.wait_for_agreement(WAIT_TIMEOUT);
         for (one, other) in (0..5).flat_map(|one| (5..10).map(move |other| (one, other))) {
             cluster.network().cut(one, other);
@@ -142,9 +146,10 @@ fn more_lost_peers_than_parallel_dials_reconnect_within_two_seconds() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_one_way_network_failure_marks_no_peer_dead() {
     run_beside_others(|| {
-        let Some(cluster) = start_five_peers(2) else { return };
+        let cluster = start_five_peers(2);
         cluster.network().cut_one_way(0, 1);
         pause(Duration::from_secs(3));
         for observer in 0..5 {
@@ -165,10 +170,11 @@ fn a_one_way_network_failure_marks_no_peer_dead() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_peer_without_a_path_to_the_leader_gets_changes_and_accepts_writes() {
     run_beside_others(|| {
         const REGION: &str = "/api/v1/regions/eu";
-        let Some(cluster) = start_five_peers(1) else { return };
+        let cluster = start_five_peers(1);
         let ((leader, term), _) = cluster.wait_for_leader(&[0, 1, 2, 3, 4]);
         let (behind, third) = ((leader + 1) % 5, (leader + 2) % 5);
         cluster.network().cut_one_way(leader, behind);
@@ -191,9 +197,10 @@ fn a_peer_without_a_path_to_the_leader_gets_changes_and_accepts_writes() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn peers_agree_within_two_seconds_after_a_flapping_partition() {
     run_beside_others(|| {
-        let Some(cluster) = start_five_peers(2) else { return };
+        let cluster = start_five_peers(2);
         let seconds = if cluster_tests::environment::is_soak() { 60 } else { 12 };
         let began = sys::now();
         let mut next_change = began;
@@ -218,9 +225,10 @@ fn peers_agree_within_two_seconds_after_a_flapping_partition() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn ten_percent_packet_loss_marks_no_peer_dead() {
     run_beside_others(|| {
-        let Some(cluster) = start_five_peers(2) else { return };
+        let cluster = start_five_peers(2);
         let seconds = if cluster_tests::environment::is_soak() { 60 } else { 15 };
         for one in 0..5 {
             for other in one + 1..5 {

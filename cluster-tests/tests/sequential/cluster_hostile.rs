@@ -42,11 +42,11 @@ fn stream_count() -> usize {
 }
 
 /// Starts two peers and one node. The malformed traffic comes from the host of clients.
-fn start_two_peers(special: ClusterOptions) -> Option<Cluster> {
+fn start_two_peers(special: ClusterOptions) -> Cluster {
     let shape = Shape { peers: 2, nodes: 1, preset: "lan", health: None };
-    let cluster = Cluster::start_with_options(shape, special)?;
+    let cluster = Cluster::start_with_options(shape, special);
     cluster.wait_for_agreement(WAIT_TIMEOUT);
-    Some(cluster)
+    cluster
 }
 
 /// Runs `send_traffic` on the host of clients while the cluster is checked, and returns its result.
@@ -165,9 +165,10 @@ fn mutate_packet(rng: &mut Rng, packet: &[u8]) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn malformed_datagrams_do_not_disturb_the_cluster() {
     run_beside_others(|| {
-        let Some(mut cluster) = start_two_peers(ClusterOptions::default()) else { return };
+        let mut cluster = start_two_peers(ClusterOptions::default());
         let sent = check_cluster_during(&mut cluster, |targets| {
             let packets = capture_initial_packets();
             let mut rng = Rng::with_seed(SEED);
@@ -212,11 +213,12 @@ fn malformed_datagrams_do_not_disturb_the_cluster() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn peers_with_a_wrong_key_are_refused_and_rarely_logged() {
     run_beside_others(|| {
         const PEERS: usize = 8;
         let connections = if cluster_tests::environment::is_soak() { 2_000 } else { 100 };
-        let Some(mut cluster) = start_two_peers(ClusterOptions::default()) else { return };
+        let mut cluster = start_two_peers(ClusterOptions::default());
         check_cluster_during(&mut cluster, |targets| {
             runtime().block_on(async {
                 for round in 0..connections / PEERS {
@@ -269,10 +271,11 @@ fn encode_hello(id: &str) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn random_messages_from_a_trusted_peer_do_not_disturb_the_cluster() {
     run_beside_others(|| {
         let special = ClusterOptions { authority: Some(Authority::new()), ..ClusterOptions::default() };
-        let Some(mut cluster) = start_two_peers(special) else { return };
+        let mut cluster = start_two_peers(special);
         let trust = issue_certificate(cluster.authority(), "noise");
         check_cluster_during(&mut cluster, |targets| {
             runtime().block_on(async {
@@ -325,10 +328,11 @@ fn mutate_header(rng: &mut Rng, message: &[u8]) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn protocol_violations_by_a_trusted_peer_do_not_disturb_the_cluster() {
     run_beside_others(|| {
         let special = ClusterOptions { authority: Some(Authority::new()), ..ClusterOptions::default() };
-        let Some(mut cluster) = start_two_peers(special) else { return };
+        let mut cluster = start_two_peers(special);
         let issued = cluster.authority().issue(&certificate_names("rogue").each_ref().map(String::as_str));
         let pem = cluster.authority().pem();
         let malformed_hellos = check_cluster_during(&mut cluster, |targets| {
@@ -456,12 +460,10 @@ async fn send_malformed_streams(connection: &quinn::Connection, rng: &mut Rng, c
 
 #[test]
 fn captured_packets_are_quic_initial_packets() {
-    run_beside_others(|| {
-        let packets = capture_initial_packets();
-        for packet in packets {
-            assert!(packet.len() >= 1_200, "QUIC pads its initial packet to at least 1,200 bytes");
-            assert_eq!(packet[0] & 0xc0, 0xc0, "an initial packet has a long header");
-            assert_eq!(packet[1..5], [0, 0, 0, 1], "the version is QUIC 1");
-        }
-    });
+    let packets = capture_initial_packets();
+    for packet in packets {
+        assert!(packet.len() >= 1_200, "QUIC pads its initial packet to at least 1,200 bytes");
+        assert_eq!(packet[0] & 0xc0, 0xc0, "an initial packet has a long header");
+        assert_eq!(packet[1..5], [0, 0, 0, 1], "the version is QUIC 1");
+    }
 }

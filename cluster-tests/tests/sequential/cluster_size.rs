@@ -84,16 +84,15 @@ fn wait_for_all_peers(cluster: &Cluster, what: &str, condition: impl Fn(usize) -
 }
 
 #[test]
+#[ignore = "system: needs thousands of open files"]
 fn many_peers_agree_on_many_nodes_quickly_at_low_cost() {
     run_beside_others(|| {
-        if !need::open_files(8_192) {
-            return;
-        }
+        need::open_files(8_192);
         let (count, nodes) = size();
         let shape = Shape { peers: count, nodes: 1, preset: "lan", health: None };
         let special =
             ClusterOptions { crowd: nodes - 1, sections: Some(disable_speed_tests), ..ClusterOptions::default() };
-        let Some(mut cluster) = Cluster::start_with_options(shape, special) else { return };
+        let mut cluster = Cluster::start_with_options(shape, special);
         let all = u64::from(nodes);
         let took = wait_for_all_peers(&cluster, "a verdict on every node at every peer", |peer| {
             count_nodes_and_peers(&cluster, peer, "up").0 == all

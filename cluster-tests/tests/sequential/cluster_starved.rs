@@ -19,10 +19,10 @@ use rustix::process::Signal;
 
 const STARVED: usize = 0;
 
-fn start_three_peers() -> Option<Cluster> {
-    let cluster = Cluster::start(Shape { peers: 3, nodes: 2, preset: "lan", health: None })?;
+fn start_three_peers() -> Cluster {
+    let cluster = Cluster::start(Shape { peers: 3, nodes: 2, preset: "lan", health: None });
     cluster.wait_for_agreement(WAIT_TIMEOUT);
-    Some(cluster)
+    cluster
 }
 
 /// Returns the log lines of a peer after the first `since` lines.
@@ -60,9 +60,10 @@ fn assert_no_false_reports(cluster: &Cluster, since: [usize; 3]) {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_peer_paused_for_three_seconds_reports_no_false_failure_and_recovers() {
     run_beside_others(|| {
-        let Some(mut cluster) = start_three_peers() else { return };
+        let mut cluster = start_three_peers();
         let log_starts = [0, 1, 2].map(|peer| log_length(&cluster, peer));
         let stopped = sys::now();
         cluster.peer(STARVED).process().signal(Signal::STOP);
@@ -91,6 +92,7 @@ fn a_peer_paused_for_three_seconds_reports_no_false_failure_and_recovers() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_peer_with_little_cpu_time_reports_no_false_failure() {
     run_beside_others(|| {
         // The slices add up to about the CPU time that the peer needs, but each comes late: health checks, links and
@@ -98,7 +100,7 @@ fn a_peer_with_little_cpu_time_reports_no_false_failure() {
         const SLICE: Duration = Duration::from_millis(15);
         const BETWEEN_SLICES: Duration = Duration::from_millis(300);
         const STARVED_FOR: Duration = Duration::from_secs(10);
-        let Some(mut cluster) = start_three_peers() else { return };
+        let mut cluster = start_three_peers();
         let log_starts = [0, 1, 2].map(|peer| log_length(&cluster, peer));
         let pid = cluster.peer(STARVED).pid();
         let cpu_time_before = procfs::cpu_time(pid);
@@ -173,15 +175,15 @@ time_t time(time_t *at) {
 }
 "#;
 
-/// Compiles the clock library; returns `None` if there is no C compiler.
-fn build_clock_library(folder: &Path) -> Option<PathBuf> {
-    let compiler = need::program("cc")?;
+/// Compiles the clock library.
+fn build_clock_library(folder: &Path) -> PathBuf {
+    let compiler = need::program("cc");
     let (source, library) = (folder.join("clock.c"), folder.join("clock.so"));
     std::fs::write(&source, CLOCK_LIBRARY_SOURCE).unwrap();
     let built =
         Command::new(compiler).args(["-shared", "-fPIC", "-O1", "-o"]).args([&library, &source]).output().unwrap();
     assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
-    Some(library)
+    library
 }
 
 /// Returns the date and the hour in the timestamp of a peer's API response.
@@ -191,10 +193,11 @@ fn day_and_hour(cluster: &Cluster, peer: usize) -> String {
 }
 
 #[test]
+#[ignore = "system: needs cc"]
 fn wall_clock_changes_do_not_disturb_the_cluster() {
     run_beside_others(|| {
         let folder = tempfile::tempdir().unwrap();
-        let Some(library) = build_clock_library(folder.path()) else { return };
+        let library = build_clock_library(folder.path());
         let clock = folder.path().join("clock");
         let mut file = std::fs::File::create(&clock).unwrap();
         let mut set_offset = |seconds: i64| {
@@ -204,11 +207,7 @@ fn wall_clock_changes_do_not_disturb_the_cluster() {
         set_offset(0);
         let variables = vec![("LD_PRELOAD", library.into_os_string()), ("TEST_CLOCK_FILE", clock.into_os_string())];
         let shape = Shape { peers: 3, nodes: 2, preset: "lan", health: None };
-        let Some(mut cluster) =
-            Cluster::start_with_options(shape, ClusterOptions { variables, ..ClusterOptions::default() })
-        else {
-            return;
-        };
+        let mut cluster = Cluster::start_with_options(shape, ClusterOptions { variables, ..ClusterOptions::default() });
         cluster.wait_for_agreement(WAIT_TIMEOUT);
         let mut stability = StabilityCheck::start(&mut cluster);
         const HOUR: i64 = 3_600;
@@ -248,9 +247,10 @@ impl Drop for BusyProcess {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn peers_beside_busy_processes_keep_their_leader() {
     run_alone(|| {
-        let Some(cluster) = start_three_peers() else { return };
+        let cluster = start_three_peers();
         let (leader, _) = cluster.wait_for_leader(&[0, 1, 2]);
         let busy = [(); 4].map(|()| BusyProcess::start());
         pause(Duration::from_secs(if is_soak() { 1_800 } else { 15 }));

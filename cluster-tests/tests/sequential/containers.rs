@@ -18,9 +18,10 @@ static RUNS: AtomicUsize = AtomicUsize::new(0);
 /// The health checks are HTTP requests, which every container answers. Only the engine knows which container has which
 /// address.
 #[test]
+#[ignore = "system: needs docker"]
 fn no_client_reaches_another_region_when_containers_swap_addresses() {
     run_beside_others(|| {
-        let Some(engine) = Engine::here() else { return };
+        let engine = Engine::here();
         // Each run needs its own containers.
         let own = format!("{}-{}", std::process::id(), RUNS.fetch_add(1, Relaxed));
         let network = format!("evenkeel-swap-{own}");

@@ -49,9 +49,10 @@ fn log_in_at(tab: &Tab<'_>, cluster: &DashboardCluster, peer: usize, user: &str)
 }
 
 #[test]
+#[ignore = "system: needs chromium"]
 fn an_open_page_shows_dead_nodes_peers_and_leaders() {
     run_beside_others(|| {
-        let Some(browser) = Chromium::start() else { return };
+        let browser = Chromium::start();
         let mut cluster = DashboardCluster::start("");
         let leader = cluster.leader();
         let others: Vec<usize> = (0..3).filter(|peer| *peer != leader).collect();
@@ -87,9 +88,10 @@ fn an_open_page_shows_dead_nodes_peers_and_leaders() {
 }
 
 #[test]
+#[ignore = "system: needs chromium"]
 fn each_role_sees_its_actions_and_uses_them_by_mouse_and_keyboard() {
     run_beside_others(|| {
-        let Some(browser) = Chromium::start() else { return };
+        let browser = Chromium::start();
         let cluster = DashboardCluster::start(&dashboard_setup::users());
         let node = cluster.page(0, "/ui/nodes/web-1");
         let tab = browser.open(&cluster.page(0, "/ui/"));
@@ -157,9 +159,10 @@ fn each_role_sees_its_actions_and_uses_them_by_mouse_and_keyboard() {
 }
 
 #[test]
+#[ignore = "system: needs chromium"]
 fn a_page_of_another_origin_with_a_valid_cookie_changes_nothing() {
     run_beside_others(|| {
-        let Some(browser) = Chromium::start() else { return };
+        let browser = Chromium::start();
         let cluster = DashboardCluster::start(&dashboard_setup::users());
         let tab = browser.open(&cluster.page(0, "/ui/"));
         log_in(&tab, &cluster, "otto");
@@ -184,9 +187,10 @@ fn a_page_of_another_origin_with_a_valid_cookie_changes_nothing() {
 }
 
 #[test]
+#[ignore = "system: needs chromium"]
 fn ten_tabs_of_one_browser_stay_up_to_date() {
     run_beside_others(|| {
-        let Some(browser) = Chromium::start() else { return };
+        let browser = Chromium::start();
         let mut cluster = DashboardCluster::start("");
         let tabs: Vec<Tab<'_>> = (0..10).map(|_| browser.open(&cluster.page(0, "/ui/"))).collect();
         for tab in &tabs {
@@ -203,9 +207,10 @@ fn ten_tabs_of_one_browser_stay_up_to_date() {
 }
 
 #[test]
+#[ignore = "system: needs curl"]
 fn the_dashboard_works_over_tls_with_a_secure_cookie() {
     run_beside_others(|| {
-        let Some(curl) = cluster_tests::need::program("curl") else { return };
+        let curl = cluster_tests::need::program("curl");
         let folder = tempfile::tempdir().unwrap();
         let (certificate, ca) = dashboard_setup::write_certificate(folder.path());
         let cluster = DashboardCluster::start(&format!(

@@ -12,7 +12,7 @@ const HEALTH: &str =
     "{ type = \"http\", path = \"/health\", interval = \"250ms\", timeout = \"500ms\", rise = 1, fall = 2 }";
 
 /// Starts three peers and three nodes in two regions, each on a host of its own.
-fn start_cluster() -> Option<Cluster> {
+fn start_cluster() -> Cluster {
     let shape = Shape { peers: 3, nodes: 3, preset: "lan", health: Some(HEALTH) };
     let options = ClusterOptions {
         peer_regions: vec!["eu", "eu", "us"],
@@ -24,9 +24,9 @@ fn start_cluster() -> Option<Cluster> {
         catalog: "[[region]]\nname = \"eu\"\ncapacity = \"20/s\"\n",
         ..ClusterOptions::default()
     };
-    let cluster = Cluster::start_with_options(shape, options)?;
+    let cluster = Cluster::start_with_options(shape, options);
     cluster.wait_for_agreement(WAIT_TIMEOUT);
-    Some(cluster)
+    cluster
 }
 
 /// Opens the overview of a peer, which must show a problem with this key that begins with this text, and follows its
@@ -36,7 +36,7 @@ fn find_cause(cluster: &Cluster, peer: usize, (key, text): (&str, &str), causes:
     let address = cluster.api(peer).address;
     // The API of a peer is reachable only from its own host.
     cluster.network().host(peer).within(|| {
-        let Some(browser) = Chromium::start() else { return };
+        let browser = Chromium::start();
         let tab = browser.open(&format!("http://{address}/ui/"));
         tab.wait_for_text(text);
         tab.click(&format!(".problems li[data-key={}] > a", json!(key)));
@@ -46,9 +46,10 @@ fn find_cause(cluster: &Cluster, peer: usize, (key, text): (&str, &str), causes:
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn the_cause_of_a_dead_node_is_on_the_second_page() {
     run_beside_others(|| {
-        let Some(mut cluster) = start_cluster() else { return };
+        let mut cluster = start_cluster();
         cluster.kill_node(0);
         let problem = ("nodes_missing:web:eu", "1 of 2 nodes of pool web in eu is down: web-1");
         find_cause(&cluster, 0, problem, &["connect: refused", "Health checks by peer"]);
@@ -58,9 +59,10 @@ fn the_cause_of_a_dead_node_is_on_the_second_page() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn the_load_and_the_limit_of_a_full_region_are_on_the_second_page() {
     run_beside_others(|| {
-        let Some(cluster) = start_cluster() else { return };
+        let cluster = start_cluster();
         let request = "GET / HTTP/1.1\r\nHost: test\r\nX-Region: eu\r\n\r\n".to_owned();
         let plan = Plan { request, ..Plan::get(cluster.traffic(0), 60) };
         let load = cluster.client().within(|| Load::start(&plan));
@@ -75,9 +77,10 @@ fn the_load_and_the_limit_of_a_full_region_are_on_the_second_page() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_peer_that_is_cut_off_is_found_from_both_sides() {
     run_beside_others(|| {
-        let Some(cluster) = start_cluster() else { return };
+        let cluster = start_cluster();
         cluster.network().cut(2, 0);
         cluster.network().cut(2, 1);
         let problem = ("peers_missing", "Peer p3 has stopped or is unreachable");

@@ -60,10 +60,11 @@ fn catalog(nodes: &[PastNode], processes: &[NodeProcess]) -> String {
 }
 
 #[test]
-fn images_of_the_manual_are_made() {
+#[ignore = "soak: makes the images of the manual"]
+fn soak_images_of_the_manual_are_made() {
     run_alone(|| {
-        let Some(folder) = variable("EVENKEEL_SCREENSHOTS") else { return };
-        let Some(browser) = Chromium::start() else { return };
+        let folder = variable("EVENKEEL_SCREENSHOTS").unwrap_or_else(|| "target/images".into());
+        let browser = Chromium::start();
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(folder);
         std::fs::create_dir_all(&folder).expect("can create the folder of the images");
         let nodes = nodes();

@@ -54,11 +54,11 @@ fn serious_findings(tab: &Tab<'_>, axe: &str) -> Vec<String> {
     violations.iter().filter(is_serious).map(describe).collect()
 }
 
-/// Returns the accessibility checker; `None` if it is not installed.
-fn accessibility_checker() -> Option<String> {
-    let axe = python::package_file("axe_playwright_python/axe.min.js")?;
+/// Returns the accessibility checker.
+fn accessibility_checker() -> String {
+    let axe = python::package_file("axe_playwright_python/axe.min.js");
     // The script must not become the result of its evaluation, which would be sent back.
-    Some(format!("{};0", fs::read_to_string(axe).expect("the checker is text")))
+    format!("{};0", fs::read_to_string(axe).expect("the checker is text"))
 }
 
 /// Returns what is wrong with an open page on a phone, a tablet and a wide screen, in light and dark.
@@ -78,9 +78,10 @@ fn page_findings(tab: &Tab<'_>, axe: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "system: needs chromium"]
 fn the_login_and_results_of_actions_fit_every_screen_and_are_accessible() {
     run_beside_others(|| {
-        let (Some(browser), Some(axe)) = (Chromium::start(), accessibility_checker()) else { return };
+        let (browser, axe) = (Chromium::start(), accessibility_checker());
         let cluster = DashboardCluster::start(&dashboard_setup::users());
         let tab = browser.open(&cluster.page(0, "/ui/login"));
         tab.wait_for_text("Log in to Evenkeel");
@@ -95,9 +96,10 @@ fn the_login_and_results_of_actions_fit_every_screen_and_are_accessible() {
 }
 
 #[test]
+#[ignore = "system: needs chromium"]
 fn pages_fit_every_screen_and_are_accessible() {
     run_beside_others(|| {
-        let (Some(browser), Some(axe)) = (Chromium::start(), accessibility_checker()) else { return };
+        let (browser, axe) = (Chromium::start(), accessibility_checker());
         let cluster = troubled_cluster();
         let tab = browser.open(&cluster.page(0, "/ui/"));
         tab.wait_for_text("is down: web-2");
@@ -116,9 +118,10 @@ fn pages_fit_every_screen_and_are_accessible() {
 }
 
 #[test]
+#[ignore = "system: needs chromium"]
 fn lists_are_filtered_and_sorted_in_the_address() {
     run_beside_others(|| {
-        let Some(browser) = Chromium::start() else { return };
+        let browser = Chromium::start();
         let cluster = troubled_cluster();
         let tab = browser.open(&cluster.page(0, "/ui/nodes"));
         tab.wait_for_text("3 nodes");

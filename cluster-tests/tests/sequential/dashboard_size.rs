@@ -66,6 +66,7 @@ fn limit((optimized, other): (Duration, Duration)) -> Duration {
 }
 
 #[test]
+#[ignore = "system: needs chromium"]
 fn pages_are_fast_with_thousands_of_nodes() {
     run_beside_others(|| {
         let mut pool = Pool::new("web").unchecked();
@@ -97,7 +98,7 @@ fn pages_are_fast_with_thousands_of_nodes() {
             let counted = if is_soak() { slowest } else { fastest };
             assert!(counted <= limit(PAGE_MAX), "{page} takes {counted:?}");
         }
-        let Some(browser) = Chromium::start() else { return };
+        let browser = Chromium::start();
         let tab = browser.open(&format!("http://{}/ui/nodes", peer.api()));
         tab.wait_for_text("5000 nodes");
         let took = Duration::from_secs_f64(tab.evaluate(FILTER).as_f64().expect("a time") / 1_000.0);
@@ -107,9 +108,10 @@ fn pages_are_fast_with_thousands_of_nodes() {
 }
 
 #[test]
+#[ignore = "system: needs chromium"]
 fn the_first_view_is_small_and_fast() {
     run_beside_others(|| {
-        let Some(browser) = Chromium::start() else { return };
+        let browser = Chromium::start();
         let peer = Peer::start(&Settings::one("web", "http", ["127.0.0.1:1".parse().expect("an address")]));
         let views = (0..TRIES).map(|_| {
             let tab = browser.open(&format!("http://{}/ui/", peer.api()));

@@ -140,9 +140,10 @@ fn expect_state(tab: &Tab<'_>, cluster: &DashboardCluster, Expected { state, car
 }
 
 #[test]
+#[ignore = "system: needs chromium"]
 fn every_page_shows_every_state_at_three_sizes() {
     run_beside_others(|| {
-        let Some(browser) = Chromium::start() else { return };
+        let browser = Chromium::start();
         let folder = tempfile::tempdir().unwrap();
         let start_nodes = || Vec::from(["web-1", "web-2", "web-3"].map(NodeProcess::start));
         let mut cluster = DashboardCluster::start_peers(Loopback::new(3), start_nodes(), settings(folder.path()));

@@ -41,12 +41,12 @@ fn write_file(name: &str, text: &str) -> PathBuf {
 }
 
 /// Starts peers whose pool `web` has no nodes.
-fn start_cluster(peers: u8, options: ClusterOptions) -> Option<Cluster> {
+fn start_cluster(peers: u8, options: ClusterOptions) -> Cluster {
     FOLDER.set(Some(tempfile::tempdir().expect("can create a temporary folder")));
-    let cluster = Cluster::start_with_options(Shape { peers, nodes: 0, preset: "lan", health: Some(HEALTH) }, options)?;
+    let cluster = Cluster::start_with_options(Shape { peers, nodes: 0, preset: "lan", health: Some(HEALTH) }, options);
     cluster.wait_for_leader(&cluster.running());
     cluster.wait_for_first_commit();
-    Some(cluster)
+    cluster
 }
 
 fn items(cluster: &Cluster, peer: usize, path: &str) -> Vec<Value> {

@@ -69,7 +69,7 @@ fn start_regions(example: &Example, listen: [SocketAddr; 3], advertise: [SocketA
 /// Runs `dig` or `kdig` with these arguments, and returns its output.
 fn run_dig(program: &str, server: SocketAddr, arguments: &[&str]) -> String {
     let (ip, port) = (format!("@{}", server.ip()), server.port().to_string());
-    let mut command = Command::new(need::find(program).expect("the test has checked this"));
+    let mut command = Command::new(need::program(program));
     let output = command.args([&ip, "-p", &port]).args(arguments).output().expect("the program runs");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
@@ -93,9 +93,9 @@ struct Resolver {
 }
 
 impl Resolver {
-    /// Starts `unbound`. If it is not installed, reports it and returns `None`.
-    fn start(servers: &[SocketAddr]) -> Option<Self> {
-        let program = need::program("unbound")?;
+    /// Starts `unbound`.
+    fn start(servers: &[SocketAddr]) -> Self {
+        let program = need::program("unbound");
         let (folder, address) = (tempfile::tempdir().expect("a temporary folder"), ports::free());
         let stubs: String =
             servers.iter().map(|server| format!("  stub-addr: {}@{}\n", server.ip(), server.port())).collect();
@@ -111,13 +111,8 @@ impl Resolver {
         let file = folder.path().join("unbound.conf");
         std::fs::write(&file, text).expect("the file is written");
         let spawn = Spawn::new("unbound", &program, Signal::TERM).args(["-d", "-c"]).arg(file);
-        Some(Self { address, _process: spawn.start(folder) })
+        Self { address, _process: spawn.start(folder) }
     }
-}
-
-/// Returns whether all programs of these tests are installed. A missing one is reported.
-fn has_programs() -> bool {
-    ["dig", "kdig", "unbound"].into_iter().all(|program| need::program(program).is_some())
 }
 
 /// Returns the end of the second of the wall clock to which `at` belongs. `unbound` counts in these seconds: it keeps
@@ -146,11 +141,9 @@ fn watch_resolver(resolver: SocketAddr, until: Instant) -> (Instant, usize) {
 }
 
 #[test]
+#[ignore = "system: needs dig"]
 fn clients_get_the_peer_of_the_nearest_region_that_is_left() {
     run_beside_others(|| {
-        if !has_programs() {
-            return;
-        }
         let (example, cluster) = (example(), PEERS.map(|_| ports::free()));
         let mut peers = start_regions(&example, cluster, cluster);
         let servers = peers.each_ref().map(Peer::dns);
@@ -164,7 +157,7 @@ fn clients_get_the_peer_of_the_nearest_region_that_is_left() {
         for server in servers {
             assert_eq!(run_dig("dig", server, &["+short", NAME, "A"]).trim(), PEERS[US].2, "the sender counts");
         }
-        let resolver = Resolver::start(&servers).expect("the program is there");
+        let resolver = Resolver::start(&servers);
         wait_until("answers of the resolver", || answers("dig", resolver.address, nearest));
 
         // The region loses its power: nothing is sent any more, and connections are not refused.
@@ -197,11 +190,9 @@ fn clients_get_the_peer_of_the_nearest_region_that_is_left() {
 }
 
 #[test]
+#[ignore = "system: needs dig"]
 fn answers_avoid_a_lost_region_as_soon_if_it_is_far_away() {
     run_beside_others(|| {
-        if !has_programs() {
-            return;
-        }
         let (example, cluster) = (example(), PEERS.map(|_| ports::free()));
         let paths = cluster.map(|address| DelayedPath::new(address, FAR_DELAY));
         let mut peers = start_regions(&example, cluster, paths.each_ref().map(DelayedPath::address));
@@ -230,11 +221,9 @@ fn answers_avoid_a_lost_region_as_soon_if_it_is_far_away() {
 }
 
 #[test]
+#[ignore = "system: needs dig"]
 fn every_query_for_a_listed_name_succeeds_and_others_are_refused() {
     run_beside_others(|| {
-        if !has_programs() {
-            return;
-        }
         let settings = format!(
             "[api]\nlisten = \"127.0.0.1:0\"\n[dns]\nlisten = \"127.0.0.1:0\"\npublic_addresses = \
              \"192.0.2.1\"\n[[dns.name]]\nname = \"{NAME}\"\n[[pool]]\nname = \"web\"\nnode = [{{ id = \"web-1\", \
@@ -261,11 +250,9 @@ fn every_query_for_a_listed_name_succeeds_and_others_are_refused() {
 }
 
 #[test]
+#[ignore = "system: needs dig"]
 fn mqtt_dns_names_healthy_brokers_of_the_nearest_region() {
     run_beside_others(|| {
-        if !has_programs() {
-            return;
-        }
         // A listener that accepts connections is a healthy broker for a TCP check.
         let hosts = ["127.1.0.1", "127.1.0.2", "127.1.0.3", "127.1.0.4"];
         let brokers = hosts.map(|host| TcpListener::bind((host, 0)).unwrap());

@@ -180,6 +180,7 @@ fn expect_first_is_dearest(costs: &[(&str, Cost)]) {
 }
 
 #[test]
+#[ignore = "system: creates load"]
 fn floods_cost_no_more_than_ordinary_queries() {
     run_alone(|| {
         type Source = fn() -> Vec<u8>;
@@ -213,6 +214,7 @@ fn floods_cost_no_more_than_ordinary_queries() {
 }
 
 #[test]
+#[ignore = "system: creates load"]
 fn a_zone_transfer_over_tcp_costs_no_more_than_an_ordinary_query() {
     run_alone(|| {
         let peer = start_peer("1000/s");
@@ -227,6 +229,7 @@ fn a_zone_transfer_over_tcp_costs_no_more_than_an_ordinary_query() {
 }
 
 #[test]
+#[ignore = "system: creates load"]
 fn random_names_need_no_memory() {
     run_alone(|| {
         let names = if is_soak() { 1_000_000 } else { 50_000 };

@@ -69,6 +69,7 @@ fn describe<'a>(nodes: &[TestNode; 2]) -> [(&'a str, SocketAddr); 2] {
 
 /// Only the first peer has a driver for the containers.
 #[test]
+#[ignore = "system: measures time"]
 fn no_client_reaches_another_country_while_the_peer_with_the_driver_is_off() {
     run_beside_others(|| {
         let engine = ContainerEngine::start();
@@ -139,34 +140,32 @@ fn no_client_reaches_another_country_while_the_peer_with_the_driver_is_off() {
 /// The machine of a single peer restarts with all containers, and the engine responds later than the peer.
 #[test]
 fn a_restarted_peer_waits_for_the_engine_before_it_uses_containers() {
-    run_beside_others(|| {
-        let engine = ContainerEngine::start();
-        let nodes = ["fr", "de"].map(TestNode::start);
-        engine.set_containers(&describe(&nodes));
-        let (folder, traffic) = (tempfile::tempdir().expect("can create a temporary folder"), ports::free());
-        let toml = |driver: &str| {
-            let peer = format!("[peer]\nannounce = \"0s\"\ndata_dir = {:?}\n", folder.path().join("state"));
-            format!("{peer}{}{driver}", sections(traffic, nodes.each_ref().map(TestNode::address)))
-        };
-        let (with_engine, without) = (toml(&engine.driver_toml("exits")), toml(&unreachable_driver()));
-        let mut peer = Peer::start_file(&with_engine, &[]);
-        wait_for("the containers to be recorded", RECORDED_MAX, || is_recorded(&peer).then_some(()));
-        assert!(is_served(traffic));
+    let engine = ContainerEngine::start();
+    let nodes = ["fr", "de"].map(TestNode::start);
+    engine.set_containers(&describe(&nodes));
+    let (folder, traffic) = (tempfile::tempdir().expect("can create a temporary folder"), ports::free());
+    let toml = |driver: &str| {
+        let peer = format!("[peer]\nannounce = \"0s\"\ndata_dir = {:?}\n", folder.path().join("state"));
+        format!("{peer}{}{driver}", sections(traffic, nodes.each_ref().map(TestNode::address)))
+    };
+    let (with_engine, without) = (toml(&engine.driver_toml("exits")), toml(&unreachable_driver()));
+    let mut peer = Peer::start_file(&with_engine, &[]);
+    wait_for("the containers to be recorded", RECORDED_MAX, || is_recorded(&peer).then_some(()));
+    assert!(is_served(traffic));
 
-        peer.process().kill();
-        let nodes = swap(nodes);
-        let mut peer = Peer::start_file(&without, &[]);
-        for _ in 0..20 {
-            assert_eq!(COUNTRIES.map(|country| find_exit(traffic, country)), [None, None]);
-            pause(Duration::from_millis(50));
-        }
-        peer.process().kill();
+    peer.process().kill();
+    let nodes = swap(nodes);
+    let mut peer = Peer::start_file(&without, &[]);
+    for _ in 0..20 {
+        assert_eq!(COUNTRIES.map(|country| find_exit(traffic, country)), [None, None]);
+        pause(Duration::from_millis(50));
+    }
+    peer.process().kill();
 
-        engine.set_containers(&describe(&nodes));
-        let peer = Peer::start_file(&with_engine, &[]);
-        wait_for("both countries to be served at the new addresses", RECORDED_MAX, || is_served(traffic).then_some(()));
-        drop(peer);
-    });
+    engine.set_containers(&describe(&nodes));
+    let peer = Peer::start_file(&with_engine, &[]);
+    wait_for("both countries to be served at the new addresses", RECORDED_MAX, || is_served(traffic).then_some(()));
+    drop(peer);
 }
 
 /// Returns the settings of the same driver, whose engine does not respond.
@@ -186,47 +185,45 @@ const LOCATE: &str = r#"
 /// and that one gets an address of another network.
 #[test]
 fn nodes_of_a_program_are_found_at_their_new_addresses_after_a_restart_of_the_machine() {
-    run_beside_others(|| {
-        let (folder, traffic) = (tempfile::tempdir().expect("can create a temporary folder"), ports::free());
-        let list = folder.path().join("nodes.json");
-        let write_list = |nodes: &[TestNode; 2]| {
-            let nodes: BTreeMap<&str, SocketAddr> = describe(nodes).into();
-            let text = json!({ "nodes": nodes }).to_string();
-            std::fs::write(&list, text).expect("can write to the temporary folder");
-        };
-        let nodes = ["fr", "de"].map(TestNode::start);
-        let [fr, de] = nodes.each_ref().map(TestNode::address);
-        write_list(&nodes);
-        let toml = format!(
-            "[peer]\nannounce = \"0s\"\ndata_dir = {:?}\n{}[[driver]]\nname = \"exits\"\ntype = \"exec\"\n\
-             command = [\"/bin/sh\", \"-c\", {LOCATE:?}]\nenvironment = {{ NODES = {list:?} }}\nlocates = true\n",
-            folder.path().join("state"),
-            sections(traffic, [fr, de])
-        );
-        let mut peer = Peer::start_file(&toml, &[]);
-        wait_for("the addresses of the nodes to be recorded", RECORDED_MAX, || is_recorded(&peer).then_some(()));
-        assert!(is_served(traffic));
+    let (folder, traffic) = (tempfile::tempdir().expect("can create a temporary folder"), ports::free());
+    let list = folder.path().join("nodes.json");
+    let write_list = |nodes: &[TestNode; 2]| {
+        let nodes: BTreeMap<&str, SocketAddr> = describe(nodes).into();
+        let text = json!({ "nodes": nodes }).to_string();
+        std::fs::write(&list, text).expect("can write to the temporary folder");
+    };
+    let nodes = ["fr", "de"].map(TestNode::start);
+    let [fr, de] = nodes.each_ref().map(TestNode::address);
+    write_list(&nodes);
+    let toml = format!(
+        "[peer]\nannounce = \"0s\"\ndata_dir = {:?}\n{}[[driver]]\nname = \"exits\"\ntype = \"exec\"\n\
+         command = [\"/bin/sh\", \"-c\", {LOCATE:?}]\nenvironment = {{ NODES = {list:?} }}\nlocates = true\n",
+        folder.path().join("state"),
+        sections(traffic, [fr, de])
+    );
+    let mut peer = Peer::start_file(&toml, &[]);
+    wait_for("the addresses of the nodes to be recorded", RECORDED_MAX, || is_recorded(&peer).then_some(()));
+    assert!(is_served(traffic));
 
-        peer.process().kill();
-        drop(nodes);
-        std::fs::remove_file(&list).expect("the program has a list");
-        let nodes = [
-            TestNode::start_at("fr", SocketAddr::new(Ipv4Addr::new(127, 0, 0, 2).into(), de.port())),
-            TestNode::start_at("de", fr),
-        ];
-        let peer = Peer::start_file(&toml, &[]);
-        for _ in 0..40 {
-            assert_eq!(COUNTRIES.map(|country| find_exit(traffic, country)), [None, None]);
-            pause(Duration::from_millis(50));
+    peer.process().kill();
+    drop(nodes);
+    std::fs::remove_file(&list).expect("the program has a list");
+    let nodes = [
+        TestNode::start_at("fr", SocketAddr::new(Ipv4Addr::new(127, 0, 0, 2).into(), de.port())),
+        TestNode::start_at("de", fr),
+    ];
+    let peer = Peer::start_file(&toml, &[]);
+    for _ in 0..40 {
+        assert_eq!(COUNTRIES.map(|country| find_exit(traffic, country)), [None, None]);
+        pause(Duration::from_millis(50));
+    }
+    write_list(&nodes);
+    wait_for("both countries to be served at the new addresses", RECORDED_MAX, || {
+        let exits = COUNTRIES.map(|country| find_exit(traffic, country));
+        for (exit, country) in exits.iter().zip(COUNTRIES) {
+            assert!(exit.as_deref().is_none_or(|exit| exit == country), "{country} left from {exit:?}");
         }
-        write_list(&nodes);
-        wait_for("both countries to be served at the new addresses", RECORDED_MAX, || {
-            let exits = COUNTRIES.map(|country| find_exit(traffic, country));
-            for (exit, country) in exits.iter().zip(COUNTRIES) {
-                assert!(exit.as_deref().is_none_or(|exit| exit == country), "{country} left from {exit:?}");
-            }
-            exits.iter().all(Option::is_some).then_some(())
-        });
-        drop(peer);
+        exits.iter().all(Option::is_some).then_some(())
     });
+    drop(peer);
 }

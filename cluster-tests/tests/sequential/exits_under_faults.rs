@@ -231,11 +231,12 @@ fn find_exit(address: SocketAddr, country: &str) -> Option<String> {
 }
 
 #[test]
+#[ignore = "system: needs docker"]
 fn clients_use_only_exits_in_their_country_despite_faults() {
     run_beside_others(|| {
         // The harness may repeat the test, because a delayed engine or peer notices the end of a container too late.
         RUNS.fetch_add(1, Relaxed);
-        let Some(engine) = Engine::here() else { return };
+        let engine = Engine::here();
         let seed = variable("FAULTS_SEED").and_then(|seed| seed.to_str()?.parse().ok()).unwrap_or(sys::wall_now_ms());
         report::figure("FAULTS_SEED", seed);
         let addresses: Vec<SocketAddr> = (0..PEERS).map(|_| ports::free()).collect();

@@ -47,6 +47,7 @@ fn is_ejected(peer: &Peer, node: &str) -> bool {
 }
 
 #[test]
+#[ignore = "system: creates load"]
 fn a_node_that_fails_a_third_of_its_requests_gets_fewer_within_five_seconds() {
     run_beside_others(|| {
         let nodes = ["a", "b"].map(TestNode::start);
@@ -69,6 +70,7 @@ fn a_node_that_fails_a_third_of_its_requests_gets_fewer_within_five_seconds() {
 }
 
 #[test]
+#[ignore = "system: creates load"]
 fn retries_add_few_requests_when_all_nodes_are_overloaded() {
     run_beside_others(|| {
         let nodes = ["a", "b", "c"].map(TestNode::start);
@@ -85,6 +87,7 @@ fn retries_add_few_requests_when_all_nodes_are_overloaded() {
 }
 
 #[test]
+#[ignore = "system: measures time"]
 fn a_node_that_fails_all_requests_is_ejected_unless_all_nodes_fail() {
     run_beside_others(|| {
         let nodes = ["a", "b", "c"].map(TestNode::start);
@@ -110,6 +113,7 @@ fn a_node_that_fails_all_requests_is_ejected_unless_all_nodes_fail() {
 }
 
 #[test]
+#[ignore = "system: measures time"]
 fn a_node_that_hangs_but_passes_its_health_check_gets_no_new_requests() {
     run_beside_others(|| {
         for requests_per_second in [20, 500] {
@@ -153,6 +157,7 @@ fn expect_hanging_node_is_avoided(requests_per_second: u32) {
 }
 
 #[test]
+#[ignore = "system: measures time"]
 fn a_stream_without_events_shows_that_a_node_no_longer_hangs() {
     run_beside_others(|| {
         let nodes = ["a", "b", "c"].map(TestNode::start);

@@ -43,7 +43,7 @@ address = \"10.77.0.5:9102\"
 ";
 
 /// Starts three peers, and one node on the first of four servers.
-fn start_cluster(failover: &'static str, sections: Option<fn(usize) -> String>) -> Option<Cluster> {
+fn start_cluster(failover: &'static str, sections: Option<fn(usize) -> String>) -> Cluster {
     let shape = Shape { peers: 3, nodes: 1, preset: "lan", health: Some(HEALTH) };
     let special = ClusterOptions {
         node_lines: vec!["server = \"s-0\""],
@@ -53,11 +53,11 @@ fn start_cluster(failover: &'static str, sections: Option<fn(usize) -> String>) 
         sections,
         ..ClusterOptions::default()
     };
-    let cluster = Cluster::start_with_options(shape, special)?;
+    let cluster = Cluster::start_with_options(shape, special);
     cluster.wait_for_leader(&[0, 1, 2]);
     cluster.wait_for_first_commit();
     cluster.wait_for_agreement(WAIT_TIMEOUT);
-    Some(cluster)
+    cluster
 }
 
 fn failover_status(cluster: &Cluster) -> Value {
@@ -85,11 +85,10 @@ fn request_move(cluster: &Cluster, peer: usize, body: Value) -> (u16, Value) {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_node_moves_to_an_available_server_when_its_server_dies() {
     run_beside_others(|| {
-        let Some(mut cluster) = start_cluster("failover = { driver = \"static\", cooldown = \"0s\" }", None) else {
-            return;
-        };
+        let mut cluster = start_cluster("failover = { driver = \"static\", cooldown = \"0s\" }", None);
         let load = cluster.client().within(|| Load::start(&Plan::get(cluster.traffic(2), 50)));
         wait_until("traffic", || load.count() > 50);
         // The best remaining server does not respond, and the next one is blacklisted.
@@ -137,9 +136,10 @@ fn a_node_moves_to_an_available_server_when_its_server_dies() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_fourth_move_within_an_hour_needs_ignore_limits() {
     run_beside_others(|| {
-        let Some(cluster) = start_cluster("failover = { cooldown = \"0s\" }", None) else { return };
+        let cluster = start_cluster("failover = { cooldown = \"0s\" }", None);
         for (number, peer) in [0, 1, 2].into_iter().enumerate() {
             let (status, response) = request_move(&cluster, peer, json!({}));
             assert_eq!(status, 202, "{response}");
@@ -252,12 +252,13 @@ fn assert_plans_ran_once(cluster: &Cluster, context: &str, may_repeat: bool) {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_failed_switch_is_rolled_back_and_graceful_mode_drains_first() {
     run_beside_others(|| {
         remove_journals();
         let failover =
             "failover = { driver = \"vpn\", mode = \"graceful\", drain_timeout = \"60s\", cooldown = \"0s\" }";
-        let Some(cluster) = start_cluster(failover, Some(exec_driver)) else { return };
+        let cluster = start_cluster(failover, Some(exec_driver));
         wait_for_driver(&cluster);
         set_driver_file("fail", true, "switch");
         let (status, response) = request_move(&cluster, 0, json!({ "mode": "immediate" }));
@@ -324,11 +325,12 @@ enum LeaderFailure {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_new_leader_finishes_each_plan_of_a_failed_leader_once() {
     run_beside_others(|| {
         remove_journals();
         let failover = "failover = { driver = \"vpn\", cooldown = \"0s\", moves_per_hour = 60 }";
-        let Some(mut cluster) = start_cluster(failover, Some(exec_driver)) else { return };
+        let mut cluster = start_cluster(failover, Some(exec_driver));
         wait_for_driver(&cluster);
         let mut plan_count = 0;
         // Kills come last, because the commands that restarted peers repeat stay in the journal.
@@ -437,11 +439,12 @@ fn send_order(cluster: &Cluster, executor: &str, order: &ExecutorRequest) -> Exe
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn an_executor_rejects_orders_of_a_former_leader() {
     run_beside_others(|| {
         remove_journals();
         let failover = "failover = { driver = \"vpn\", cooldown = \"0s\", moves_per_hour = 60 }";
-        let Some(mut cluster) = start_cluster(failover, Some(exec_driver)) else { return };
+        let mut cluster = start_cluster(failover, Some(exec_driver));
         wait_for_driver(&cluster);
         assert_eq!(request_move(&cluster, 0, json!({})).0, 202);
         let first_attempt = wait_for_attempts(&cluster, 1).remove(0);

@@ -59,9 +59,10 @@ fn address_of(engine: &Engine, container: &str) -> String {
 }
 
 #[test]
+#[ignore = "system: needs docker"]
 fn a_node_moves_to_another_server_when_its_container_dies() {
     run_beside_others(|| {
-        let Some(engine) = Engine::here() else { return };
+        let engine = Engine::here();
         let id = format!("us-{}", std::process::id());
         let first = engine.run_first(&id, engine.image(), &[]);
         let mut pool = Pool::new("exits").checked_fast().line("failover = { driver = \"exits\", cooldown = \"0s\" }");
@@ -93,9 +94,10 @@ fn a_node_moves_to_another_server_when_its_container_dies() {
 }
 
 #[test]
+#[ignore = "system: needs docker"]
 fn a_pool_scales_out_under_load_and_in_when_idle() {
     run_beside_others(|| {
-        let Some(engine) = Engine::here() else { return };
+        let engine = Engine::here();
         let id = format!("sc-{}", std::process::id());
         let first = engine.run_first(&id, engine.image(), &[]);
         let pool_name = format!("scaled-{}", std::process::id());

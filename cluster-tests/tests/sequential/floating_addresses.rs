@@ -30,19 +30,19 @@ struct Site {
 
 impl Site {
     /// Starts peers that have these further sections in their settings.
-    fn start(peers: u8, sections: fn(usize) -> String) -> Option<Self> {
+    fn start(peers: u8, sections: fn(usize) -> String) -> Self {
         let options = ClusterOptions { has_ipv6: true, sections: Some(sections), ..ClusterOptions::default() };
-        let cluster = Cluster::start_with_options(Shape { peers, nodes: 1, preset: "lan", health: None }, options)?;
+        let cluster = Cluster::start_with_options(Shape { peers, nodes: 1, preset: "lan", health: None }, options);
         let site = Self { cluster, peers: peers.into() };
         for (number, host) in (1..).zip((0..site.peers).map(|peer| site.host(peer)).chain([site.client()])) {
             host.ip(&format!("address add fd77::{number}/64 dev wire nodad"));
         }
         site.wait_for_agreement(WAIT_TIMEOUT);
-        Some(site)
+        site
     }
 
     /// Starts peers that share one address.
-    fn with_address(peers: u8, address: IpAddr) -> Option<Self> {
+    fn with_address(peers: u8, address: IpAddr) -> Self {
         Self::start(peers, if address.is_ipv4() { |_| IPV4_SETTINGS.into() } else { |_| IPV6_SETTINGS.into() })
     }
 

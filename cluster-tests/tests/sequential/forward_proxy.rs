@@ -97,19 +97,18 @@ proxy, *urls = sys.argv[1:]
 for url in urls: print(requests.get(url, proxies={'http': proxy, 'https': proxy}, verify=False, timeout=20).text)";
 
 #[test]
+#[ignore = "system: needs tinyproxy"]
 fn the_user_name_chooses_the_country_and_the_exit_at_all_peers() {
     run_beside_others(|| {
         let (website, login) = (start_website(), Some(("evenkeel", "exit-password")));
-        let started = (|| {
-            let us = [1, 2].map(|last| ForwardProxy::http_from(Ipv4Addr::new(127, 0, 1, last), login, None));
-            let others = [
-                ForwardProxy::http_from(Ipv4Addr::new(127, 0, 2, 1), login, None)?,
-                ForwardProxy::socks_from(Ipv4Addr::new(127, 0, 1, 3), login)?,
-                ForwardProxy::socks_from(Ipv4Addr::new(127, 0, 2, 2), login)?,
-            ];
-            Some((us.into_iter().collect::<Option<Vec<_>>>()?, others, need::program("curl")?))
-        })();
-        let Some((mut us, [jp, us_socks, jp_socks], curl)) = started else { return };
+
+        let mut us = [1, 2].map(|last| ForwardProxy::http_from(Ipv4Addr::new(127, 0, 1, last), login, None));
+        let [jp, us_socks, jp_socks] = [
+            ForwardProxy::http_from(Ipv4Addr::new(127, 0, 2, 1), login, None),
+            ForwardProxy::socks_from(Ipv4Addr::new(127, 0, 1, 3), login),
+            ForwardProxy::socks_from(Ipv4Addr::new(127, 0, 2, 2), login),
+        ];
+        let curl = need::program("curl");
         let pool = |name: &str, protocol: &str| {
             let exit = format!("exit = {{ protocol = '{protocol}', user = 'evenkeel', password = 'exit-password' }}");
             format!("{}[[pool]]\nname = '{name}'\n{exit}\n", listener(name, "users = ['ada', 'bob']"))
@@ -129,7 +128,7 @@ fn the_user_name_chooses_the_country_and_the_exit_at_all_peers() {
         for (name, scheme) in [("exits", "http"), ("exits", "socks5h"), ("socks", "http"), ("socks", "socks5h")] {
             for (peer, region, network) in [(1, "us-east", "127.0.1."), (2, "JP", "127.0.2.")] {
                 let proxy = format!("{scheme}://ada-region-{region}:{PASSWORD}@{}", peers[peer].listener(name));
-                let Some(mut requests) = python::script(REQUESTS) else { return };
+                let mut requests = python::script(REQUESTS);
                 let mut curl = Command::new(&curl);
                 for client in [curl.args(["-sSk", "--max-time", "20", "-x"]), &mut requests] {
                     let output = output_of(client.arg(&proxy).args(&urls));
@@ -171,13 +170,12 @@ fn the_user_name_chooses_the_country_and_the_exit_at_all_peers() {
 }
 
 #[test]
+#[ignore = "system: needs tinyproxy"]
 fn a_plain_request_has_its_body_and_is_the_last_of_its_connection() {
     run_beside_others(|| {
         // This exit allows tunnels only to port 443.
         let (website, app) = (start_website(), TestNode::start("app"));
-        let Some((strict, open)) = ForwardProxy::http(None, Some(443)).zip(ForwardProxy::http(None, None)) else {
-            return;
-        };
+        let (strict, open) = (ForwardProxy::http(None, Some(443)), ForwardProxy::http(None, None));
         let nodes = node("strict-1", strict.address()) + &node("open-1", open.address());
         let peer = Peer::start_file(&format!("{API}{}[[pool]]\nname = 'exits'\n{nodes}", listener("exits", "")), &[]);
         let request = |region: &str, line: &str, rest: &str| {
@@ -212,10 +210,11 @@ fn a_plain_request_has_its_body_and_is_the_last_of_its_connection() {
 }
 
 #[test]
+#[ignore = "system: needs tinyproxy"]
 fn routes_send_domains_out_directly_but_not_into_this_machine() {
     run_beside_others(|| {
         let (website, folder) = (start_website(), tempfile::tempdir().expect("a temporary folder"));
-        let Some(exit) = ForwardProxy::http_from(Ipv4Addr::new(127, 0, 1, 1), None, None) else { return };
+        let exit = ForwardProxy::http_from(Ipv4Addr::new(127, 0, 1, 1), None, None);
         let (list, log) = (folder.path().join("direct.txt"), folder.path().join("access.log"));
         std::fs::write(&list, "*.example.test\n127.0.0.1\n").expect("can write the list");
         let routes = format!(

@@ -19,8 +19,8 @@ struct Setup {
 }
 
 impl Setup {
-    fn start() -> Option<Self> {
-        let servers: Vec<Grpc> = (0..3).map(|_| Grpc::start(None)).collect::<Option<_>>()?;
+    fn start() -> Self {
+        let servers: Vec<Grpc> = (0..3).map(|_| Grpc::start(None)).collect();
         let nodes = servers.iter().enumerate();
         let nodes: Vec<String> =
             nodes.map(|(at, of)| format!("{{ id = \"n{at}\", address = \"{}\" }}", of.address())).collect();
@@ -64,12 +64,12 @@ impl Setup {
             wait_until(node, || peer.json(&format!("/api/v1/nodes/{node}"))["state"]["verdict"] == verdict);
         }
         wait_until("a leader", || peers.iter().all(|peer| peer.json("/api/v1/leader")["leader"].is_object()));
-        Some(Self { peers, servers, _cluster: cluster })
+        Self { peers, servers, _cluster: cluster }
     }
 
     fn client(&self, scenario: &str, peers: &[usize]) -> Process {
         let addresses: Vec<SocketAddr> = peers.iter().map(|&peer| self.peers[peer].listener("calls")).collect();
-        start_client(scenario, &addresses).expect("the servers have the same library")
+        start_client(scenario, &addresses)
     }
 
     /// Runs a command at the first peer.
@@ -110,9 +110,10 @@ fn result(client: &mut Process, name: &str) -> String {
 }
 
 #[test]
+#[ignore = "system: needs Python packages"]
 fn each_kind_of_call_gets_its_response_or_the_right_status_at_every_peer() {
     run_beside_others(|| {
-        let Some(mut setup) = Setup::start() else { return };
+        let mut setup = Setup::start();
         for peer in 0..3 {
             let mut client = setup.client("kinds", &[peer]);
             for (call, expected) in [
@@ -153,9 +154,10 @@ fn each_kind_of_call_gets_its_response_or_the_right_status_at_every_peer() {
 }
 
 #[test]
+#[ignore = "system: needs Python packages"]
 fn no_call_is_lost_to_a_drain_or_a_restart_and_a_killed_node_ends_its_streams() {
     run_beside_others(|| {
-        let Some(mut setup) = Setup::start() else { return };
+        let mut setup = Setup::start();
         let mut load = setup.client("load", &[0, 1, 2]);
         let (mut stream, server) = setup.begin_stream(1);
         setup.command(&["drain", &format!("n{server}")]);

@@ -60,6 +60,7 @@ fn start(settings: &Settings) -> Peer {
 }
 
 #[test]
+#[ignore = "system: measures time"]
 fn samples_older_than_two_seconds_survive_kill_9() {
     run_beside_others(|| {
         const NODES: u16 = 500;
@@ -145,49 +146,48 @@ fn history_files(memory: &Path, series: &str) -> Vec<PathBuf> {
 
 #[test]
 fn a_damaged_history_file_is_reported_once_and_the_peer_serves() {
-    run_beside_others(|| {
-        let node = TestNode::start("web-1");
-        let memory = tempfile::tempdir().unwrap();
-        let mut settings = settings_with_idle_nodes(200, memory.path())
-            .serve("http", Pool::new("web").unchecked().nodes([node.address()]));
-        settings = settings.with_fixed_ports();
-        for (what, damage) in DAMAGES {
-            let mut peer = start(&settings);
-            let record_count = |peer: &Peer| metric(peer, "evenkeel_history_records_total");
-            wait_until("the first records", || record_count(&peer) > 10.0);
-            assert!(peer.process().terminate().success());
-            let damaged = history_files(memory.path(), "samples-1");
-            assert_eq!(damaged.len(), 1);
-            let mut bytes = fs::read(&damaged[0]).expect("the file can be read");
-            damage(&mut bytes);
-            fs::write(&damaged[0], bytes).expect("the file can be written");
+    let node = TestNode::start("web-1");
+    let memory = tempfile::tempdir().unwrap();
+    let mut settings = settings_with_idle_nodes(200, memory.path())
+        .serve("http", Pool::new("web").unchecked().nodes([node.address()]));
+    settings = settings.with_fixed_ports();
+    for (what, damage) in DAMAGES {
+        let mut peer = start(&settings);
+        let record_count = |peer: &Peer| metric(peer, "evenkeel_history_records_total");
+        wait_until("the first records", || record_count(&peer) > 10.0);
+        assert!(peer.process().terminate().success());
+        let damaged = history_files(memory.path(), "samples-1");
+        assert_eq!(damaged.len(), 1);
+        let mut bytes = fs::read(&damaged[0]).expect("the file can be read");
+        damage(&mut bytes);
+        fs::write(&damaged[0], bytes).expect("the file can be written");
 
-            let since = sys::wall_now_ms();
-            let peer = start(&settings);
-            assert_eq!(get_once(peer.listener("web"), "/").map(|response| response.status), Some(200));
-            wait_until("new records", || record_count(&peer) > 10.0);
-            let events = || fetch_all(&peer, &format!("/api/v1/history/events?since={since}"));
-            wait_until("an event about the damage", || count_kind(&events(), "history_damaged") > 0);
-            let samples = fetch_all(&peer, "/api/v1/history/samples?node=many-7&resolution=measured");
-            assert!(!samples.is_empty());
-            assert_eq!(count_kind(&events(), "history_damaged"), 1, "{what}: {:?}", events());
-            // Records in other windows are intact.
-            let earlier_events = fetch_all(&peer, &format!("/api/v1/history/events?until={since}"));
-            assert!(
-                count_kind(&earlier_events, "peer_started") >= 1 && count_kind(&earlier_events, "peer_stopped") >= 1,
-                "{earlier_events:?}"
-            );
-            report::figure("a peer continues and reports it if a file was", what);
-        }
-    });
+        let since = sys::wall_now_ms();
+        let peer = start(&settings);
+        assert_eq!(get_once(peer.listener("web"), "/").map(|response| response.status), Some(200));
+        wait_until("new records", || record_count(&peer) > 10.0);
+        let events = || fetch_all(&peer, &format!("/api/v1/history/events?since={since}"));
+        wait_until("an event about the damage", || count_kind(&events(), "history_damaged") > 0);
+        let samples = fetch_all(&peer, "/api/v1/history/samples?node=many-7&resolution=measured");
+        assert!(!samples.is_empty());
+        assert_eq!(count_kind(&events(), "history_damaged"), 1, "{what}: {:?}", events());
+        // Records in other windows are intact.
+        let earlier_events = fetch_all(&peer, &format!("/api/v1/history/events?until={since}"));
+        assert!(
+            count_kind(&earlier_events, "peer_started") >= 1 && count_kind(&earlier_events, "peer_stopped") >= 1,
+            "{earlier_events:?}"
+        );
+        report::figure("a peer continues and reports it if a file was", what);
+    }
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_full_disk_fails_no_request_and_a_read_only_disk_no_start() {
     run_beside_others(|| {
         let node = TestNode::start("web-1");
         let memory = tempfile::tempdir().unwrap();
-        let Some(disk) = Disk::mount(&memory.path().join("state/history"), 4 * 1_024) else { return };
+        let disk = Disk::mount(&memory.path().join("state/history"), 4 * 1_024);
         let settings = settings_with_idle_nodes(200, memory.path())
             .serve("http", Pool::new("web").unchecked().nodes([node.address()]));
         let mut peer = start(&settings);
@@ -227,14 +227,12 @@ fn a_full_disk_fails_no_request_and_a_read_only_disk_no_start() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn remaining_peers_list_events_in_order_and_name_missing_peers() {
     run_beside_others(|| {
         let health =
             "{ type = \"http\", path = \"/health\", interval = \"250ms\", timeout = \"1s\", rise = 1, fall = 2 }";
-        let Some(mut cluster) = Cluster::start(Shape { peers: 3, nodes: 2, preset: "lan", health: Some(health) })
-        else {
-            return;
-        };
+        let mut cluster = Cluster::start(Shape { peers: 3, nodes: 2, preset: "lan", health: Some(health) });
         cluster.wait_for_first_commit();
         let verdicts = |cluster: &Cluster, verdict: &str| {
             let events = cluster.json(0, "/api/v1/history/events?kind=verdict_changed&node=web-1");
@@ -330,31 +328,29 @@ fn signal(pid: u32, name: &str) {
 
 #[test]
 fn history_commands_print_tables() {
-    run_beside_others(|| {
-        let node = TestNode::start("web-1");
-        let memory = tempfile::tempdir().unwrap();
-        let pool = Pool::new("web").checked_fast().nodes([node.address()]);
-        let peer = start(&Settings::default().with_data_folder(memory.path()).serve("http", pool));
-        let load = Load::start(&Plan::get(peer.listener("web"), 100));
-        let api = peer.api().to_string();
-        let run = |line: &str| {
-            let printed = evenkeel(&[&line.split_whitespace().collect::<Vec<_>>()[..], &["--api", &api]].concat(), &[]);
-            assert!(printed.status.success(), "{line}: {}", printed.err);
-            printed.out
-        };
-        let requests = || run("history samples --node web-1 --since -1h").lines().nth(1).map(str::to_owned);
-        wait_until("the requests in the table", || requests().is_some_and(|line| line.contains("100")));
-        let samples = run("history samples --since -1h");
-        assert!(samples.starts_with("TIME ") && samples.lines().count() == 2 && samples.contains("web-1"), "{samples}");
-        let events = run("history events --since -1h --kind peer_started");
-        assert!(events.lines().count() == 2 && events.contains("started"), "{events}");
-        let (region, _) = wait_for("a second interval in the history of the region", WAIT_TIMEOUT, || {
-            let regions = peer.json("/api/v1/lb/health/history?region=default&since=-1h&resolution=measured");
-            regions["items"].get(1).cloned()
-        });
-        assert_eq!((&region["status"], &region["nodes"]), (&"healthy".into(), &1.into()), "{region}");
-        load.stop();
-        report::line(&run("history samples --node web-1 --since -1h"));
-        report::line(&run("events"));
+    let node = TestNode::start("web-1");
+    let memory = tempfile::tempdir().unwrap();
+    let pool = Pool::new("web").checked_fast().nodes([node.address()]);
+    let peer = start(&Settings::default().with_data_folder(memory.path()).serve("http", pool));
+    let load = Load::start(&Plan::get(peer.listener("web"), 100));
+    let api = peer.api().to_string();
+    let run = |line: &str| {
+        let printed = evenkeel(&[&line.split_whitespace().collect::<Vec<_>>()[..], &["--api", &api]].concat(), &[]);
+        assert!(printed.status.success(), "{line}: {}", printed.err);
+        printed.out
+    };
+    let requests = || run("history samples --node web-1 --since -1h").lines().nth(1).map(str::to_owned);
+    wait_until("the requests in the table", || requests().is_some_and(|line| line.contains("100")));
+    let samples = run("history samples --since -1h");
+    assert!(samples.starts_with("TIME ") && samples.lines().count() == 2 && samples.contains("web-1"), "{samples}");
+    let events = run("history events --since -1h --kind peer_started");
+    assert!(events.lines().count() == 2 && events.contains("started"), "{events}");
+    let (region, _) = wait_for("a second interval in the history of the region", WAIT_TIMEOUT, || {
+        let regions = peer.json("/api/v1/lb/health/history?region=default&since=-1h&resolution=measured");
+        regions["items"].get(1).cloned()
     });
+    assert_eq!((&region["status"], &region["nodes"]), (&"healthy".into(), &1.into()), "{region}");
+    load.stop();
+    report::line(&run("history samples --node web-1 --since -1h"));
+    report::line(&run("events"));
 }

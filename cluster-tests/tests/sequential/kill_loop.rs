@@ -49,6 +49,7 @@ fn assert_healthy(peer: &mut Peer) {
 }
 
 #[test]
+#[ignore = "system: creates load"]
 fn a_killed_peer_restarts_healthy_and_serves_at_once() {
     run_once(|| {
         let nodes = TestNode::start_many(3);

@@ -23,11 +23,11 @@ const WORST_MAX: Duration = Duration::from_millis(1_200);
 /// Factor for both limits on a machine whose cores other programs use all the time.
 const SHARED_MACHINE_FACTOR: u32 = 3;
 
-fn start_cluster(peers: u8) -> Option<Cluster> {
-    let cluster = Cluster::start(Shape { peers, nodes: 2, preset: "lan", health: None })?;
+fn start_cluster(peers: u8) -> Cluster {
+    let cluster = Cluster::start(Shape { peers, nodes: 2, preset: "lan", health: None });
     cluster.wait_for_agreement(WAIT_TIMEOUT);
     cluster.wait_for_first_commit();
-    Some(cluster)
+    cluster
 }
 
 /// Clients that send requests to peers until they are told to stop.
@@ -71,7 +71,7 @@ impl<'s> Clients<'s> {
 /// Kills the leader in each round, and measures the time until all other peers know a new one and the time until a
 /// write is done that was sent right after the kill.
 fn measure_elections(peers: u8, rounds: usize) {
-    let Some(mut cluster) = start_cluster(peers) else { return };
+    let mut cluster = start_cluster(peers);
     let (mut election_times, mut write_times) = (Vec::new(), Vec::new());
     let (mut disturbed_election_times, mut disturbed_write_times) = (Vec::new(), Vec::new());
     let mut requests = 0;
@@ -137,6 +137,7 @@ fn measure_elections(peers: u8, rounds: usize) {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_killed_leader_is_replaced_within_half_a_second_and_no_request_fails() {
     run_beside_others(|| {
         let rounds = if is_soak() { 50 } else { 8 };
@@ -146,9 +147,10 @@ fn a_killed_leader_is_replaced_within_half_a_second_and_no_request_fails() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_leader_that_hung_for_five_seconds_resumes_as_a_follower() {
     run_beside_others(|| {
-        let Some(mut cluster) = start_cluster(3) else { return };
+        let mut cluster = start_cluster(3);
         let ((old_leader, term), _) = cluster.wait_for_leader(&[0, 1, 2]);
         let others: Vec<usize> = (0..3).filter(|&peer| peer != old_leader).collect();
         let stop = AtomicBool::new(false);
@@ -199,9 +201,10 @@ fn cut_off_leader(cluster: &Cluster, leader: usize) -> (Vec<usize>, Vec<usize>) 
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_leader_in_a_minority_steps_down_and_the_majority_elects_another() {
     run_beside_others(|| {
-        let Some(cluster) = start_cluster(5) else { return };
+        let cluster = start_cluster(5);
         let ((old_leader, term), _) = cluster.wait_for_leader(&cluster.running());
         let stop = AtomicBool::new(false);
         let requests = std::thread::scope(|scope| {
@@ -258,11 +261,12 @@ fn a_leader_in_a_minority_steps_down_and_the_majority_elects_another() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_late_heartbeat_of_a_deposed_leader_is_rejected_and_logged() {
     run_beside_others(|| {
         /// Limit of the rounds until a heartbeat arrives late, which depends on timing.
         const ROUNDS_MAX: usize = 20;
-        let Some(cluster) = start_cluster(5) else { return };
+        let cluster = start_cluster(5);
         for round in 1..=ROUNDS_MAX {
             let ((old_leader, term), _) = cluster.wait_for_leader(&cluster.running());
             let (_, majority) = cut_off_leader(&cluster, old_leader);

@@ -54,32 +54,29 @@ fn requested_paths(node: &TestNode) -> Vec<String> {
 
 #[test]
 fn a_half_closed_client_gets_a_slow_response() {
-    run_beside_others(|| {
-        let node = TestNode::start("a");
-        let peer = Peer::start(&Settings::default().serve("http", Pool::new("web").nodes([node.address()])));
-        let mut client = send_request(&peer, "/delay/1000");
-        client.shutdown_write();
-        assert_eq!(client.read_response("GET").map(|response| response.status), Ok(200));
-    });
+    let node = TestNode::start("a");
+    let peer = Peer::start(&Settings::default().serve("http", Pool::new("web").nodes([node.address()])));
+    let mut client = send_request(&peer, "/delay/1000");
+    client.shutdown_write();
+    assert_eq!(client.read_response("GET").map(|response| response.status), Ok(200));
 }
 
 #[test]
 fn a_half_closed_client_may_pause_while_it_reads_a_response() {
-    run_beside_others(|| {
-        let node = TestNode::start("a");
-        let peer = Peer::start(&Settings::default().serve("http", Pool::new("web").nodes([node.address()])));
-        let mut client = send_request(&peer, &format!("/bytes/{LARGE_RESPONSE_BYTES}"));
-        client.shutdown_write();
-        let (_, head) = client.read_final_head().expect("a response head");
-        let framing = head.response_framing("GET").expect("a valid body length");
-        pause(HALF_CLOSED_TIME + Duration::from_secs(1));
-        let mut received = 0;
-        let body = client.body(framing, &mut |part| received += part.len());
-        assert_eq!((body, received), (Ok(Vec::new()), LARGE_RESPONSE_BYTES));
-    });
+    let node = TestNode::start("a");
+    let peer = Peer::start(&Settings::default().serve("http", Pool::new("web").nodes([node.address()])));
+    let mut client = send_request(&peer, &format!("/bytes/{LARGE_RESPONSE_BYTES}"));
+    client.shutdown_write();
+    let (_, head) = client.read_final_head().expect("a response head");
+    let framing = head.response_framing("GET").expect("a valid body length");
+    pause(HALF_CLOSED_TIME + Duration::from_secs(1));
+    let mut received = 0;
+    let body = client.body(framing, &mut |part| received += part.len());
+    assert_eq!((body, received), (Ok(Vec::new()), LARGE_RESPONSE_BYTES));
 }
 
 #[test]
+#[ignore = "system: measures time"]
 fn a_disconnected_client_frees_its_connection_to_the_node() {
     run_beside_others(|| {
         let disconnects = [
@@ -107,6 +104,7 @@ fn a_disconnected_client_frees_its_connection_to_the_node() {
 }
 
 #[test]
+#[ignore = "system: measures time"]
 fn a_queued_request_whose_client_disconnects_never_reaches_the_node() {
     run_beside_others(|| {
         // A client that closed its connection may be half-closed and still read: it stays queued for some time.
@@ -140,20 +138,19 @@ fn a_queued_request_whose_client_disconnects_never_reaches_the_node() {
 
 #[test]
 fn a_queued_request_of_a_half_closed_client_is_served() {
-    run_beside_others(|| {
-        let node = TestNode::start("a");
-        let peer = start_with_one_connection(&node);
-        let holder = send_request(&peer, "/freeze");
-        wait_until("the request at the node", || requested_paths(&node) == ["/freeze"]);
-        let mut half_closed = send_request(&peer, "/half-closed");
-        half_closed.shutdown_write();
-        wait_for_queue(&peer, 1);
-        holder.reset();
-        assert_eq!(half_closed.read_response("GET").map(|response| response.status), Ok(200));
-    });
+    let node = TestNode::start("a");
+    let peer = start_with_one_connection(&node);
+    let holder = send_request(&peer, "/freeze");
+    wait_until("the request at the node", || requested_paths(&node) == ["/freeze"]);
+    let mut half_closed = send_request(&peer, "/half-closed");
+    half_closed.shutdown_write();
+    wait_for_queue(&peer, 1);
+    holder.reset();
+    assert_eq!(half_closed.read_response("GET").map(|response| response.status), Ok(200));
 }
 
 #[test]
+#[ignore = "system: measures time"]
 fn a_disconnect_is_noticed_after_pipelined_bytes() {
     run_beside_others(|| {
         let node = TestNode::start("a");
@@ -171,6 +168,7 @@ fn a_disconnect_is_noticed_after_pipelined_bytes() {
 }
 
 #[test]
+#[ignore = "system: measures time"]
 fn a_disconnect_during_a_stalled_upload_frees_the_connection_to_the_node() {
     run_beside_others(|| {
         let node = NodeProcess::start("stuck");
@@ -207,39 +205,38 @@ fn a_disconnect_during_a_stalled_upload_frees_the_connection_to_the_node() {
 
 #[test]
 fn max_forwards_limits_how_far_options_requests_go() {
-    run_beside_others(|| {
-        let node = TestNode::start("a");
-        let peer = Peer::start(&Settings::one("web", "http", [node.address()]));
-        let mut client = RawClient::connect(peer.listener("web"));
-        let mut send_options = |max_forwards: &str| {
-            client
-                .request(format!("OPTIONS /far HTTP/1.1\r\nHost: test\r\nMax-Forwards: {max_forwards}\r\n\r\n"))
-                .expect("a response")
-        };
-        let response = send_options("0");
-        assert_eq!(
-            (response.status, response.field("node")),
-            (200, None),
-            "RFC 9110 section 7.6.2: the peer responds itself"
-        );
-        assert!(response.field("allow").is_some_and(|allow| allow.contains("GET")), "{:?}", response.head);
-        assert_eq!(requested_paths(&node), [""; 0]);
-        for (sent, forwarded) in [("1", "0"), ("10", "9"), ("007", "6")] {
-            assert_eq!(send_options(sent).field("node"), Some("a"));
-            let received = node.inspect(|received| {
-                received.requests.back().and_then(|request| request.field("max-forwards").map(str::to_owned))
-            });
-            assert_eq!(received.as_deref(), Some(forwarded), "{sent} is decremented");
-        }
-        // The field applies only to OPTIONS and TRACE.
-        assert_eq!(
-            client.request("GET /get HTTP/1.1\r\nHost: test\r\nMax-Forwards: 0\r\n\r\n").unwrap().field("node"),
-            Some("a")
-        );
-    });
+    let node = TestNode::start("a");
+    let peer = Peer::start(&Settings::one("web", "http", [node.address()]));
+    let mut client = RawClient::connect(peer.listener("web"));
+    let mut send_options = |max_forwards: &str| {
+        client
+            .request(format!("OPTIONS /far HTTP/1.1\r\nHost: test\r\nMax-Forwards: {max_forwards}\r\n\r\n"))
+            .expect("a response")
+    };
+    let response = send_options("0");
+    assert_eq!(
+        (response.status, response.field("node")),
+        (200, None),
+        "RFC 9110 section 7.6.2: the peer responds itself"
+    );
+    assert!(response.field("allow").is_some_and(|allow| allow.contains("GET")), "{:?}", response.head);
+    assert_eq!(requested_paths(&node), [""; 0]);
+    for (sent, forwarded) in [("1", "0"), ("10", "9"), ("007", "6")] {
+        assert_eq!(send_options(sent).field("node"), Some("a"));
+        let received = node.inspect(|received| {
+            received.requests.back().and_then(|request| request.field("max-forwards").map(str::to_owned))
+        });
+        assert_eq!(received.as_deref(), Some(forwarded), "{sent} is decremented");
+    }
+    // The field applies only to OPTIONS and TRACE.
+    assert_eq!(
+        client.request("GET /get HTTP/1.1\r\nHost: test\r\nMax-Forwards: 0\r\n\r\n").unwrap().field("node"),
+        Some("a")
+    );
 }
 
 #[test]
+#[ignore = "system: measures time"]
 fn a_client_that_waits_for_100_continue_is_not_blamed_for_a_frozen_node() {
     run_beside_others(|| {
         let frozen = NodeProcess::start("frozen");
@@ -287,6 +284,7 @@ fn a_client_that_waits_for_100_continue_is_not_blamed_for_a_frozen_node() {
 }
 
 #[test]
+#[ignore = "system: creates load"]
 fn requests_that_break_connections_of_nodes_affect_no_other_client() {
     run_beside_others(|| {
         const CRASHES: usize = 20;
@@ -322,6 +320,7 @@ fn requests_that_break_connections_of_nodes_affect_no_other_client() {
 }
 
 #[test]
+#[ignore = "system: measures time"]
 fn an_aborted_request_and_a_few_failed_checks_leave_a_node_up() {
     run_beside_others(|| {
         let node = TestNode::start("a");

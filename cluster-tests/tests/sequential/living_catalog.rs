@@ -158,6 +158,7 @@ fn open_tunnel(to: SocketAddr) -> RawClient {
 }
 
 #[test]
+#[ignore = "system: creates load"]
 fn two_hundred_catalog_changes_fail_no_request_and_close_no_connection() {
     run_once(|| {
         let nodes: Vec<TestNode> = ["a", "b", "c", "d", "e"].iter().map(|name| TestNode::start(name)).collect();
@@ -238,36 +239,35 @@ fn two_hundred_catalog_changes_fail_no_request_and_close_no_connection() {
 
 #[test]
 fn a_removed_node_finishes_its_requests_and_its_idle_connections_are_closed() {
-    run_beside_others(|| {
-        let (a, b) = (TestNode::start("a"), TestNode::start("b"));
-        let peer = Peer::start(Catalog::new(vec![pool("web", &[("a", a.address())])]).expect("a catalog"), "");
-        let mut clients: Vec<RawClient> = (0..8).map(|_| RawClient::connect(peer.listener("web"))).collect();
-        clients.iter_mut().for_each(|client| assert_eq!(client.get("/").status, 200));
-        let mut download = RawClient::connect(peer.listener("web"));
-        download.send("GET /slow/3000000 HTTP/1.1\r\nHost: test\r\n\r\n").expect("a connection");
-        let (_, head) = download.read_final_head().expect("a head");
-        peer.set_catalog(&[pool("web", &[("b", b.address())])]);
-        for client in &mut clients {
-            assert_eq!(client.get("/").field("node"), Some("b"), "client connections stay open and use the other node");
-        }
-        // One connection carries the download, and health checks open and close others.
-        wait_until("idle connections to be closed", || a.inspect(|seen| seen.connections_open) <= 1);
-        let (mut received, mut difference) = (0, None);
-        let body = download.body(head.response_framing("GET").expect("a body"), &mut |part| {
-            difference = difference.or_else(|| Pattern::shared().difference(received, part));
-            received += part.len() as u64;
-        });
-        assert_eq!((body, difference, received), (Ok(Vec::new()), None, 3_000_000));
-        assert_eq!(download.get("/").field("node"), Some("b"));
-        let checks = a.inspect(|seen| seen.checks);
-        let others = b.inspect(|seen| seen.checks);
-        wait_until("health checks of the other node", || b.inspect(|seen| seen.checks) >= others + 3);
-        assert!(a.inspect(|seen| seen.checks) <= checks + 1, "a removed node gets no more health checks");
-        peer.stop();
+    let (a, b) = (TestNode::start("a"), TestNode::start("b"));
+    let peer = Peer::start(Catalog::new(vec![pool("web", &[("a", a.address())])]).expect("a catalog"), "");
+    let mut clients: Vec<RawClient> = (0..8).map(|_| RawClient::connect(peer.listener("web"))).collect();
+    clients.iter_mut().for_each(|client| assert_eq!(client.get("/").status, 200));
+    let mut download = RawClient::connect(peer.listener("web"));
+    download.send("GET /slow/3000000 HTTP/1.1\r\nHost: test\r\n\r\n").expect("a connection");
+    let (_, head) = download.read_final_head().expect("a head");
+    peer.set_catalog(&[pool("web", &[("b", b.address())])]);
+    for client in &mut clients {
+        assert_eq!(client.get("/").field("node"), Some("b"), "client connections stay open and use the other node");
+    }
+    // One connection carries the download, and health checks open and close others.
+    wait_until("idle connections to be closed", || a.inspect(|seen| seen.connections_open) <= 1);
+    let (mut received, mut difference) = (0, None);
+    let body = download.body(head.response_framing("GET").expect("a body"), &mut |part| {
+        difference = difference.or_else(|| Pattern::shared().difference(received, part));
+        received += part.len() as u64;
     });
+    assert_eq!((body, difference, received), (Ok(Vec::new()), None, 3_000_000));
+    assert_eq!(download.get("/").field("node"), Some("b"));
+    let checks = a.inspect(|seen| seen.checks);
+    let others = b.inspect(|seen| seen.checks);
+    wait_until("health checks of the other node", || b.inspect(|seen| seen.checks) >= others + 3);
+    assert!(a.inspect(|seen| seen.checks) <= checks + 1, "a removed node gets no more health checks");
+    peer.stop();
 }
 
 #[test]
+#[ignore = "system: measures time"]
 fn a_drained_node_finishes_its_requests_until_the_timeout_of_the_drain() {
     run_beside_others(|| {
         let nodes: Vec<TestNode> = ["a", "b", "c"].iter().map(|name| TestNode::start(name)).collect();

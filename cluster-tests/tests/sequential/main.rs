@@ -1,5 +1,5 @@
-//! Tests that measure time or create load. They take turns, by the functions of [`turns`], and a test below checks
-//! that.
+//! The subjects whose system tests measure time or create load. Those take turns, by the functions of [`turns`], and a
+//! test below checks that.
 //!
 //! [`turns`]: cluster_tests::turns
 
@@ -57,11 +57,11 @@ mod writes;
 use std::fs;
 use std::path::Path;
 
-/// How a test of this program begins.
+/// The ways in which a system test of this program may begin.
 const TURNS: [&str; 3] = ["run_beside_others(|| {", "run_alone(|| {", "run_once(|| {"];
 
 #[test]
-fn every_test_of_this_program_takes_its_turn() {
+fn every_system_test_of_this_program_takes_its_turn() {
     let mut paths = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/sequential")];
     let mut tests = 0;
     while let Some(path) = paths.pop() {
@@ -73,7 +73,7 @@ fn every_test_of_this_program_takes_its_turn() {
             continue;
         }
         let text = fs::read_to_string(&path).expect("source code is text");
-        for test in text.split("#[test]\n").skip(1) {
+        for test in text.split("#[test]\n#[ignore").skip(1) {
             let (head, body) = test.split_once('{').expect("a test has a body");
             let first = body.trim_start();
             let takes_turn = TURNS.iter().any(|turn| first.starts_with(turn));

@@ -15,12 +15,11 @@ const NODES: (usize, usize) = (1_000, 300);
 const READY_MAX: Duration = Duration::from_secs(1);
 
 #[test]
+#[ignore = "system: needs thousands of open files"]
 fn a_peer_checks_many_nodes_and_is_ready_within_a_second() {
     run_beside_others(|| {
         let count = if is_soak() { NODES.0 } else { NODES.1 };
-        if !need::open_files(8_192) {
-            return;
-        }
+        need::open_files(8_192);
         let nodes = TestNode::start_many(count);
         let health = "{ type = \"http\", path = \"/health\" }";
         let pool = Pool::new("web")

@@ -38,6 +38,7 @@ fn drain_without(dead: &str, peer: &Peer, when: &str) {
 }
 
 #[test]
+#[ignore = "system: measures time"]
 fn missing_nodes_and_peers_are_reported_and_delay_no_command() {
     run_beside_others(|| {
         let mut nodes: Vec<NodeProcess> = ["api-1", "api-2", "api-3"].map(NodeProcess::start).into();
@@ -85,6 +86,7 @@ fn missing_nodes_and_peers_are_reported_and_delay_no_command() {
 }
 
 #[test]
+#[ignore = "system: measures time"]
 fn a_peer_that_stops_without_delay_is_not_taken_for_lost() {
     run_beside_others(|| {
         let (loopback, program) = (Loopback::new(3), binary::evenkeel());

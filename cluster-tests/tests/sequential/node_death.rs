@@ -89,12 +89,13 @@ impl FrozenPeriod {
 }
 
 #[test]
+#[ignore = "system: creates load"]
 fn no_idempotent_request_fails_when_a_node_is_killed() {
     run_beside_others(|| {
         let names = ["a", "b", "c"];
         let mut nodes = names.map(NodeProcess::start);
         let pool = Pool::new("web").nodes(nodes.iter().map(NodeProcess::address));
-        let Some(front) = Front::start(&Settings::default().serve("http", pool)) else { return };
+        let front = Front::start(&Settings::default().serve("http", pool));
         let began_at = sys::now();
         let load = Load::start(&Plan::get(front.listener("web"), REQUESTS_PER_SECOND));
         wait_until("traffic at every node", || {
@@ -160,6 +161,7 @@ fn no_idempotent_request_fails_when_a_node_is_killed() {
 }
 
 #[test]
+#[ignore = "system: measures time"]
 fn requests_avoid_a_frozen_node_until_it_responds_again() {
     run_beside_others(|| {
         // The kernel of a frozen node still accepts connections, so TCP checks succeed.
@@ -173,7 +175,7 @@ fn requests_avoid_a_frozen_node_until_it_responds_again() {
 fn expect_frozen_node_is_avoided(check: &str, requests_per_second: u32) {
     let nodes = ["a", "b", "c"].map(NodeProcess::start);
     let pool = Pool::new("web").checked(check).nodes(nodes.iter().map(NodeProcess::address));
-    let Some(front) = Front::start(&Settings::default().serve("http", pool)) else { return };
+    let front = Front::start(&Settings::default().serve("http", pool));
     let load = Load::start(&Plan::get(front.listener("web"), requests_per_second));
     wait_until("traffic at the node", || count_responses(&load, "a", 0) > 20);
     let count_requests = || match &front {
@@ -190,6 +192,7 @@ fn expect_frozen_node_is_avoided(check: &str, requests_per_second: u32) {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn no_peer_of_three_sends_new_requests_to_a_frozen_node_after_a_second() {
     run_beside_others(|| {
         let rates: &[u32] = if is_soak() { &[20, 2_000] } else { &[20] };
@@ -199,7 +202,7 @@ fn no_peer_of_three_sends_new_requests_to_a_frozen_node_after_a_second() {
 
 /// `requests_per_second`: the rate of all three peers together.
 fn expect_three_peers_avoid_a_frozen_node(requests_per_second: u32) {
-    let Some(cluster) = Cluster::start(Shape { peers: 3, nodes: 3, preset: "lan", health: None }) else { return };
+    let cluster = Cluster::start(Shape { peers: 3, nodes: 3, preset: "lan", health: None });
     cluster.wait_for_agreement(WAIT_TIMEOUT);
     // The sum of these rates is `requests_per_second`.
     let rates = [0, 1, 2].map(|remainder| (requests_per_second + remainder) / 3);
@@ -218,6 +221,7 @@ fn expect_three_peers_avoid_a_frozen_node(requests_per_second: u32) {
 }
 
 #[test]
+#[ignore = "system: measures time"]
 fn a_post_at_a_frozen_node_gets_504_at_the_response_timeout_and_is_sent_once() {
     run_beside_others(|| {
         const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -250,6 +254,7 @@ fn a_post_at_a_frozen_node_gets_504_at_the_response_timeout_and_is_sent_once() {
 }
 
 #[test]
+#[ignore = "system: measures time"]
 fn long_uploads_and_streams_raise_no_suspicion() {
     run_beside_others(|| {
         let nodes = ["a", "b", "c"].map(NodeProcess::start);
@@ -287,9 +292,10 @@ fn long_uploads_and_streams_raise_no_suspicion() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn peers_without_traffic_avoid_a_frozen_node_within_a_second() {
     run_beside_others(|| {
-        let Some(cluster) = Cluster::start(Shape { peers: 3, nodes: 3, preset: "lan", health: None }) else { return };
+        let cluster = Cluster::start(Shape { peers: 3, nodes: 3, preset: "lan", health: None });
         cluster.wait_for_agreement(WAIT_TIMEOUT);
         let load = cluster.client().within(|| Load::start(&Plan::get(cluster.traffic(0), 200)));
         wait_until("traffic at the node", || count_responses(&load, "web-1", 0) > 20);
@@ -314,6 +320,7 @@ fn peers_without_traffic_avoid_a_frozen_node_within_a_second() {
 }
 
 #[test]
+#[ignore = "system: creates load"]
 fn requests_succeed_within_a_second_after_a_total_outage() {
     run_beside_others(|| {
         let mut nodes = ["a", "b", "c"].map(NodeProcess::start);
@@ -343,6 +350,7 @@ fn requests_succeed_within_a_second_after_a_total_outage() {
 }
 
 #[test]
+#[ignore = "system: creates load"]
 fn requests_that_never_reached_a_node_are_retried_beyond_the_retry_budget() {
     run_alone(|| {
         const CLIENTS: usize = 60;

@@ -68,6 +68,7 @@ fn send_messages_and_download(to: SocketAddr, counts: &Counts, has_ended: &Atomi
 }
 
 #[test]
+#[ignore = "system: creates load"]
 fn no_response_is_lost_during_reloads_drains_and_node_crashes() {
     run_once(|| {
         let requests = if is_soak() { 100_000 } else { 6_000 };

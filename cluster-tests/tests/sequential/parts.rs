@@ -128,6 +128,7 @@ fn expect_health_checks_work(node: &TestNode, load: &Load) {
 }
 
 #[test]
+#[ignore = "system: creates load"]
 fn a_killed_task_is_restarted_while_traffic_continues() {
     run_once(|| {
         const ROUNDS: u64 = 2;
@@ -175,6 +176,7 @@ fn a_killed_task_is_restarted_while_traffic_continues() {
 }
 
 #[test]
+#[ignore = "system: creates load"]
 fn a_killed_worker_closes_only_its_own_connections() {
     run_once(|| {
         const BYTES: u64 = 3_000_000;

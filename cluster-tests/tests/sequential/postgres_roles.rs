@@ -137,9 +137,10 @@ fn events(peer: &Peer, kind: &str) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "system: needs postgresql"]
 fn writes_follow_the_primary_and_reads_continue() {
     run_beside_others(|| {
-        let Some(mut first) = Postgres::start() else { return };
+        let mut first = Postgres::start();
         first.query(&["CREATE TABLE seen (at timestamptz DEFAULT now())"]);
         let (mut second, third) = (first.replica(), first.replica());
         let peers = Peers::start(3, &[&first, &second, &third]);
@@ -266,9 +267,10 @@ fn restart_dead_primary(peers: &Peers, second: &mut Postgres, third: &Postgres) 
 }
 
 #[test]
+#[ignore = "system: needs postgresql"]
 fn a_pool_without_a_primary_raises_an_alert_until_a_replica_is_promoted() {
     run_beside_others(|| {
-        let Some(mut primary) = Postgres::start() else { return };
+        let mut primary = Postgres::start();
         let replica = primary.replica();
         let peer = Peer::start(&role_settings(&[&primary, &replica], ""));
         wait_until("the primary to be known", || peer.json("/api/v1/pools/db")["primary"] == "db-1");
@@ -313,9 +315,10 @@ impl Drop for PausedReplication {
 }
 
 #[test]
+#[ignore = "system: needs postgresql"]
 fn reads_avoid_a_replica_while_its_lag_is_too_high() {
     run_beside_others(|| {
-        let Some(primary) = Postgres::start() else { return };
+        let primary = Postgres::start();
         primary.query(&["CREATE TABLE seen (at timestamptz DEFAULT now())"]);
         let replica = primary.replica();
         let peer = Peer::start(&role_settings(&[&primary, &replica], ", max_lag = \"1s\""));

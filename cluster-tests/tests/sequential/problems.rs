@@ -85,6 +85,7 @@ fn expect_problem(
 }
 
 #[test]
+#[ignore = "system: measures time"]
 fn ten_things_that_break_are_named_with_the_same_words_everywhere() {
     run_beside_others(|| {
         let [web_1, web_2, web_3, shop, slow, api] =

@@ -19,7 +19,7 @@ step = \"1s\"
 ";
 
 /// Starts a cluster with two peers and a node in `us`, and one of each in `eu`.
-fn start_cluster() -> Option<Cluster> {
+fn start_cluster() -> Cluster {
     let shape = Shape { peers: 3, nodes: 2, preset: "lan", health: Some(HEALTH) };
     let special = ClusterOptions {
         peer_regions: vec!["us", "us", "eu"],
@@ -29,11 +29,11 @@ fn start_cluster() -> Option<Cluster> {
         catalog: POLICY,
         ..ClusterOptions::default()
     };
-    let cluster = Cluster::start_with_options(shape, special)?;
+    let cluster = Cluster::start_with_options(shape, special);
     cluster.wait_for_leader(&[0, 1, 2]);
     cluster.wait_for_first_commit();
     cluster.wait_for_agreement(WAIT_TIMEOUT);
-    Some(cluster)
+    cluster
 }
 
 fn start_load(cluster: &Cluster, peer: usize, path: &str) -> Load {
@@ -59,9 +59,10 @@ fn shift_events(cluster: &Cluster, peer: usize) -> Vec<(String, u64)> {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_recovered_region_gets_its_traffic_back_in_steps_despite_a_new_leader() {
     run_beside_others(|| {
-        let Some(mut cluster) = start_cluster() else { return };
+        let mut cluster = start_cluster();
         let ((leader, _), _) = cluster.wait_for_leader(&[0, 1, 2]);
         // A peer in `us` that is not the leader, and keeps running when the leader is killed.
         let peer = usize::from(leader == 0);
@@ -97,9 +98,10 @@ fn a_recovered_region_gets_its_traffic_back_in_steps_despite_a_new_leader() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn errors_while_traffic_returns_to_a_region_shift_it_away_again() {
     run_beside_others(|| {
-        let Some(mut cluster) = start_cluster() else { return };
+        let mut cluster = start_cluster();
         let loads = [start_load(&cluster, 0, "/"), start_load(&cluster, 1, "/sometimes")];
         cluster.kill_node(0);
         wait_until("the shift", || !shifts(&cluster, 2).is_empty());
@@ -123,9 +125,10 @@ fn drills(cluster: &Cluster, peer: usize) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_drill_shifts_some_traffic_ends_by_itself_and_reports_at_every_peer() {
     run_beside_others(|| {
-        let Some(mut cluster) = start_cluster() else { return };
+        let mut cluster = start_cluster();
         let load = start_load(&cluster, 0, "/");
         wait_until("traffic in the peer's own region", || served_by(&cluster, 0, "web-1") > 50);
         assert_eq!(served_by(&cluster, 0, "web-2"), 0);
@@ -180,9 +183,10 @@ fn a_drill_shifts_some_traffic_ends_by_itself_and_reports_at_every_peer() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn an_operator_shifts_traffic_to_another_region_and_back() {
     run_beside_others(|| {
-        let Some(cluster) = start_cluster() else { return };
+        let cluster = start_cluster();
         let load = start_load(&cluster, 0, "/");
         let served = |node| served_by(&cluster, 0, node);
         wait_until("traffic in the peer's own region", || served("web-1") > 50);

@@ -56,7 +56,7 @@ fn requests_by_node(outcomes: &[Outcome]) -> BTreeMap<&str, usize> {
 
 /// Runs two peers and two nodes in `eu`, and one peer and two nodes in `us`. Then removes one region, and returns the
 /// time until the peers of the other one serve all new requests of both.
-fn takeover_time(loss: RegionLoss, region: &str) -> Option<Duration> {
+fn takeover_time(loss: RegionLoss, region: &str) -> Duration {
     let shape = Shape { peers: 3, nodes: 4, preset: "lan", health: Some(HEALTH) };
     let special = ClusterOptions {
         peer_regions: vec!["eu", "eu", "us"],
@@ -65,7 +65,7 @@ fn takeover_time(loss: RegionLoss, region: &str) -> Option<Duration> {
         pool_lines: vec!["connect_timeout = \"500ms\""],
         ..ClusterOptions::default()
     };
-    let mut cluster = Cluster::start_with_options(shape, special)?;
+    let mut cluster = Cluster::start_with_options(shape, special);
     cluster.wait_for_leader(&[0, 1, 2]);
     let (lost_peers, remaining_peers): (Vec<usize>, Vec<usize>) =
         (0..3).partition(|&peer| (peer == 2) == (region == "us"));
@@ -114,7 +114,7 @@ fn takeover_time(loss: RegionLoss, region: &str) -> Option<Duration> {
         "{:?}",
         requests_by_node(&after)
     );
-    Some(last)
+    last
 }
 
 fn measure_takeovers(region: &str, leadership: &str) {
@@ -122,7 +122,7 @@ fn measure_takeovers(region: &str, leadership: &str) {
         let count = if is_soak() { 10 } else { 1 };
         let mut times = Vec::new();
         for _ in 0..count {
-            let Some(time) = takeover_time(loss, region) else { return };
+            let time = takeover_time(loss, region);
             times.push(time);
         }
         times.sort_unstable();
@@ -133,6 +133,7 @@ fn measure_takeovers(region: &str, leadership: &str) {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn the_other_region_takes_over_within_two_seconds_with_a_leader() {
     run_beside_others(|| {
         measure_takeovers("us", "with a leader");
@@ -140,6 +141,7 @@ fn the_other_region_takes_over_within_two_seconds_with_a_leader() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn the_other_region_takes_over_within_two_seconds_without_a_leader() {
     run_beside_others(|| {
         measure_takeovers("eu", "without a leader");
@@ -160,6 +162,7 @@ fn per_second(outcomes: &[Outcome], node: &str, from: Instant, to: Instant) -> V
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_lost_region_fills_the_others_to_90_percent_and_the_rest_gets_retry_after() {
     run_beside_others(|| {
         // The rates are low because peers, nodes and load share the cores of one machine.
@@ -172,7 +175,7 @@ fn a_lost_region_fills_the_others_to_90_percent_and_the_rest_gets_retry_after() 
             catalog: if is_soak() { SOAK_CAPACITIES } else { CAPACITIES },
             ..ClusterOptions::default()
         };
-        let Some(mut cluster) = Cluster::start_with_options(shape, special) else { return };
+        let mut cluster = Cluster::start_with_options(shape, special);
         let loads: Vec<Load> = cluster.client().within(|| {
             let of = |peer: usize| {
                 [("eu", 67), ("us", 8), ("ap", 12)]

@@ -75,12 +75,13 @@ fn in_any(seconds: u64, passed: &[Vec<Duration>], range: Range<u64>) -> (usize, 
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn clients_get_their_rate_however_they_spread_over_the_peers() {
     run_alone(|| {
         let listener_lines = vec!["trusted_proxies = [\"10.0.0.0/8\"]".to_owned()];
         let options = ClusterOptions { catalog: LIMIT, listener_lines, ..ClusterOptions::default() };
         let shape = Shape { peers: 3, nodes: 1, preset: "lan", health: None };
-        let Some(mut cluster) = Cluster::start_with_options(shape, options) else { return };
+        let mut cluster = Cluster::start_with_options(shape, options);
         cluster.wait_for_agreement(WAIT_TIMEOUT);
         let passed = send_twice_the_limit(&cluster, &[0, 1, 2], 14);
         let ((least, most), (_, peak)) = (in_any(10, &passed, 2..14), in_any(1, &passed, 2..14));
@@ -105,6 +106,7 @@ fn clients_get_their_rate_however_they_spread_over_the_peers() {
 }
 
 #[test]
+#[ignore = "system: measures time"]
 fn connections_count_at_all_peers() {
     run_beside_others(|| {
         let node = TestNode::start("a");
@@ -125,6 +127,7 @@ fn connections_count_at_all_peers() {
 }
 
 #[test]
+#[ignore = "system: measures time"]
 fn the_places_of_a_node_go_to_the_peers_with_demand() {
     run_beside_others(|| {
         let node = TestNode::start("a");
@@ -165,6 +168,7 @@ fn start_small_server() -> SocketAddr {
 }
 
 #[test]
+#[ignore = "system: measures time"]
 fn a_server_with_one_connection_answers_all_requests() {
     run_beside_others(|| {
         for (count, key) in [(3, ", max_connections_total = 1"), (1, "")] {
@@ -184,135 +188,125 @@ fn a_server_with_one_connection_answers_all_requests() {
 
 #[test]
 fn a_ban_applies_at_all_peers_and_never_to_their_own_addresses() {
-    run_beside_others(|| {
-        let node = TestNode::start("a");
-        let sections = "[[route]]\nname = \"login\"\nwhen.path = \"/login\"\n\
-            then.rate_limit = { rate = \"1/h\", ban = \"10m\", count = \"cluster\" }\n\
-            [[pool]]\nname = \"other\"\nnodes = [\"192.0.2.5:80\"]\nhealth.type = \"none\"\n\
-            [[listener]]\nname = \"relay\"\nlisten = \"127.0.0.1:0\"\nprotocol = \"tcp\"\npool = \"web\"\n\
-            proxy_protocol = true\ntrusted_proxies = [\"127.0.0.1\"]\n";
-        let (loopback, mut peers, sections) = start_peers(&format!("nodes = [\"{}\"]", node.address()), sections);
-        wait_until("three peers", || peers.iter().all(|peer| peer.json("/api/v1/peers")["items"][2].is_object()));
-        for client in ["127.0.0.5", "192.0.2.5", "192.0.2.9", "2001:db8::1", "203.0.113.7"] {
-            assert_eq!([(); 2].map(|()| status(&peers[0], client, "/login")), [200, 429]);
-        }
-        let is_everywhere = |peers: &[Peer], client: &str, expected: u16| {
-            wait_until(&format!("{expected} for {client}"), || {
-                peers.iter().all(|of| status(of, client, "/") == expected)
-            })
-        };
-        report::line(&format!("the ban took {:?}", is_everywhere(&peers, "203.0.113.7", 403)));
-        is_everywhere(&peers, "2001:db8::2", 403);
-        for client in ["127.0.0.5", "192.0.2.5", "192.0.2.9", "203.0.113.8"] {
-            is_everywhere(&peers, client, 200);
-        }
-        let mut relayed = RawClient::connect(peers[1].listener("relay"));
-        relayed.send("PROXY TCP4 203.0.113.7 192.0.2.1 5000 443\r\n").unwrap();
-        assert_eq!(relayed.end(WAIT_TIMEOUT), End::Reset);
-        assert!(peers[1].explain("http://test/ --from 203.0.113.7").contains("The client is banned"));
+    let node = TestNode::start("a");
+    let sections = "[[route]]\nname = \"login\"\nwhen.path = \"/login\"\n\
+        then.rate_limit = { rate = \"1/h\", ban = \"10m\", count = \"cluster\" }\n\
+        [[pool]]\nname = \"other\"\nnodes = [\"192.0.2.5:80\"]\nhealth.type = \"none\"\n\
+        [[listener]]\nname = \"relay\"\nlisten = \"127.0.0.1:0\"\nprotocol = \"tcp\"\npool = \"web\"\n\
+        proxy_protocol = true\ntrusted_proxies = [\"127.0.0.1\"]\n";
+    let (loopback, mut peers, sections) = start_peers(&format!("nodes = [\"{}\"]", node.address()), sections);
+    wait_until("three peers", || peers.iter().all(|peer| peer.json("/api/v1/peers")["items"][2].is_object()));
+    for client in ["127.0.0.5", "192.0.2.5", "192.0.2.9", "2001:db8::1", "203.0.113.7"] {
+        assert_eq!([(); 2].map(|()| status(&peers[0], client, "/login")), [200, 429]);
+    }
+    let is_everywhere = |peers: &[Peer], client: &str, expected: u16| {
+        wait_until(&format!("{expected} for {client}"), || peers.iter().all(|of| status(of, client, "/") == expected))
+    };
+    report::line(&format!("the ban took {:?}", is_everywhere(&peers, "203.0.113.7", 403)));
+    is_everywhere(&peers, "2001:db8::2", 403);
+    for client in ["127.0.0.5", "192.0.2.5", "192.0.2.9", "203.0.113.8"] {
+        is_everywhere(&peers, client, 200);
+    }
+    let mut relayed = RawClient::connect(peers[1].listener("relay"));
+    relayed.send("PROXY TCP4 203.0.113.7 192.0.2.1 5000 443\r\n").unwrap();
+    assert_eq!(relayed.end(WAIT_TIMEOUT), End::Reset);
+    assert!(peers[1].explain("http://test/ --from 203.0.113.7").contains("The client is banned"));
 
-        for (arguments, expected) in [
-            ("bans", "exceeded a limit of route login"),
-            ("bans add 198.51.100.9/24 --for 2h --reason scans", "198.51.100.0/24 is banned until"),
-            ("bans add 192.0.2.0/24", "it includes a peer, a node, a loopback address or a trusted proxy"),
-            ("bans add 198.18.0.1 --for 1y", "Invalid value for \"duration\""),
-            ("bans remove 2001:db8::1", "it is a part of the ban of 2001:db8::/64"),
-            ("bans remove 203.0.113.7", "203.0.113.7 is no longer banned"),
-            ("bans add 198.18.0.1 --for 1s", "is banned until"),
-        ] {
-            let line = format!("{arguments} --api {}", peers[1].api());
-            let output = evenkeel(&line.split(' ').collect::<Vec<_>>(), &[]);
-            assert!(output.out.contains(expected) || output.err.contains(expected), "{arguments}: {output:?}");
-        }
-        for (client, expected) in [("198.51.100.1", 403), ("203.0.113.7", 200), ("198.18.0.1", 200)] {
-            is_everywhere(&peers, client, expected);
-        }
-        assert_eq!(status(&peers[0], "203.0.113.7", "/login"), 200, "another peer has lifted the ban, with its count");
+    for (arguments, expected) in [
+        ("bans", "exceeded a limit of route login"),
+        ("bans add 198.51.100.9/24 --for 2h --reason scans", "198.51.100.0/24 is banned until"),
+        ("bans add 192.0.2.0/24", "it includes a peer, a node, a loopback address or a trusted proxy"),
+        ("bans add 198.18.0.1 --for 1y", "Invalid value for \"duration\""),
+        ("bans remove 2001:db8::1", "it is a part of the ban of 2001:db8::/64"),
+        ("bans remove 203.0.113.7", "203.0.113.7 is no longer banned"),
+        ("bans add 198.18.0.1 --for 1s", "is banned until"),
+    ] {
+        let line = format!("{arguments} --api {}", peers[1].api());
+        let output = evenkeel(&line.split(' ').collect::<Vec<_>>(), &[]);
+        assert!(output.out.contains(expected) || output.err.contains(expected), "{arguments}: {output:?}");
+    }
+    for (client, expected) in [("198.51.100.1", 403), ("203.0.113.7", 200), ("198.18.0.1", 200)] {
+        is_everywhere(&peers, client, expected);
+    }
+    assert_eq!(status(&peers[0], "203.0.113.7", "/login"), 200, "another peer has lifted the ban, with its count");
 
-        // A peer that has lost its bans gets them from the others, and one that is alone has them from its file.
-        let file = loopback.data_folder(2).join("clients.json");
-        peers[2].process().kill();
-        let _ = std::fs::remove_file(&file);
-        peers[2] = Peer::await_ready_of(loopback.spawn(2, &binary::evenkeel(), &sections));
-        is_everywhere(&peers, "198.51.100.1", 403);
-        wait_until("the file", || std::fs::read_to_string(&file).is_ok_and(|text| text.contains("198.51.100.0")));
-        peers.iter_mut().for_each(|peer| peer.process().kill());
-        let alone = Peer::await_ready_of(loopback.spawn(2, &binary::evenkeel(), &sections));
-        assert_eq!(status(&alone, "198.51.100.1", "/"), 403);
-    });
+    // A peer that has lost its bans gets them from the others, and one that is alone has them from its file.
+    let file = loopback.data_folder(2).join("clients.json");
+    peers[2].process().kill();
+    let _ = std::fs::remove_file(&file);
+    peers[2] = Peer::await_ready_of(loopback.spawn(2, &binary::evenkeel(), &sections));
+    is_everywhere(&peers, "198.51.100.1", 403);
+    wait_until("the file", || std::fs::read_to_string(&file).is_ok_and(|text| text.contains("198.51.100.0")));
+    peers.iter_mut().for_each(|peer| peer.process().kill());
+    let alone = Peer::await_ready_of(loopback.spawn(2, &binary::evenkeel(), &sections));
+    assert_eq!(status(&alone, "198.51.100.1", "/"), 403);
 }
 
 #[test]
 fn all_peers_use_the_lists_that_the_leader_reads() {
-    run_beside_others(|| {
-        let (node, folder) = (TestNode::start("a"), tempfile::tempdir().unwrap());
-        let write = |text: &str| {
-            std::fs::write(folder.path().join("draft"), text).unwrap();
-            std::fs::rename(folder.path().join("draft"), folder.path().join("list")).unwrap();
-        };
-        write("# scanners\r\n203.0.113.0/28\r\n");
-        let feed = tcp_server::start(|mut stream| {
-            BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
-            stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 19\r\n\r\n198.51.100.7 ; bad\n")
-        });
-        let sections = format!(
-            "[[list]]\nname = \"own\"\nfile = {:?}\ninterval = \"1s\"\n\
-             [[list]]\nname = \"feed\"\nurl = \"http://{feed}/a\"\n\
-             [[route]]\nname = \"block\"\nwhen.client = [\"@own\", \"@feed\"]\nthen.refuse = 403\n",
-            folder.path().join("list")
-        );
-        let (_loopback, peers, _) = start_peers(&format!("nodes = [\"{}\"]", node.address()), &sections);
-        let wait_for = |expected: [u16; 3]| {
-            let statuses =
-                |peer| ["203.0.113.7", "203.0.113.99", "198.51.100.7"].map(|client| status(peer, client, "/"));
-            wait_until(&format!("{expected:?}"), || peers.iter().all(|peer| statuses(peer) == expected));
-        };
-        wait_for([403, 200, 403]);
-        write("203.0.113.99\n");
-        wait_for([200, 403, 403]);
-        write("203.0.113.7\n<html>\n");
-        let problems = || peers.iter().map(|peer| peer.json("/api/v1/problems").to_string()).collect::<String>();
-        wait_until("the problem", || problems().contains("cannot read list own: line 2 is no address"));
-        wait_for([200, 403, 403]);
+    let (node, folder) = (TestNode::start("a"), tempfile::tempdir().unwrap());
+    let write = |text: &str| {
+        std::fs::write(folder.path().join("draft"), text).unwrap();
+        std::fs::rename(folder.path().join("draft"), folder.path().join("list")).unwrap();
+    };
+    write("# scanners\r\n203.0.113.0/28\r\n");
+    let feed = tcp_server::start(|mut stream| {
+        BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
+        stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 19\r\n\r\n198.51.100.7 ; bad\n")
     });
+    let sections = format!(
+        "[[list]]\nname = \"own\"\nfile = {:?}\ninterval = \"1s\"\n\
+         [[list]]\nname = \"feed\"\nurl = \"http://{feed}/a\"\n\
+         [[route]]\nname = \"block\"\nwhen.client = [\"@own\", \"@feed\"]\nthen.refuse = 403\n",
+        folder.path().join("list")
+    );
+    let (_loopback, peers, _) = start_peers(&format!("nodes = [\"{}\"]", node.address()), &sections);
+    let wait_for = |expected: [u16; 3]| {
+        let statuses = |peer| ["203.0.113.7", "203.0.113.99", "198.51.100.7"].map(|client| status(peer, client, "/"));
+        wait_until(&format!("{expected:?}"), || peers.iter().all(|peer| statuses(peer) == expected));
+    };
+    wait_for([403, 200, 403]);
+    write("203.0.113.99\n");
+    wait_for([200, 403, 403]);
+    write("203.0.113.7\n<html>\n");
+    let problems = || peers.iter().map(|peer| peer.json("/api/v1/problems").to_string()).collect::<String>();
+    wait_until("the problem", || problems().contains("cannot read list own: line 2 is no address"));
+    wait_for([200, 403, 403]);
 }
 
 #[test]
 fn a_list_is_read_after_five_redirects_from_a_server_with_a_private_authority() {
-    run_beside_others(|| {
-        let (node, authority, folder) = (TestNode::start("a"), Authority::new(), tempfile::tempdir().unwrap());
-        let [feed, other] = ["feed", "other"].map(|name| TestNode::start_tls(name, &authority.server(&["127.0.0.1"])));
-        let redirect = |path: &str, to: &str| {
-            let response = format!("HTTP/1.1 302 Found\r\nLocation: {to}\r\nContent-Length: 0\r\n\r\n");
-            feed.set_behavior(path, Behavior::raw(response, Then::Close));
-        };
-        (1..6).for_each(|step| redirect(&format!("/{step}"), &format!("{}#top", step + 1)));
-        redirect("/0", &format!("https://{}/1", feed.address()));
-        redirect("/plain", &format!("http://{}/", node.address()));
-        redirect("/local", &format!("https://{}/", other.address()));
-        let body = "{\"cidr\":\"198.51.100.64/26\"}\n{\"cidr\":\"172.20.0.0/16\"}\n{\"type\":\"metadata\"}\n";
-        let response = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-        feed.set_behavior("/6", Behavior::raw(response, Then::Close));
-        let list =
-            |path| format!("[[list]]\nname = 'l{path}'\nurl = 'https://{}/{path}'\ntls = 'own'\n", feed.address());
-        let settings = format!(
-            "{LISTENER}[[pool]]\nname = 'web'\nnodes = ['{}']\n[[tls]]\nname = 'own'\nca_file = {:?}\n{}\
-             [[route]]\nname = 'block'\nwhen.client = '@l1'\nthen.refuse = 403\n",
-            node.address(),
-            authority.write(folder.path()),
-            ["0", "1", "plain", "local"].map(list).concat()
-        );
-        let peer = Peer::start_file(&settings, &[]);
-        wait_until("the list", || status(&peer, "198.51.100.70", "/") == 403);
-        assert_eq!(status(&peer, "198.51.100.7", "/"), 200);
-        wait_until("the warning", || peer.log().contains("172.20.0.0/16"));
-        for problem in [
-            "list l0: there are more than 5 redirects",
-            "list lplain: a redirect leads from HTTPS to HTTP",
-            "list llocal: a redirect leads to a loopback address",
-        ] {
-            wait_until(problem, || peer.json("/api/v1/problems").to_string().contains(problem));
-        }
-        assert!(other.seen().requests.is_empty());
-    });
+    let (node, authority, folder) = (TestNode::start("a"), Authority::new(), tempfile::tempdir().unwrap());
+    let [feed, other] = ["feed", "other"].map(|name| TestNode::start_tls(name, &authority.server(&["127.0.0.1"])));
+    let redirect = |path: &str, to: &str| {
+        let response = format!("HTTP/1.1 302 Found\r\nLocation: {to}\r\nContent-Length: 0\r\n\r\n");
+        feed.set_behavior(path, Behavior::raw(response, Then::Close));
+    };
+    (1..6).for_each(|step| redirect(&format!("/{step}"), &format!("{}#top", step + 1)));
+    redirect("/0", &format!("https://{}/1", feed.address()));
+    redirect("/plain", &format!("http://{}/", node.address()));
+    redirect("/local", &format!("https://{}/", other.address()));
+    let body = "{\"cidr\":\"198.51.100.64/26\"}\n{\"cidr\":\"172.20.0.0/16\"}\n{\"type\":\"metadata\"}\n";
+    let response = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    feed.set_behavior("/6", Behavior::raw(response, Then::Close));
+    let list = |path| format!("[[list]]\nname = 'l{path}'\nurl = 'https://{}/{path}'\ntls = 'own'\n", feed.address());
+    let settings = format!(
+        "{LISTENER}[[pool]]\nname = 'web'\nnodes = ['{}']\n[[tls]]\nname = 'own'\nca_file = {:?}\n{}\
+         [[route]]\nname = 'block'\nwhen.client = '@l1'\nthen.refuse = 403\n",
+        node.address(),
+        authority.write(folder.path()),
+        ["0", "1", "plain", "local"].map(list).concat()
+    );
+    let peer = Peer::start_file(&settings, &[]);
+    wait_until("the list", || status(&peer, "198.51.100.70", "/") == 403);
+    assert_eq!(status(&peer, "198.51.100.7", "/"), 200);
+    wait_until("the warning", || peer.log().contains("172.20.0.0/16"));
+    for problem in [
+        "list l0: there are more than 5 redirects",
+        "list lplain: a redirect leads from HTTPS to HTTP",
+        "list llocal: a redirect leads to a loopback address",
+    ] {
+        wait_until(problem, || peer.json("/api/v1/problems").to_string().contains(problem));
+    }
+    assert!(other.seen().requests.is_empty());
 }

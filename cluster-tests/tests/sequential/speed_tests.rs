@@ -43,6 +43,7 @@ fn peer(pool: Pool, sections: &str) -> Peer {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_speed_test_measures_the_rate_within_10_percent_and_latency_within_2_ms() {
     run_beside_others(|| {
         const MBIT: u32 = 50;
@@ -50,11 +51,7 @@ fn a_speed_test_measures_the_rate_within_10_percent_and_latency_within_2_ms() {
         let pool_lines = vec![
             "speed_test = { every = \"never\", size = \"10MB\", download = \"/bytes/{bytes}\", upload = \"/digest\" }",
         ];
-        let Some(cluster) =
-            Cluster::start_with_options(shape, ClusterOptions { pool_lines, ..ClusterOptions::default() })
-        else {
-            return;
-        };
+        let cluster = Cluster::start_with_options(shape, ClusterOptions { pool_lines, ..ClusterOptions::default() });
         cluster.wait_for_first_commit();
         cluster.network().limit_rate(cluster.node_host(0), MBIT);
         cluster.network().limit_rate(cluster.peer_host(0), MBIT);
@@ -73,6 +70,7 @@ fn a_speed_test_measures_the_rate_within_10_percent_and_latency_within_2_ms() {
 }
 
 #[test]
+#[ignore = "system: measures time"]
 fn the_latency_through_a_proxy_includes_the_whole_path() {
     run_beside_others(|| {
         const DELAY_MS: u64 = 25;
@@ -96,33 +94,32 @@ fn the_latency_through_a_proxy_includes_the_whole_path() {
 
 #[test]
 fn a_speed_test_stops_at_its_size_and_at_its_timeout() {
-    run_beside_others(|| {
-        let node = TestNode::start("endless");
-        let pool = |name: &str, more: &str| {
-            let testing = format!("speed_test = {{ every = \"never\", {more} }}");
-            Pool::new(name).line(testing).unchecked().nodes([node.address()])
-        };
-        let settings = Settings::default()
-            .serve("tcp", pool("large", "download = \"/chunked/4000000000\""))
-            .serve("tcp", pool("slow", "size = \"100MB\", timeout = \"1s\", download = \"/slow/4000000000\""));
-        let peer = Peer::start(&settings);
-        let large = post(&api_of(&peer), "/api/speed-test/node/large-1", json!({}));
-        let bytes = large["bytes"].as_u64().expect("bytes");
-        assert!((1_000_000..1_070_000).contains(&bytes) && large["failure"].is_null(), "{large}");
-        let slow = post(&api_of(&peer), "/api/speed-test/node/slow-1", json!({}));
-        let took_ms = slow["took_ms"].as_u64().expect("a time");
-        report::figure(
-            "duration of a test with a timeout of 1 s at a server that sends endlessly",
-            format!("{took_ms} ms"),
-        );
-        assert!((900..1_300).contains(&took_ms), "{slow}");
-        assert!(slow["failure"].as_str().is_some_and(|why| why.contains("stopped at the timeout")), "{slow}");
-        assert!(number(&slow, "download_mbps") > 1.0, "the bytes before the timeout count: {slow}");
-        wait_until("the speed tests to close their connections", || node.inspect(|seen| seen.connections_open) == 0);
-    });
+    let node = TestNode::start("endless");
+    let pool = |name: &str, more: &str| {
+        let testing = format!("speed_test = {{ every = \"never\", {more} }}");
+        Pool::new(name).line(testing).unchecked().nodes([node.address()])
+    };
+    let settings = Settings::default()
+        .serve("tcp", pool("large", "download = \"/chunked/4000000000\""))
+        .serve("tcp", pool("slow", "size = \"100MB\", timeout = \"1s\", download = \"/slow/4000000000\""));
+    let peer = Peer::start(&settings);
+    let large = post(&api_of(&peer), "/api/speed-test/node/large-1", json!({}));
+    let bytes = large["bytes"].as_u64().expect("bytes");
+    assert!((1_000_000..1_070_000).contains(&bytes) && large["failure"].is_null(), "{large}");
+    let slow = post(&api_of(&peer), "/api/speed-test/node/slow-1", json!({}));
+    let took_ms = slow["took_ms"].as_u64().expect("a time");
+    report::figure(
+        "duration of a test with a timeout of 1 s at a server that sends endlessly",
+        format!("{took_ms} ms"),
+    );
+    assert!((900..1_300).contains(&took_ms), "{slow}");
+    assert!(slow["failure"].as_str().is_some_and(|why| why.contains("stopped at the timeout")), "{slow}");
+    assert!(number(&slow, "download_mbps") > 1.0, "the bytes before the timeout count: {slow}");
+    wait_until("the speed tests to close their connections", || node.inspect(|seen| seen.connections_open) == 0);
 }
 
 #[test]
+#[ignore = "system: measures time"]
 fn a_speed_test_stops_when_its_client_disconnects() {
     run_beside_others(|| {
         let node = TestNode::start("slow");
@@ -151,15 +148,16 @@ fn a_speed_test_stops_when_its_client_disconnects() {
 }
 
 #[test]
+#[ignore = "system: needs tinyproxy"]
 fn speed_tests_work_through_real_proxies_and_report_a_wrong_password() {
     run_beside_others(|| {
         let server = TestNode::start("server");
         let at = server.address();
         let (ann, bob) = (Some(("ann", "pw-of-ann")), Some(("bob", "pw-of-bob")));
-        let Some(http) = ForwardProxy::http(ann, None) else { return };
+        let http = ForwardProxy::http(ann, None);
         // This proxy allows CONNECT to port 443 only, as many do, and forwards complete requests to other ports.
-        let Some(requests_only) = ForwardProxy::http(None, Some(443)) else { return };
-        let Some(socks) = ForwardProxy::socks(bob) else { return };
+        let requests_only = ForwardProxy::http(None, Some(443));
+        let socks = ForwardProxy::socks(bob);
         let pool = |name: &str, way: &str, login: &str, node: &ForwardProxy| {
             let testing = format!(
                 "speed_test = {{ every = \"never\", way = \"{way}\", endpoints = [\"http://{at}\"], \
@@ -202,13 +200,12 @@ fn speed_tests_work_through_real_proxies_and_report_a_wrong_password() {
 }
 
 #[test]
+#[ignore = "system: needs docker"]
 fn a_speed_test_in_a_container_uses_the_network_of_the_container() {
     run_beside_others(|| {
         const SIZE: u64 = 1_000_000;
-        let Some(engine) = Engine::here() else { return };
-        if need::program("curl").is_none() {
-            return;
-        }
+        let engine = Engine::here();
+        need::program("curl");
         let server = TestNode::start("server");
         let at = server.address();
         let testing = format!(
@@ -255,31 +252,30 @@ fn a_speed_test_in_a_container_uses_the_network_of_the_container() {
 
 #[test]
 fn speed_test_results_survive_a_killed_peer() {
-    run_beside_others(|| {
-        let (node, folder) = (TestNode::start("node"), tempfile::tempdir().expect("a temporary folder"));
-        let testing = "speed_test = { every = \"never\", download = \"/bytes/{bytes}\" }";
-        let pool = Pool::new("web").line(testing).unchecked().nodes([node.address()]);
-        let settings = Settings::default().serve("tcp", pool).with_data_folder(folder.path());
-        let mut peer = Peer::start(&settings);
-        let result = post(&api_of(&peer), "/api/speed-test/node/web-1", json!({}));
-        let past = |peer: &Peer| peer.json("/api/v1/history/speed-tests")["items"][0].clone();
-        wait_until("the test in the history", || past(&peer)["at"] == result["at"]);
-        // The result is written immediately, but a crash of the machine may lose the last seconds.
-        pause(Duration::from_secs(2));
-        peer.process().kill();
-        let peer = Peer::start(&settings);
-        wait_until("the test in the list of the latest tests", || {
-            peer.json("/api/v1/speed-tests")["items"][0]["at"] == result["at"]
-        });
-        assert_eq!(past(&peer)["download_mbps"], result["download_mbps"]);
+    let (node, folder) = (TestNode::start("node"), tempfile::tempdir().expect("a temporary folder"));
+    let testing = "speed_test = { every = \"never\", download = \"/bytes/{bytes}\" }";
+    let pool = Pool::new("web").line(testing).unchecked().nodes([node.address()]);
+    let settings = Settings::default().serve("tcp", pool).with_data_folder(folder.path());
+    let mut peer = Peer::start(&settings);
+    let result = post(&api_of(&peer), "/api/speed-test/node/web-1", json!({}));
+    let past = |peer: &Peer| peer.json("/api/v1/history/speed-tests")["items"][0].clone();
+    wait_until("the test in the history", || past(&peer)["at"] == result["at"]);
+    // The result is written immediately, but a crash of the machine may lose the last seconds.
+    pause(Duration::from_secs(2));
+    peer.process().kill();
+    let peer = Peer::start(&settings);
+    wait_until("the test in the list of the latest tests", || {
+        peer.json("/api/v1/speed-tests")["items"][0]["at"] == result["at"]
     });
+    assert_eq!(past(&peer)["download_mbps"], result["download_mbps"]);
 }
 
 #[test]
+#[ignore = "system: needs microsocks"]
 fn speed_tests_reach_only_networks_that_the_settings_allow() {
     run_beside_others(|| {
         let secret = TestNode::start("secret");
-        let Some(socks) = ForwardProxy::socks(None) else { return };
+        let socks = ForwardProxy::socks(None);
         let port = secret.address().port();
         let endpoints: Vec<String> = [
             format!("http://127.0.0.1:{port}"),
@@ -349,10 +345,11 @@ fn speed_tests_reach_only_networks_that_the_settings_allow() {
 }
 
 #[test]
+#[ignore = "system: needs microsocks"]
 fn a_speed_test_follows_redirects_only_to_allowed_hosts() {
     run_beside_others(|| {
         let (server, other) = (TestNode::start("server"), TestNode::start("other"));
-        let Some(socks) = ForwardProxy::socks(None) else { return };
+        let socks = ForwardProxy::socks(None);
         let redirect_to = |at: SocketAddr, host: &str| {
             let location = format!("Location: http://{host}:{}/bytes/1000000\r\n", at.port());
             Behavior::raw(format!("HTTP/1.1 302 Found\r\n{location}Content-Length: 0\r\n\r\n"), Then::Keep)
@@ -394,12 +391,12 @@ fn a_speed_test_follows_redirects_only_to_allowed_hosts() {
 }
 
 /// Starts three peers and a node.
-fn start_three_peers(special: ClusterOptions) -> Option<Cluster> {
+fn start_three_peers(special: ClusterOptions) -> Cluster {
     let shape = Shape { peers: 3, nodes: 1, preset: "lan", health: Some("{ type = \"none\" }") };
-    let cluster = Cluster::start_with_options(shape, special)?;
+    let cluster = Cluster::start_with_options(shape, special);
     cluster.wait_for_leader(&[0, 1, 2]);
     cluster.wait_for_first_commit();
-    Some(cluster)
+    cluster
 }
 
 /// Returns the start and the end of a test, in milliseconds of the month. All peers run on one machine and share its
@@ -423,15 +420,14 @@ fn assert_no_overlap(responses: &[Value]) {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn one_peer_at_a_time_tests_a_node_even_when_the_leader_restarts() {
     run_beside_others(|| {
         let pool_lines = vec![
             // Each test takes half a second.
             "speed_test = { every = \"never\", from = \"every\", download = \"/slow/{bytes}\" }",
         ];
-        let Some(mut cluster) = start_three_peers(ClusterOptions { pool_lines, ..ClusterOptions::default() }) else {
-            return;
-        };
+        let mut cluster = start_three_peers(ClusterOptions { pool_lines, ..ClusterOptions::default() });
         let ((leader, _), _) = cluster.wait_for_leader(&[0, 1, 2]);
         let others: Vec<usize> = (0..3).filter(|&peer| peer != leader).collect();
         let run_tests = |api: Api| move || post(&api, "/api/v1/speed-tests", json!({ "all": true }));
@@ -463,6 +459,7 @@ fn one_peer_at_a_time_tests_a_node_even_when_the_leader_restarts() {
 }
 
 #[test]
+#[ignore = "system: needs microsocks"]
 fn a_node_that_reaches_no_endpoint_is_moved_once() {
     run_beside_others(|| {
         const SERVERS: &str = "
@@ -475,7 +472,7 @@ id = \"s-1\"
 region = \"default\"
 address = \"10.77.0.5:9100\"
 ";
-        let Some(socks) = need::program("microsocks") else { return };
+        let socks = need::program("microsocks");
         let special = ClusterOptions {
             node_lines: vec!["server = \"s-0\""],
             pool_lines: vec![
@@ -486,7 +483,7 @@ address = \"10.77.0.5:9100\"
             spares: 2,
             ..ClusterOptions::default()
         };
-        let Some(mut cluster) = start_three_peers(special) else { return };
+        let mut cluster = start_three_peers(special);
         // The node and the first spare are proxies instead of servers.
         cluster.kill_node(0);
         cluster.kill_spare(0);
@@ -526,12 +523,11 @@ address = \"10.77.0.5:9100\"
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn every_peer_shows_the_speed_between_regions_as_a_matrix() {
     run_beside_others(|| {
         let peer_regions = vec!["eu", "eu", "us"];
-        let Some(cluster) = start_three_peers(ClusterOptions { peer_regions, ..ClusterOptions::default() }) else {
-            return;
-        };
+        let cluster = start_three_peers(ClusterOptions { peer_regions, ..ClusterOptions::default() });
         let leader_before = cluster.leader_at(0);
         for peer in 0..3 {
             cluster.network().limit_rate(cluster.peer_host(peer), 20);
@@ -564,24 +560,22 @@ fn every_peer_shows_the_speed_between_regions_as_a_matrix() {
 
 #[test]
 fn the_speed_test_command_prints_tables_and_json() {
-    run_beside_others(|| {
-        let node = TestNode::start("node");
-        let testing = "speed_test = { every = \"never\", download = \"/bytes/{bytes}\" }";
-        let peer = peer(Pool::new("web").line(testing).nodes([node.address()]), "");
-        let api = peer.api().to_string();
-        let run = |arguments: &[&str]| {
-            let printed = evenkeel(&[&["speed-test"], arguments, &["--api", &api]].concat(), &[]);
-            assert!(printed.status.success(), "{arguments:?}: {}{}", printed.out, printed.err);
-            printed.out
-        };
-        let output = run(&["run", "--all"]);
-        assert!(output.contains("web-1") && output.contains("Mbit/s") && !output.contains('\u{1b}'), "{output}");
-        let result: Value = serde_json::from_str(&run(&["run", "web-1", "--size", "10MB", "--json"])).expect("JSON");
-        assert_eq!((&result["items"][0]["bytes"], &result["items"][0]["size"]), (&json!(10_000_000), &json!("10MB")));
-        assert!(run(&["summary"]).contains("web-1"));
-        assert_eq!(run(&["history", "web-1"]).lines().count(), 3);
-        assert!(run(&["matrix"]).contains("--peers"));
-        let rejected = evenkeel(&["speed-test", "run", "web-9", "--api", &api], &[]);
-        assert!(!rejected.status.success() && rejected.err.contains("web-1"), "{}", rejected.err);
-    });
+    let node = TestNode::start("node");
+    let testing = "speed_test = { every = \"never\", download = \"/bytes/{bytes}\" }";
+    let peer = peer(Pool::new("web").line(testing).nodes([node.address()]), "");
+    let api = peer.api().to_string();
+    let run = |arguments: &[&str]| {
+        let printed = evenkeel(&[&["speed-test"], arguments, &["--api", &api]].concat(), &[]);
+        assert!(printed.status.success(), "{arguments:?}: {}{}", printed.out, printed.err);
+        printed.out
+    };
+    let output = run(&["run", "--all"]);
+    assert!(output.contains("web-1") && output.contains("Mbit/s") && !output.contains('\u{1b}'), "{output}");
+    let result: Value = serde_json::from_str(&run(&["run", "web-1", "--size", "10MB", "--json"])).expect("JSON");
+    assert_eq!((&result["items"][0]["bytes"], &result["items"][0]["size"]), (&json!(10_000_000), &json!("10MB")));
+    assert!(run(&["summary"]).contains("web-1"));
+    assert_eq!(run(&["history", "web-1"]).lines().count(), 3);
+    assert!(run(&["matrix"]).contains("--peers"));
+    let rejected = evenkeel(&["speed-test", "run", "web-9", "--api", &api], &[]);
+    assert!(!rejected.status.success() && rejected.err.contains("web-1"), "{}", rejected.err);
 }

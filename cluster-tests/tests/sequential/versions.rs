@@ -9,7 +9,6 @@ use std::time::Duration;
 use cluster_tests::api::{Api, ApiResponse, Request};
 use cluster_tests::peer::Peer;
 use cluster_tests::report;
-use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_for, wait_until};
 use evenkeel::model::{Catalog, PeerId, RegionName};
 use evenkeel::{RunningPeer, api, config, peer};
@@ -117,76 +116,73 @@ fn send(api: SocketAddr, request: &Request<'_>) -> ApiResponse {
 
 #[test]
 fn peers_work_with_a_peer_of_a_later_version_and_keep_its_unknown_keys() {
-    run_beside_others(|| {
-        let desired = json!({
-            "pool": [{ "name": "web", "node": [{ "id": "web-1", "address": "127.0.0.1:9" }], "warp": { "factor": 9 } }],
-            "galaxy": [{ "name": "andromeda" }]
-        });
-        let Value::Object(desired) = desired else { unreachable!() };
-        let seed = cluster_tests::ports::free();
-        let later = LaterVersion::start(seed, desired);
-        let agreed = later.running.handles().agreed.catalog.clone();
-        wait_until("the later version to become the leader and to commit its catalog", || {
-            agreed.applied().revision().is_some()
-        });
-
-        let peers: Vec<Peer> = ["old-1", "old-2"].iter().map(|id| Peer::start_file(&settings(id, seed), &[])).collect();
-        for peer in &peers {
-            wait_for("a peer of this version to apply the catalog of the later version", WAIT_TIMEOUT, || {
-                let catalog = peer.json("/api/v1/catalog");
-                let is_whole = catalog["desired"]["galaxy"][0]["name"] == "andromeda"
-                    && catalog["desired"]["pool"][0]["warp"]["factor"] == 9;
-                (is_whole && catalog["behind"].is_null()).then_some(())
-            });
-            let warnings = peer.json("/api/v1/catalog")["warnings"].to_string();
-            assert!(warnings.contains("galaxy"), "{warnings}");
-            assert!(
-                peer.json("/api/v1/nodes").to_string().contains("web-1"),
-                "the peer uses the part of the catalog that it knows"
-            );
-        }
-
-        // Unknown messages and queries are rejected one by one, and no link is closed because of them.
-        for id in ["old-1", "old-2"] {
-            (0..50).for_each(|_| later.send_unknown_messages(&id.parse().expect("an id")));
-        }
-        for peer in &peers {
-            wait_until("all peers to see each other alive", || {
-                let rows = peer.json("/api/v1/peers")["items"].clone();
-                rows.as_array().is_some_and(|rows| rows.len() == 3 && rows.iter().all(|row| row["state"] == "alive"))
-            });
-            assert!(!peer.log().contains("lost the link"), "{}", peer.log());
-        }
-
-        // Peers of this version become electors, and one of them becomes the leader. Its writes keep the unknown keys.
-        for id in ["old-1", "old-2"] {
-            wait_for("the peer to be an elector", WAIT_TIMEOUT, || {
-                let request = Request::write("POST", "/api/v1/electors", json!({ "id": id }));
-                (send(peers[0].api(), &request).status == 201).then_some(())
-            });
-        }
-        later.runtime.block_on(later.running.stop());
-        let (leader, _) = wait_for("a peer of this version to become the leader", WAIT_TIMEOUT, || {
-            peers[1].json("/api/v1/leader")["leader"]["id"].as_str().filter(|id| *id != "later").map(str::to_owned)
-        });
-        report::figure("leader after the later version has left", leader);
-        let request = Request::write("PUT", "/api/v1/nodes/web-1", json!({ "address": "127.0.0.1:10", "weight": 7 }));
-        let response = send(peers[1].api(), &request);
-        assert_eq!(response.status, 200, "{}", response.json);
-        let catalog = peers[1].json("/api/v1/catalog");
-        assert_eq!(catalog["desired"]["galaxy"][0]["name"], "andromeda");
-        assert_eq!(catalog["desired"]["pool"][0]["warp"]["factor"], 9);
-        assert_eq!(catalog["desired"]["pool"][0]["node"][0]["weight"], 7);
-
-        // An unknown key in a write by a user is still an error.
-        let misspelled =
-            Request::write("PUT", "/api/v1/nodes/web-1", json!({ "address": "127.0.0.1:10", "wieght": 7 }));
-        let rejected = send(peers[0].api(), &misspelled);
-        assert_eq!(
-            (rejected.status, rejected.json["error"]["faults"].as_array().map(Vec::len)),
-            (422, Some(1)),
-            "{}",
-            rejected.json
-        );
+    let desired = json!({
+        "pool": [{ "name": "web", "node": [{ "id": "web-1", "address": "127.0.0.1:9" }], "warp": { "factor": 9 } }],
+        "galaxy": [{ "name": "andromeda" }]
     });
+    let Value::Object(desired) = desired else { unreachable!() };
+    let seed = cluster_tests::ports::free();
+    let later = LaterVersion::start(seed, desired);
+    let agreed = later.running.handles().agreed.catalog.clone();
+    wait_until("the later version to become the leader and to commit its catalog", || {
+        agreed.applied().revision().is_some()
+    });
+
+    let peers: Vec<Peer> = ["old-1", "old-2"].iter().map(|id| Peer::start_file(&settings(id, seed), &[])).collect();
+    for peer in &peers {
+        wait_for("a peer of this version to apply the catalog of the later version", WAIT_TIMEOUT, || {
+            let catalog = peer.json("/api/v1/catalog");
+            let is_whole = catalog["desired"]["galaxy"][0]["name"] == "andromeda"
+                && catalog["desired"]["pool"][0]["warp"]["factor"] == 9;
+            (is_whole && catalog["behind"].is_null()).then_some(())
+        });
+        let warnings = peer.json("/api/v1/catalog")["warnings"].to_string();
+        assert!(warnings.contains("galaxy"), "{warnings}");
+        assert!(
+            peer.json("/api/v1/nodes").to_string().contains("web-1"),
+            "the peer uses the part of the catalog that it knows"
+        );
+    }
+
+    // Unknown messages and queries are rejected one by one, and no link is closed because of them.
+    for id in ["old-1", "old-2"] {
+        (0..50).for_each(|_| later.send_unknown_messages(&id.parse().expect("an id")));
+    }
+    for peer in &peers {
+        wait_until("all peers to see each other alive", || {
+            let rows = peer.json("/api/v1/peers")["items"].clone();
+            rows.as_array().is_some_and(|rows| rows.len() == 3 && rows.iter().all(|row| row["state"] == "alive"))
+        });
+        assert!(!peer.log().contains("lost the link"), "{}", peer.log());
+    }
+
+    // Peers of this version become electors, and one of them becomes the leader. Its writes keep the unknown keys.
+    for id in ["old-1", "old-2"] {
+        wait_for("the peer to be an elector", WAIT_TIMEOUT, || {
+            let request = Request::write("POST", "/api/v1/electors", json!({ "id": id }));
+            (send(peers[0].api(), &request).status == 201).then_some(())
+        });
+    }
+    later.runtime.block_on(later.running.stop());
+    let (leader, _) = wait_for("a peer of this version to become the leader", WAIT_TIMEOUT, || {
+        peers[1].json("/api/v1/leader")["leader"]["id"].as_str().filter(|id| *id != "later").map(str::to_owned)
+    });
+    report::figure("leader after the later version has left", leader);
+    let request = Request::write("PUT", "/api/v1/nodes/web-1", json!({ "address": "127.0.0.1:10", "weight": 7 }));
+    let response = send(peers[1].api(), &request);
+    assert_eq!(response.status, 200, "{}", response.json);
+    let catalog = peers[1].json("/api/v1/catalog");
+    assert_eq!(catalog["desired"]["galaxy"][0]["name"], "andromeda");
+    assert_eq!(catalog["desired"]["pool"][0]["warp"]["factor"], 9);
+    assert_eq!(catalog["desired"]["pool"][0]["node"][0]["weight"], 7);
+
+    // An unknown key in a write by a user is still an error.
+    let misspelled = Request::write("PUT", "/api/v1/nodes/web-1", json!({ "address": "127.0.0.1:10", "wieght": 7 }));
+    let rejected = send(peers[0].api(), &misspelled);
+    assert_eq!(
+        (rejected.status, rejected.json["error"]["faults"].as_array().map(Vec::len)),
+        (422, Some(1)),
+        "{}",
+        rejected.json
+    );
 }

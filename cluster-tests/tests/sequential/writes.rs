@@ -125,11 +125,10 @@ fn disturb_peers(cluster: &mut Cluster, apis: &Apis, is_over: impl Fn() -> bool)
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn no_conditional_write_is_lost_or_repeated_while_peers_are_killed_and_cut_off() {
     run_once(|| {
-        let Some(mut cluster) = Cluster::start(Shape { peers: PEERS, nodes: 1, preset: "lan", health: None }) else {
-            return;
-        };
+        let mut cluster = Cluster::start(Shape { peers: PEERS, nodes: 1, preset: "lan", health: None });
         cluster.wait_for_first_commit();
         let response = cluster.send(0, &Request::write("PUT", COUNTER, json!({ "capacity": "1/s" })));
         assert_eq!(response.status, 201, "{}", response.json);

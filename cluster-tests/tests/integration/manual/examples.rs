@@ -122,8 +122,9 @@ fn start_nodes(network: &Network) -> [TestNode; 2] {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn each_example_starts_with_the_files_of_the_package_and_its_commands_succeed() {
-    let Some(networks) = [(); 3].map(|()| Network::of(3)).into_iter().collect::<Option<Vec<_>>>() else { return };
+    let networks = [(); 3].map(|()| Network::of(3));
     let pages = Mutex::new(pages());
     let follow_pages = |network: &Network| {
         let _nodes = start_nodes(network);

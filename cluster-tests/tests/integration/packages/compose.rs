@@ -152,9 +152,10 @@ fn is_answered(port: u16) -> bool {
 }
 
 #[test]
+#[ignore = "system: needs docker"]
 fn a_compose_cluster_serves_while_a_peer_and_a_node_are_killed() {
-    let Some(engine) = Engine::here() else { return };
-    let Some(program) = need::program("docker-compose") else { return };
+    let engine = Engine::here();
+    let program = need::program("docker-compose");
     let image = own_name("compose");
     let mut cleanup = Cleanup::new(&engine);
     cleanup.images.push(image.clone());
@@ -209,8 +210,9 @@ fn a_compose_cluster_serves_while_a_peer_and_a_node_are_killed() {
 }
 
 #[test]
+#[ignore = "system: needs docker"]
 fn the_dashboard_of_a_container_can_be_opened() {
-    let Some(engine) = Engine::here() else { return };
+    let engine = Engine::here();
     let (name, port) = (own_name("dashboard"), ports::free().port());
     let mut cleanup = Cleanup::new(&engine);
     cleanup.images.push(name.clone());
@@ -231,7 +233,7 @@ fn the_dashboard_of_a_container_can_be_opened() {
 
 /// Asserts that the dashboard at a port needs a login, and accepts the password in this folder of a container.
 fn expect_dashboard(engine: &Engine, files: &str, port: u16) {
-    let Some(curl) = need::program("curl") else { return };
+    let curl = need::program("curl");
     let folder = tempfile::tempdir().expect("a temporary folder");
     for name in ["admin.password", "api.pem"] {
         engine.run(["cp", &format!("{files}/{name}"), folder.path().to_str().expect("a temporary folder")]);

@@ -116,14 +116,10 @@ struct Machine<'e> {
 }
 
 impl<'e> Machine<'e> {
-    /// Starts one with these options of `docker run`, and copies the package to `/root/evenkeel.deb`. `None`, with a
-    /// line that says so, where the image is missing.
+    /// Starts one with these options of `docker run`, and copies the package to `/root/evenkeel.deb`.
     #[track_caller]
-    fn start(cleanup: &mut Cleanup<'e>, name: &str, options: &[&str]) -> Option<Self> {
-        if !Path::new(DEBIAN).is_file() {
-            need::missing("there is no target/debian.tar, which .ci/run makes");
-            return None;
-        }
+    fn start(cleanup: &mut Cleanup<'e>, name: &str, options: &[&str]) -> Self {
+        need::installed("debian.tar");
         let engine = cleanup.engine;
         let (image, name) = (own_name(&format!("{name}-image")), own_name(name));
         cleanup.images.push(image.clone());
@@ -133,7 +129,7 @@ impl<'e> Machine<'e> {
         cleanup.start(&name, &[&systemd[..], &folders, options, &[&image]].concat());
         wait_until("systemd", || engine.try_run(["exec", &name, "systemctl", "is-system-running"]).contains("running"));
         engine.run(["cp", debian_package(), &format!("{name}:/root/evenkeel.deb")]);
-        Some(Self { engine, name })
+        Self { engine, name }
     }
 
     /// Runs a script as root, and returns its output. Its standard input is empty, so a question fails the test.
@@ -215,10 +211,11 @@ fn debian_package() -> &'static str {
 }
 
 #[test]
+#[ignore = "system: needs docker"]
 fn the_package_can_be_installed_upgraded_and_removed() {
-    let Some(engine) = Engine::here() else { return };
+    let engine = Engine::here();
     let mut cleanup = Cleanup::new(&engine);
-    let Some(machine) = Machine::start(&mut cleanup, "machine", &[]) else { return };
+    let machine = Machine::start(&mut cleanup, "machine", &[]);
     let sh = |script: &str| machine.sh(script);
 
     install_beside_other_servers(&machine);
@@ -379,15 +376,13 @@ fn widen_an_address(machine: &Machine<'_>) {
 }
 
 #[test]
+#[ignore = "system: needs docker"]
 fn each_drop_in_gives_the_permission_that_it_is_for() {
-    let Some(engine) = Engine::here() else { return };
-    if !Path::new(TUN).exists() {
-        need::missing(&format!("there is no {TUN}, which modprobe tun makes"));
-        return;
-    }
+    let engine = Engine::here();
+    assert!(Path::new(TUN).exists(), "there is no {TUN}; run `modprobe tun`");
     let mut cleanup = Cleanup::new(&engine);
     let options = ["--cap-add", "NET_ADMIN", "--device", TUN];
-    let Some(machine) = Machine::start(&mut cleanup, "drop-ins", &options) else { return };
+    let machine = Machine::start(&mut cleanup, "drop-ins", &options);
     let sh = |script: &str| machine.sh(script);
     sh("dpkg --install /root/evenkeel.deb");
     machine.use_one_file();

@@ -33,23 +33,19 @@ fn deployed(file: &str) -> PathBuf {
 
 /// Returns a program that `.ci/run` installs in `target/python`.
 #[track_caller]
-fn python(program: &str) -> Option<Command> {
-    let path = Path::new(SOURCE).join("target/python/bin").join(program);
-    if !path.is_file() {
-        need::missing(&format!("there is no {program} in target/python, where .ci/run puts it"));
-        return None;
-    }
-    Some(Command::new(path))
+fn python(program: &str) -> Command {
+    let path = need::installed(&format!("python/bin/{program}"));
+    Command::new(path)
 }
 
 /// Reads the documents of a YAML file.
 #[track_caller]
-fn yaml(file: &Path) -> Option<Vec<Value>> {
+fn yaml(file: &Path) -> Vec<Value> {
     const READ: &str = "import json, sys, yaml; print(json.dumps(list(yaml.safe_load_all(open(sys.argv[1])))))";
     let output =
-        python("python")?.args([OsStr::new("-c"), OsStr::new(READ), file.as_os_str()]).output().expect("Python runs");
+        python("python").args([OsStr::new("-c"), OsStr::new(READ), file.as_os_str()]).output().expect("Python runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    Some(serde_json::from_slice(&output.stdout).expect("JSON"))
+    serde_json::from_slice(&output.stdout).expect("JSON")
 }
 
 /// Returns the first item of a list with this value of a key.
@@ -61,14 +57,14 @@ fn item<'v>(list: &'v Value, key: &str, value: &Value) -> &'v Value {
 
 /// Runs `deploy/kubernetes/secrets`, and writes the Secrets to a file.
 #[track_caller]
-fn make_secrets(folder: &Path) -> Option<PathBuf> {
-    need::program("openssl")?;
+fn make_secrets(folder: &Path) -> PathBuf {
+    need::program("openssl");
     let mut script = Command::new(deployed("kubernetes/secrets"));
     let output = script.env("EVENKEEL", binary::evenkeel()).stdin(Stdio::null()).output().expect("the script runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let file = folder.join("secrets.yaml");
     fs::write(&file, output.stdout).expect("a temporary folder takes a file");
-    Some(file)
+    file
 }
 
 /// Writes the files of a Secret to a folder, as Kubernetes mounts it.
@@ -88,14 +84,15 @@ fn mount(secret: &Value, folder: &Path) {
 }
 
 #[test]
+#[ignore = "system: needs openssl"]
 fn the_manifests_match_their_schemas() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let Some(secrets) = make_secrets(folder.path()) else { return };
+    let secrets = make_secrets(folder.path());
     let entries = deployed("kubernetes").read_dir().expect("a folder");
     let files = entries.map(|entry| entry.expect("a file").path());
     let manifests = files.filter(|file| file.extension().is_some_and(|extension| extension == "yaml"));
     for file in manifests.chain([secrets]) {
-        let Some(mut validate) = python("kubernetes-validate") else { return };
+        let mut validate = python("kubernetes-validate");
         let output = validate.args(["--strict"]).arg(&file).output().expect("kubernetes-validate runs");
         let messages = String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{}: {messages}", file.display());
@@ -103,10 +100,11 @@ fn the_manifests_match_their_schemas() {
 }
 
 #[test]
+#[ignore = "system: needs Python packages"]
 fn names_are_consistent_across_the_files() {
     let read = |file: &str| yaml(&deployed(file));
-    let Some(documents) = read("kubernetes/evenkeel.yaml").map(Value::from) else { return };
-    let first = |file: &str| read(file).expect("Python was there").swap_remove(0);
+    let documents = Value::from(read("kubernetes/evenkeel.yaml"));
+    let first = |file: &str| read(file).swap_remove(0);
     let (scaler, adapter) = (first("kubernetes/hpa.yaml"), first("prometheus/adapter.yaml"));
     let (rules, prometheus) = (first("prometheus/evenkeel.rules.yml"), first("prometheus/prometheus.yml"));
 
@@ -139,10 +137,11 @@ fn names_are_consistent_across_the_files() {
 }
 
 #[test]
+#[ignore = "system: needs Python packages"]
 fn pods_accept_connections_until_kubernetes_notices_their_shutdown() {
     /// Default of `peer.drain`, in seconds.
     const DRAIN_S: u64 = 30;
-    let Some(documents) = yaml(&deployed("kubernetes/evenkeel.yaml")).map(Value::from) else { return };
+    let documents = Value::from(yaml(&deployed("kubernetes/evenkeel.yaml")));
     let pod = &item(&documents, "kind", &"StatefulSet".into())["spec"]["template"]["spec"];
     let container = &pod["containers"][0];
     let announce = &item(&container["env"], "name", &"EVENKEEL_PEER_ANNOUNCE".into())["value"];
@@ -154,8 +153,9 @@ fn pods_accept_connections_until_kubernetes_notices_their_shutdown() {
 }
 
 #[test]
+#[ignore = "system: needs Python packages"]
 fn the_pods_are_allowed_in_namespaces_with_the_restricted_standard() {
-    let Some(documents) = yaml(&deployed("kubernetes/evenkeel.yaml")).map(Value::from) else { return };
+    let documents = Value::from(yaml(&deployed("kubernetes/evenkeel.yaml")));
     let pod = &item(&documents, "kind", &"StatefulSet".into())["spec"]["template"]["spec"];
     let (of_pod, of_container) = (&pod["securityContext"], &pod["containers"][0]["securityContext"]);
     assert_eq!(of_pod["runAsNonRoot"], true);
@@ -292,13 +292,14 @@ impl Prometheus {
 }
 
 #[test]
+#[ignore = "system: needs prometheus"]
 fn pods_form_a_cluster_and_provide_the_metric_for_the_autoscaler() {
-    let (Some(program), Some(promtool)) = (need::program("prometheus"), need::program("promtool")) else { return };
-    let Some(engine) = Engine::here() else { return };
+    let (program, promtool) = (need::program("prometheus"), need::program("promtool"));
+    let engine = Engine::here();
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let Some(secrets) = make_secrets(folder.path()) else { return };
-    let Some(secrets) = yaml(&secrets).map(Value::from) else { return };
-    let read = |file: &str| Value::from(yaml(&deployed(file)).expect("Python was there"));
+    let secrets = make_secrets(folder.path());
+    let secrets = Value::from(yaml(&secrets));
+    let read = |file: &str| Value::from(yaml(&deployed(file)));
     let mut cleanup = Cleanup::new(&engine);
     let pods = Pods::start(&mut cleanup, &read("kubernetes/evenkeel.yaml"), &secrets, folder.path());
 

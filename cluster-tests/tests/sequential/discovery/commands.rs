@@ -29,11 +29,12 @@ fn has_alert(cluster: &Cluster) -> bool {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn the_last_list_stays_while_a_command_fails() {
     run_beside_others(|| {
         let sections = Some((|peer| source(peer, "pool = \"web\"")) as fn(usize) -> String);
         let options = ClusterOptions { sections, spares: 2, ..ClusterOptions::default() };
-        let Some(mut cluster) = start_cluster(2, options) else { return };
+        let mut cluster = start_cluster(2, options);
         set_command(&format!("echo '[\"{SPARES}:9100\", {{\"id\": \"b\", \"address\": \"{SPARES}:9101\"}}]'"));
         wait_for_nodes(&cluster, &[0, 1], 2);
         let load = start_load(&cluster, 1, "test");
@@ -65,6 +66,7 @@ fn the_last_list_stays_while_a_command_fails() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn nodes_move_only_to_servers_of_the_current_list() {
     run_beside_others(|| {
         let sections = Some((|peer| source(peer, "servers = true")) as fn(usize) -> String);
@@ -72,7 +74,7 @@ fn nodes_move_only_to_servers_of_the_current_list() {
             health = { type = \"tcp\", interval = \"250ms\", rise = 1 }\n\
             [[pool.node]]\nid = \"exit\"\naddress = \"10.77.0.3:9100\"\n";
         let options = ClusterOptions { sections, catalog, spares: 3, ..ClusterOptions::default() };
-        let Some(mut cluster) = start_cluster(2, options) else { return };
+        let mut cluster = start_cluster(2, options);
         let list = |cluster: &Cluster, spare: u16| {
             let (id, address) = (format!("s-{spare}"), format!("{SPARES}:910{spare}"));
             set_command(&format!("echo '{}'", json!([{ "id": id, "region": "default", "address": address }])));

@@ -51,9 +51,9 @@ fn wait_for_app(peer: &Peer, name: &str, address: &str) {
 }
 
 fn find_addresses(kind: EngineKind) {
-    let (Some(hosts), folder) = (Network::of(2), tempfile::tempdir().expect("a temporary folder")) else { return };
+    let (hosts, folder) = (Network::of(2), tempfile::tempdir().expect("a temporary folder"));
     let folder = folder.path();
-    let Some(engine) = HostEngine::start(kind, hosts.host(0), folder.to_owned()) else { return };
+    let engine = HostEngine::start(kind, hosts.host(0), folder.to_owned());
     engine.run(&["network", "create", "--internal", "--subnet=10.91.0.0/24", "database"]);
     engine.run(&["network", "create", "--subnet=10.92.0.0/24", "front"]);
     run(&engine, "tunnel", 9_000, &["--network=front", "--ip=10.92.0.50"]);
@@ -96,6 +96,7 @@ fn find_addresses(kind: EngineKind) {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn each_container_of_docker_is_used_at_the_address_that_the_peer_reaches() {
     run_beside_others(|| {
         find_addresses(EngineKind::Docker);
@@ -103,6 +104,7 @@ fn each_container_of_docker_is_used_at_the_address_that_the_peer_reaches() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn each_container_of_podman_is_used_at_the_address_that_the_peer_reaches() {
     run_beside_others(|| {
         find_addresses(EngineKind::Podman);

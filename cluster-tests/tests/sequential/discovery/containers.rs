@@ -47,6 +47,7 @@ fn refusals(cluster: &Cluster, peer: usize) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn containers_of_two_docker_engines_get_traffic_while_they_run() {
     run_beside_others(|| {
         follow_containers(EngineKind::Docker);
@@ -54,6 +55,7 @@ fn containers_of_two_docker_engines_get_traffic_while_they_run() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn containers_of_two_podman_engines_get_traffic_while_they_run() {
     run_beside_others(|| {
         follow_containers(EngineKind::Podman);
@@ -65,9 +67,9 @@ fn follow_containers(kind: EngineKind) {
             health = { type = \"http\", interval = \"250ms\" }\n\
             [[route]]\nname = \"others\"\npriority = 65535\nthen = { answer = { status = 404 } }\n";
     let options = ClusterOptions { sections: Some(settings), catalog, ..ClusterOptions::default() };
-    let Some(cluster) = start_cluster(2, options) else { return };
+    let cluster = start_cluster(2, options);
     let start = |peer| HostEngine::start(kind, cluster.network().host(peer), file(&peer.to_string()));
-    let (Some(first), Some(mut second)) = (start(0), start(1)) else { return };
+    let (first, mut second) = (start(0), start(1));
 
     run(&first, "wiki-1", WIKI, &["--publish=8000"]);
     let took = wait_for_nodes(&cluster, &[0, 1], 1);

@@ -38,9 +38,10 @@ fn renew(cluster: &Cluster, peer: usize, ports: Range<u16>) {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn instances_count_while_they_renew_their_leases() {
     run_beside_others(|| {
-        let Some(mut cluster) = start_cluster(3, ClusterOptions::default()) else { return };
+        let mut cluster = start_cluster(3, ClusterOptions::default());
         let (_nodes, revision) = (start_nodes(&cluster, 50), cluster.json(0, "/api/v1/catalog")["revision"].clone());
         let has_nodes = |cluster: &Cluster, count| (0..3).all(|at| items(cluster, at, "/api/v1/nodes").len() == count);
         renew(&cluster, 0, 9_000..9_050);
@@ -88,9 +89,10 @@ fn instances_count_while_they_renew_their_leases() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn the_command_drains_its_app_before_it_ends_it() {
     run_beside_others(|| {
-        let Some(cluster) = start_cluster(2, ClusterOptions::default()) else { return };
+        let cluster = start_cluster(2, ClusterOptions::default());
         let (host, api, app) = (cluster.network().host(0), cluster.api(0).address, binary::test_node());
         let register = |port: u16| {
             let options = format!("register --pool web --port {port} --api {api} --address {} --", host.address());
@@ -116,33 +118,30 @@ fn the_command_drains_its_app_before_it_ends_it() {
 
 #[test]
 fn a_token_registers_only_its_own_address_in_its_own_pool() {
-    run_beside_others(|| {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("token").display().to_string();
-        let user = evenkeel(&["token", "web", &file, "--role", "register", "--pool", "web"], &[]).out;
-        let settings = "[api]\nlisten = \"127.0.0.1:0\"\n[[pool]]\nname = \"web\"\n[[pool]]\nname = \"db\"\n";
-        let peer =
-            Peer::start_file(&format!("{settings}{user}addresses = [\"127.0.1.0/24\", \"169.254.0.0/16\"]\n"), &[]);
-        let (api, token) = (Api { address: peer.api(), namespace: None }, std::fs::read_to_string(&file).unwrap());
-        for (method, path, body, status) in [
-            ("PUT", SELF, json!({ "port": 1 }), 200),
-            ("PUT", SELF, json!({ "port": 1, "address": "127.0.1.7" }), 200),
-            ("PUT", SELF, json!({ "port": 1, "address": "127.0.2.7" }), 403),
-            ("PUT", SELF, json!({ "port": 1, "ttl": "2h" }), 422),
-            ("PUT", SELF, json!({ "port": 0 }), 422),
-            ("PUT", "/api/v1/pools/db/nodes/self", json!({ "port": 1 }), 403),
-            ("PUT", "/api/v1/pools/none/nodes/self", json!({ "port": 1 }), 403),
-            // The end of a lease has the same rules as its beginning, and no address is contacted if they fail.
-            ("DELETE", &format!("{SELF}?port=1&address=169.254.0.1"), json!({}), 403),
-            ("DELETE", &format!("{SELF}?port=1&address=::ffff:169.254.0.1"), json!({}), 403),
-            ("DELETE", &format!("{SELF}?port=1&address=127.0.2.7"), json!({}), 403),
-            ("DELETE", &format!("{SELF}?port=1"), json!({}), 200),
-            ("GET", "/api/v1/nodes", json!({}), 403),
-            ("GET", "/ui/nodes", json!({}), 403),
-        ] {
-            let request = Request::write(method, path, body).field("Authorization", format!("Bearer {}", token.trim()));
-            let response = api.request(&request, WAIT_TIMEOUT).unwrap();
-            assert_eq!(response.status, status, "{request:?}: {}", response.json);
-        }
-    });
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("token").display().to_string();
+    let user = evenkeel(&["token", "web", &file, "--role", "register", "--pool", "web"], &[]).out;
+    let settings = "[api]\nlisten = \"127.0.0.1:0\"\n[[pool]]\nname = \"web\"\n[[pool]]\nname = \"db\"\n";
+    let peer = Peer::start_file(&format!("{settings}{user}addresses = [\"127.0.1.0/24\", \"169.254.0.0/16\"]\n"), &[]);
+    let (api, token) = (Api { address: peer.api(), namespace: None }, std::fs::read_to_string(&file).unwrap());
+    for (method, path, body, status) in [
+        ("PUT", SELF, json!({ "port": 1 }), 200),
+        ("PUT", SELF, json!({ "port": 1, "address": "127.0.1.7" }), 200),
+        ("PUT", SELF, json!({ "port": 1, "address": "127.0.2.7" }), 403),
+        ("PUT", SELF, json!({ "port": 1, "ttl": "2h" }), 422),
+        ("PUT", SELF, json!({ "port": 0 }), 422),
+        ("PUT", "/api/v1/pools/db/nodes/self", json!({ "port": 1 }), 403),
+        ("PUT", "/api/v1/pools/none/nodes/self", json!({ "port": 1 }), 403),
+        // The end of a lease has the same rules as its beginning, and no address is contacted if they fail.
+        ("DELETE", &format!("{SELF}?port=1&address=169.254.0.1"), json!({}), 403),
+        ("DELETE", &format!("{SELF}?port=1&address=::ffff:169.254.0.1"), json!({}), 403),
+        ("DELETE", &format!("{SELF}?port=1&address=127.0.2.7"), json!({}), 403),
+        ("DELETE", &format!("{SELF}?port=1"), json!({}), 200),
+        ("GET", "/api/v1/nodes", json!({}), 403),
+        ("GET", "/ui/nodes", json!({}), 403),
+    ] {
+        let request = Request::write(method, path, body).field("Authorization", format!("Bearer {}", token.trim()));
+        let response = api.request(&request, WAIT_TIMEOUT).unwrap();
+        assert_eq!(response.status, status, "{request:?}: {}", response.json);
+    }
 }

@@ -44,11 +44,12 @@ fn count_starts() -> usize {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn requests_at_all_peers_start_one_node() {
     run_beside_others(|| {
         let (sections, pool_lines) = (Some(driver as fn(usize) -> String), vec![SCALING]);
         let options = ClusterOptions { sections, pool_lines, catalog: ROUTES, spares: 2, ..ClusterOptions::default() };
-        let Some(cluster) = start_cluster(3, options) else { return };
+        let cluster = start_cluster(3, options);
         for (target, host, status) in [("/free", "limited", 200), ("/", "limited", 429), ("/", "private", 401)] {
             assert_eq!(get(&cluster, 0, target, &format!("Host: {host}")).status, status);
         }

@@ -67,7 +67,7 @@ fn report_times(name: &str, mut times: Vec<Duration>) -> (Duration, Duration) {
 }
 
 fn measure_failures(peers: u8, address: IpAddr) {
-    let Some(mut site) = Site::with_address(peers, address) else { return };
+    let mut site = Site::with_address(peers, address);
     for (fault, median_max) in FAULTS {
         let mut times = Vec::new();
         for _ in 0..if is_soak() {
@@ -90,6 +90,7 @@ fn measure_failures(peers: u8, address: IpAddr) {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn another_peer_takes_an_ipv4_address_when_its_holder_fails() {
     run_beside_others(|| {
         measure_failures(2, IPV4);
@@ -100,6 +101,7 @@ fn another_peer_takes_an_ipv4_address_when_its_holder_fails() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn another_peer_takes_an_ipv6_address_when_its_holder_fails() {
     run_beside_others(|| {
         measure_failures(3, IPV6);
@@ -110,10 +112,11 @@ fn another_peer_takes_an_ipv6_address_when_its_holder_fails() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn peers_that_do_not_hear_each_other_agree_by_their_announcements() {
     run_beside_others(|| {
         for address in [IPV4, IPV6] {
-            let Some(site) = Site::with_address(2, address) else { return };
+            let site = Site::with_address(2, address);
             let first = site.wait_for_holder(address);
             // The other peer takes the address while it is cut off, but no client follows it.
             site.network().set_plugged(1 - first, false);
@@ -142,8 +145,8 @@ fn peers_that_do_not_hear_each_other_agree_by_their_announcements() {
 }
 
 /// Starts keepalived with its default timers on the machine of a peer.
-fn start_keepalived(site: &Site, peer: usize) -> Option<Process> {
-    let (program, folder) = (need::program("keepalived")?, tempfile::tempdir().expect("a temporary folder"));
+fn start_keepalived(site: &Site, peer: usize) -> Process {
+    let (program, folder) = (need::program("keepalived"), tempfile::tempdir().expect("a temporary folder"));
     let file = |name: &str| folder.path().join(name);
     let settings = format!(
         "vrrp_instance web {{\ninterface wire\nvirtual_router_id 51\npriority {}\nvirtual_ipaddress {{\n{IPV4}\n}}\n}}\n",
@@ -152,17 +155,18 @@ fn start_keepalived(site: &Site, peer: usize) -> Option<Process> {
     std::fs::write(file("keepalived.conf"), settings).expect("the file is written");
     let spawn = site.host(peer).spawn("keepalived", &program, Signal::TERM).args(["--dont-fork", "--dont-respawn"]);
     let spawn = spawn.arg("--use-file").arg(file("keepalived.conf")).arg("--pid").arg(file("pid"));
-    Some(spawn.arg("--vrrp_pid").arg(file("vrrp.pid")).start(folder))
+    spawn.arg("--vrrp_pid").arg(file("vrrp.pid")).start(folder)
 }
 
 #[test]
-fn keepalived_is_measured_in_the_same_way() {
+#[ignore = "soak: measures another program"]
+fn soak_keepalived_is_measured_in_the_same_way() {
     run_beside_others(|| {
-        for (fault, _) in FAULTS.into_iter().filter(|_| is_soak()) {
+        for (fault, _) in FAULTS {
             let mut times = Vec::new();
             for _ in 0..7 {
-                let Some(mut site) = Site::start(2, |_| String::new()) else { return };
-                let [Some(first), Some(_second)] = [0, 1].map(|peer| start_keepalived(&site, peer)) else { return };
+                let mut site = Site::start(2, |_| String::new());
+                let [first, _second] = [0, 1].map(|peer| start_keepalived(&site, peer));
                 wait_for("keepalived to take the address", WAIT_TIMEOUT, || {
                     (site.hosts_with(IPV4) == [0]).then_some(())
                 });

@@ -45,7 +45,7 @@ impl Drop for NewProcess {
 }
 
 fn hand_over_under_load(peers: u8, address: IpAddr) {
-    let Some(mut site) = Site::with_address(peers, address) else { return };
+    let mut site = Site::with_address(peers, address);
     let first = site.wait_for_holder(address);
     let second = (first + 1) % site.peers;
     site.set_node_behavior(0, "/tunnel", NodeResponse::Upgrade);
@@ -101,6 +101,7 @@ fn hand_over_under_load(peers: u8, address: IpAddr) {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn no_short_request_to_an_ipv4_address_fails_in_a_move_a_restart_or_a_shutdown() {
     run_beside_others(|| {
         hand_over_under_load(2, IPV4);
@@ -108,6 +109,7 @@ fn no_short_request_to_an_ipv4_address_fails_in_a_move_a_restart_or_a_shutdown()
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn no_short_request_to_an_ipv6_address_fails_in_a_move_a_restart_or_a_shutdown() {
     run_beside_others(|| {
         hand_over_under_load(3, IPV6);
@@ -115,10 +117,11 @@ fn no_short_request_to_an_ipv6_address_fails_in_a_move_a_restart_or_a_shutdown()
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn addresses_spread_leave_a_peer_without_nodes_and_return_only_if_preferred() {
     run_beside_others(|| {
         let sections = |peer: usize| format!("{IPV4_SETTINGS}prefer = {}\n{IPV6_SETTINGS}", peer == 1);
-        let Some(site) = Site::start(2, sections) else { return };
+        let site = Site::start(2, sections);
         let wait_for_holders = |expected: [usize; 2]| {
             wait_until("the expected holders", || {
                 [IPV4, IPV6].map(|address| site.hosts_with(address)) == expected.map(|peer| [peer])
@@ -152,6 +155,7 @@ fn addresses_spread_leave_a_peer_without_nodes_and_return_only_if_preferred() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_command_moves_the_address_where_arp_does_not() {
     run_beside_others(|| {
         // The command stands in for the API of a cloud.
@@ -164,7 +168,7 @@ fn a_command_moves_the_address_where_arp_does_not() {
             )
         };
         let routes = tempfile::TempPath::try_from_path(routes_file()).unwrap();
-        let (address, Some(mut site)) = (IpAddr::from([198, 51, 100, 7]), Site::start(2, sections)) else { return };
+        let (address, mut site) = (IpAddr::from([198, 51, 100, 7]), Site::start(2, sections));
         let first = site.wait_for_holder(address);
         assert!(site.command(first, &["addresses", "move", "198.51.100.7"]).status.success());
         assert_eq!(site.wait_for_holder(address), 1 - first);

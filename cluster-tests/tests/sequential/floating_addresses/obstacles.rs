@@ -15,9 +15,10 @@ const LISTENER: &str = "api.listen = \"127.0.0.1:0\"\n[[listener]]\nname = \"web
     \"web\"\n[[pool]]\nname = \"web\"\n[[route]]\nname = \"all\"\nthen = { answer = { body = \"hello\" } }\n";
 
 #[test]
+#[ignore = "system: needs root"]
 fn no_peer_takes_an_address_that_a_machine_has_from_elsewhere() {
     run_beside_others(|| {
-        let Some(mut site) = Site::start(2, |_| [IPV4_SETTINGS, IPV6_SETTINGS].concat()) else { return };
+        let mut site = Site::start(2, |_| [IPV4_SETTINGS, IPV6_SETTINGS].concat());
         (0..2).for_each(|peer| assert!(site.peer(peer).process().terminate().success()));
         let hardware = site.client().ip("-brief link show wire").split_whitespace().nth(2).unwrap().to_owned();
         for (host, reason) in [
@@ -50,9 +51,10 @@ fn no_peer_takes_an_address_that_a_machine_has_from_elsewhere() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_listener_at_an_address_that_nothing_provides_is_reported() {
     run_beside_others(|| {
-        let Some(network) = Network::of(1) else { return };
+        let network = Network::of(1);
         let host = network.host(0);
         for (addresses, is_reported) in [("", true), (IPV4_SETTINGS, false)] {
             let folder = tempfile::tempdir().unwrap();
@@ -73,9 +75,10 @@ fn a_listener_at_an_address_that_nothing_provides_is_reported() {
 }
 
 #[test]
+#[ignore = "system: needs root"]
 fn a_peer_without_the_capabilities_names_the_drop_in_file() {
     run_beside_others(|| {
-        let (Some(network), Some(setpriv)) = (Network::of(1), need::program("setpriv")) else { return };
+        let (network, setpriv) = (Network::of(1), need::program("setpriv"));
         let folder = tempfile::tempdir().unwrap();
         let file = write_settings(folder.path(), &[LISTENER, IPV4_SETTINGS].concat());
         for capability in ["net_admin", "net_raw"] {

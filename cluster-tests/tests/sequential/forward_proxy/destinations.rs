@@ -7,7 +7,6 @@ use cluster_tests::api::{Api, Request};
 use cluster_tests::peer::Peer;
 use cluster_tests::raw::RawClient;
 use cluster_tests::tcp_server;
-use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_until};
 use serde_json::{Value, json};
 
@@ -40,56 +39,51 @@ fn read<E>(tunnel: Result<RawClient, E>) -> String {
 
 #[test]
 fn routes_and_exits_get_the_same_name_with_hyphens_anywhere() {
-    run_beside_others(|| {
-        let route =
-            "when = { listener = 'exits', domain = 'my-*.blog.test' }\nthen = { pool = 'exits', region = 'se' }";
-        let peer = start(&format!("[[route]]\nname = 'blogs'\n{route}\n"));
-        let proxy = peer.listener("exits");
-        for (user, host, expected) in [
-            ("build-agent", "-a_.test", "jp -a_.test:443"),
-            ("build-agent-region-se", "_a-.test", "se _a-.test:443"),
-            ("ada", "My-.Blog.test.", "se my-.blog.test:443"),
-            ("ada", "my_.blog.test", "jp my_.blog.test:443"),
-            ("ada", "a b.test", "rejected"),
-            ("ada", "a.test\r\nb", "rejected"),
-            ("ada", "a.test\0.b", "rejected"),
-        ] {
-            assert_eq!(read(connect(proxy, user, &format!("{host}:443"))), expected, "{host:?}");
-            assert_eq!(read(connect_by_socks(proxy, user, host, 443)), expected, "{host:?}");
-        }
-    });
+    let route = "when = { listener = 'exits', domain = 'my-*.blog.test' }\nthen = { pool = 'exits', region = 'se' }";
+    let peer = start(&format!("[[route]]\nname = 'blogs'\n{route}\n"));
+    let proxy = peer.listener("exits");
+    for (user, host, expected) in [
+        ("build-agent", "-a_.test", "jp -a_.test:443"),
+        ("build-agent-region-se", "_a-.test", "se _a-.test:443"),
+        ("ada", "My-.Blog.test.", "se my-.blog.test:443"),
+        ("ada", "my_.blog.test", "jp my_.blog.test:443"),
+        ("ada", "a b.test", "rejected"),
+        ("ada", "a.test\r\nb", "rejected"),
+        ("ada", "a.test\0.b", "rejected"),
+    ] {
+        assert_eq!(read(connect(proxy, user, &format!("{host}:443"))), expected, "{host:?}");
+        assert_eq!(read(connect_by_socks(proxy, user, host, 443)), expected, "{host:?}");
+    }
 }
 
 #[test]
 fn rules_of_the_controller_choose_the_exit() {
-    run_beside_others(|| {
-        let peer = start("[[listener]]\nname = 'web'\nlisten = '127.0.0.1:0'\npool = 'web'\n[[pool]]\nname = 'web'\n");
-        let api = Api { address: peer.api(), namespace: None };
-        let create = |name: &str, condition: Value, action: Value| {
-            let rule = json!({ "name": name, "condition": condition, "action": action });
-            let created = api.request(&Request::write("POST", "/api/load-balancer/rules", rule), WAIT_TIMEOUT);
-            let created = created.expect("a response");
-            assert_eq!(created.status, 201, "{}", created.json);
-            created.json["warnings"].to_string().contains("no effect")
-        };
-        assert!(!create("radio", json!({ "domain": "*.radio.test" }), json!({ "country": "se" })));
-        assert!(!create("norway", json!({ "country": "no" }), json!({ "node": "se-1" })));
-        assert!(!create("site", json!({ "domain": "site.test" }), json!({ "pool": "web" })));
-        assert!(!create("phones", json!({ "source_device": "Pixel" }), json!({ "country": "se" })));
-        assert!(create("tv", json!({ "source_device": "TV", "listener": ["exits"] }), json!({ "country": "se" })));
-        let exit = |user: &str, to: &str| read(connect(peer.listener("exits"), user, to));
-        wait_until("the rules", || exit("ada-region-no", "a.test:80") == "se a.test:80");
-        assert_eq!(exit("ada", "p1.radio.test:443"), "se p1.radio.test:443");
-        assert_eq!(exit("ada", "site.test:443"), "jp site.test:443");
-        let rules = peer.json("/api/load-balancer/rules");
-        for (name, condition) in [
-            ("radio", json!({ "domain": "*.radio.test", "listener": ["exits"] })),
-            ("norway", json!({ "country": "no", "listener": ["exits"] })),
-            ("site", json!({ "domain": "site.test" })),
-            ("phones", json!({ "source_device": "Pixel" })),
-        ] {
-            let rule = rules.as_array().into_iter().flatten().find(|rule| rule["id"] == name);
-            assert_eq!(rule.map(|rule| &rule["condition"]), Some(&condition), "{rules}");
-        }
-    });
+    let peer = start("[[listener]]\nname = 'web'\nlisten = '127.0.0.1:0'\npool = 'web'\n[[pool]]\nname = 'web'\n");
+    let api = Api { address: peer.api(), namespace: None };
+    let create = |name: &str, condition: Value, action: Value| {
+        let rule = json!({ "name": name, "condition": condition, "action": action });
+        let created = api.request(&Request::write("POST", "/api/load-balancer/rules", rule), WAIT_TIMEOUT);
+        let created = created.expect("a response");
+        assert_eq!(created.status, 201, "{}", created.json);
+        created.json["warnings"].to_string().contains("no effect")
+    };
+    assert!(!create("radio", json!({ "domain": "*.radio.test" }), json!({ "country": "se" })));
+    assert!(!create("norway", json!({ "country": "no" }), json!({ "node": "se-1" })));
+    assert!(!create("site", json!({ "domain": "site.test" }), json!({ "pool": "web" })));
+    assert!(!create("phones", json!({ "source_device": "Pixel" }), json!({ "country": "se" })));
+    assert!(create("tv", json!({ "source_device": "TV", "listener": ["exits"] }), json!({ "country": "se" })));
+    let exit = |user: &str, to: &str| read(connect(peer.listener("exits"), user, to));
+    wait_until("the rules", || exit("ada-region-no", "a.test:80") == "se a.test:80");
+    assert_eq!(exit("ada", "p1.radio.test:443"), "se p1.radio.test:443");
+    assert_eq!(exit("ada", "site.test:443"), "jp site.test:443");
+    let rules = peer.json("/api/load-balancer/rules");
+    for (name, condition) in [
+        ("radio", json!({ "domain": "*.radio.test", "listener": ["exits"] })),
+        ("norway", json!({ "country": "no", "listener": ["exits"] })),
+        ("site", json!({ "domain": "site.test" })),
+        ("phones", json!({ "source_device": "Pixel" })),
+    ] {
+        let rule = rules.as_array().into_iter().flatten().find(|rule| rule["id"] == name);
+        assert_eq!(rule.map(|rule| &rule["condition"]), Some(&condition), "{rules}");
+    }
 }

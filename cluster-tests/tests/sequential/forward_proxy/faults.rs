@@ -10,7 +10,7 @@ use cluster_tests::forward_proxies::ForwardProxy;
 use cluster_tests::loopback::Loopback;
 use cluster_tests::peer::Peer;
 use cluster_tests::raw::RawClient;
-use cluster_tests::turns::{run_alone, run_beside_others};
+use cluster_tests::turns::run_alone;
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_until};
 use cluster_tests::{binary, need, ports, report, tcp_server};
 use serde_json::{Value, json};
@@ -40,75 +40,72 @@ fn start_exit(response: &'static str) -> SocketAddr {
 
 #[test]
 fn a_failed_exit_is_replaced_within_its_country_or_the_error_says_why() {
-    run_beside_others(|| {
-        // The response of an exit in each country, and the errors where it is the only one.
-        let faults = [
-            ("full", Some("HTTP/1.1 200 OK\r\n\r\nheld"), "all exits are full", 1),
-            ("slow", Some(""), "the destination was not reached in time", 6),
-            ("dead", None, "the exit is down or broken", 3),
-            ("broken", Some("SSH-2.0\r\n"), "the exit is down or broken", 3),
-            ("locked", Some("HTTP/1.1 407 No\r\n\r\n"), "the exit is down or broken", 3),
-            ("refusing", Some("HTTP/1.1 403 No\r\n\r\n"), "the exit does not allow this connection", 2),
-            ("offline", Some("HTTP/1.1 503 No\r\n\r\n"), "the destination cannot be reached", 4),
-        ];
-        let mut toml = format!(
-            "{API}{}[[pool]]\nname = 'exits'\nhealth.type = 'none'\nexit.timeout = '300ms'\nqueue_timeout = '200ms'\n",
-            listener("exits", "tunnel_timeout = '1500ms'")
-        );
-        for (fault, response, ..) in faults {
-            for id in [format!("{fault}-1"), format!("only-{fault}-1")] {
-                toml += &node(&id, response.map_or_else(ports::free, start_exit));
-                toml += if fault == "full" { "max_connections = 1\n" } else { "" };
-            }
-            toml += &node(&format!("{fault}-2"), start_exit("HTTP/1.1 200 OK\r\n\r\ngood"));
+    // The response of an exit in each country, and the errors where it is the only one.
+    let faults = [
+        ("full", Some("HTTP/1.1 200 OK\r\n\r\nheld"), "all exits are full", 1),
+        ("slow", Some(""), "the destination was not reached in time", 6),
+        ("dead", None, "the exit is down or broken", 3),
+        ("broken", Some("SSH-2.0\r\n"), "the exit is down or broken", 3),
+        ("locked", Some("HTTP/1.1 407 No\r\n\r\n"), "the exit is down or broken", 3),
+        ("refusing", Some("HTTP/1.1 403 No\r\n\r\n"), "the exit does not allow this connection", 2),
+        ("offline", Some("HTTP/1.1 503 No\r\n\r\n"), "the destination cannot be reached", 4),
+    ];
+    let mut toml = format!(
+        "{API}{}[[pool]]\nname = 'exits'\nhealth.type = 'none'\nexit.timeout = '300ms'\nqueue_timeout = '200ms'\n",
+        listener("exits", "tunnel_timeout = '1500ms'")
+    );
+    for (fault, response, ..) in faults {
+        for id in [format!("{fault}-1"), format!("only-{fault}-1")] {
+            toml += &node(&id, response.map_or_else(ports::free, start_exit));
+            toml += if fault == "full" { "max_connections = 1\n" } else { "" };
         }
-        let (good, silent) = (|| start_exit("HTTP/1.1 200 OK\r\n\r\ngood"), start_exit(""));
-        toml += &format!("[[pool.node]]\nid = 'anywhere'\naddress = '{}'\n", good());
-        toml += &format!("{}[[pool]]\nname = 'spare'\n{}{ROUTES}", node("spared-1", silent), node("spared-2", good()));
-        let peer = Peer::start_file(&format!("[peer]\nregion = 'home'\n{toml}"), &[]);
-        let proxy = peer.listener("exits");
-        let open = |user: &str| {
-            let mut tunnel = connect(proxy, user, "website.test:443")?;
-            Ok::<_, String>((tunnel.bytes(4).expect("the name of the exit"), tunnel))
-        };
-        let mut held = vec![open("region-only-full").expect("a tunnel")];
-        held.extend(
-            (0..64)
-                .filter_map(|session| open(&format!("region-full-session-{session}")).ok())
-                .find(|(name, _)| name == b"held"),
-        );
-        assert_eq!(held.len(), 2);
-        assert_eq!(open("region-spared").map(|(name, _)| name).as_deref(), Ok(&b"good"[..]));
-        for region in ["home", "routed"] {
-            assert!(open(&format!("region-{region}")).is_err_and(|error| error.contains("502")), "{region}");
+        toml += &node(&format!("{fault}-2"), start_exit("HTTP/1.1 200 OK\r\n\r\ngood"));
+    }
+    let (good, silent) = (|| start_exit("HTTP/1.1 200 OK\r\n\r\ngood"), start_exit(""));
+    toml += &format!("[[pool.node]]\nid = 'anywhere'\naddress = '{}'\n", good());
+    toml += &format!("{}[[pool]]\nname = 'spare'\n{}{ROUTES}", node("spared-1", silent), node("spared-2", good()));
+    let peer = Peer::start_file(&format!("[peer]\nregion = 'home'\n{toml}"), &[]);
+    let proxy = peer.listener("exits");
+    let open = |user: &str| {
+        let mut tunnel = connect(proxy, user, "website.test:443")?;
+        Ok::<_, String>((tunnel.bytes(4).expect("the name of the exit"), tunnel))
+    };
+    let mut held = vec![open("region-only-full").expect("a tunnel")];
+    held.extend(
+        (0..64)
+            .filter_map(|session| open(&format!("region-full-session-{session}")).ok())
+            .find(|(name, _)| name == b"held"),
+    );
+    assert_eq!(held.len(), 2);
+    assert_eq!(open("region-spared").map(|(name, _)| name).as_deref(), Ok(&b"good"[..]));
+    for region in ["home", "routed"] {
+        assert!(open(&format!("region-{region}")).is_err_and(|error| error.contains("502")), "{region}");
+    }
+    for (fault, _, reason, code) in faults {
+        // Some of these sessions belong to each exit.
+        for suffix in (0..6).map(|session| format!("-session-{session}")).chain([String::new(), String::new()]) {
+            let name = open(&format!("ada-region-{fault}{suffix}")).map(|(name, _)| name);
+            assert_eq!(name.as_deref(), Ok(&b"good"[..]), "{fault}{suffix}");
         }
-        for (fault, _, reason, code) in faults {
-            // Some of these sessions belong to each exit.
-            for suffix in (0..6).map(|session| format!("-session-{session}")).chain([String::new(), String::new()]) {
-                let name = open(&format!("ada-region-{fault}{suffix}")).map(|(name, _)| name);
-                assert_eq!(name.as_deref(), Ok(&b"good"[..]), "{fault}{suffix}");
-            }
-            let user = format!("ada-region-only-{fault}-session-1");
-            let error = open(&user).map(|(name, _)| name).expect_err(fault);
-            assert!(error.contains(&format!("502 {reason}")), "{fault}: {error}");
-            assert_eq!(connect_by_socks(proxy, &user, "website.test", 443).err(), Some(code), "{fault}");
-        }
-    });
+        let user = format!("ada-region-only-{fault}-session-1");
+        let error = open(&user).map(|(name, _)| name).expect_err(fault);
+        assert!(error.contains(&format!("502 {reason}")), "{fault}: {error}");
+        assert_eq!(connect_by_socks(proxy, &user, "website.test", 443).err(), Some(code), "{fault}");
+    }
 }
 
 #[test]
+#[ignore = "system: needs thousands of open files"]
 fn tunnels_on_other_exits_stay_while_exits_are_moved_scaled_and_restarted() {
     run_alone(|| {
-        if !need::open_files(10_000) {
-            return;
-        }
+        need::open_files(10_000);
         let echo = tcp_server::start(|mut stream| {
             let std::net::IpAddr::V4(exit) = stream.peer_addr()?.ip() else { return Ok(()) };
             stream.write_all(&exit.octets()[3..])?;
             io::copy(&mut &stream, &mut &stream).map(drop)
         });
         let exits = (1..=8).map(|last| ForwardProxy::socks_from(Ipv4Addr::new(127, 0, 1, last), None));
-        let Some(mut exits) = exits.collect::<Option<Vec<_>>>() else { return };
+        let mut exits: Vec<_> = exits.collect();
         let server =
             |at: usize| format!("[[server]]\nid = 's{at}'\nregion = 'us'\naddress = '{}'\n", exits[at - 1].address());
         let mut sections = format!(
@@ -153,7 +150,7 @@ fn tunnels_on_other_exits_stay_while_exits_are_moved_scaled_and_restarted() {
         );
         write("DELETE", "/api/v1/nodes/us-2", json!({}));
         exits[2].process().kill();
-        exits[2] = ForwardProxy::socks_from(Ipv4Addr::new(127, 0, 1, 3), None).expect("it has started before");
+        exits[2] = ForwardProxy::socks_from(Ipv4Addr::new(127, 0, 1, 3), None);
         write("PUT", "/api/v1/nodes/us-3", json!({ "id": "us-3", "region": "us", "address": exits[2].address() }));
         wait_until("the new exits", || [3, 7, 8].into_iter().all(is_in_use) && !is_in_use(1) && !is_in_use(2));
 

@@ -12,7 +12,7 @@ use cluster_tests::{ports, python};
 use super::{PAGE, PASSWORD, Site};
 
 /// Starts Canaille at this port of localhost, with a new key and without sessions.
-pub(super) fn start_provider(port: u16, redirect_uris: &[String]) -> Option<Process> {
+pub(super) fn start_provider(port: u16, redirect_uris: &[String]) -> Process {
     python::start("openid_provider.py", [&[port.to_string()], redirect_uris].concat())
 }
 
@@ -31,9 +31,10 @@ fn fetch_status(tab: &Tab<'_>, path: &str) -> serde_json::Value {
 }
 
 #[test]
+#[ignore = "system: needs chromium"]
 fn a_browser_logs_in_at_a_provider_that_fails_and_changes_its_keys() {
     run_beside_others(|| {
-        let Some(browser) = Chromium::start() else { return };
+        let browser = Chromium::start();
         let address = ports::free();
         let sections = format!(
             "[[oidc]]\nname = 'company'\nissuer = 'http://localhost:{}'\nclient_id = 'evenkeel'\n\
@@ -58,7 +59,7 @@ fn a_browser_logs_in_at_a_provider_that_fails_and_changes_its_keys() {
         );
         let url = |path: &str| format!("https://{}{path}", front.listener("f"));
         let start = || start_provider(address.port(), &[url("/.evenkeel/callback")]);
-        let Some(mut provider) = start() else { return };
+        let mut provider = start();
         wait_until("the provider", || site.get(0, "/", PAGE).status == 303);
         let tab = browser.open(&url("/page?a=b"));
         site.peers[0].process().kill();
@@ -88,7 +89,7 @@ fn a_browser_logs_in_at_a_provider_that_fails_and_changes_its_keys() {
         tab.wait_for_text("No access");
         tab.click("a");
         tab.wait_for_script("the logout at the provider", "location.hostname == 'localhost'");
-        let other = Chromium::start().expect("it has started before");
+        let other = Chromium::start();
         let tab = other.open(&url("/new-keys"));
         log_in(&tab, "ada");
         tab.wait_for_text("the wiki");

@@ -17,9 +17,10 @@ const ROUTE: &str = "[[route]]\nname = 'wiki'\nwhen.path = '/private/*'\nthen.lo
     [[route]]\nname = 'forged'\nwhen.header.name = 'remote-user'\nthen.refuse = 418\n";
 
 #[test]
+#[ignore = "system: needs chromium"]
 fn a_browser_stays_logged_in_at_all_peers_over_a_restart_and_without_a_leader() {
     run_beside_others(|| {
-        let Some(browser) = Chromium::start() else { return };
+        let browser = Chromium::start();
         let mut site = Site::start(3, ROUTE);
         site.set_password("ada", PASSWORD);
         let tab = browser.open(&site.url(0, "/private/page?a=b%20c#/part"));
@@ -62,64 +63,62 @@ fn log_in(site: &Site, path: &str, fields: &str) -> Result<(String, String), u16
 
 #[test]
 fn only_the_right_users_pass_and_no_secret_reaches_the_node() {
-    run_beside_others(|| {
-        let site = Site::start(2, ROUTE);
-        site.set_password("ada", PASSWORD);
-        // Made with `openssl passwd -apr1`.
-        let (file, hash) = (site.folder.path().join("htpasswd"), "$apr1$Xk3/a.9z$R2qgTpOjAvKnyOknwjnrf1");
-        let import = |text: &str| {
-            std::fs::write(&file, text).expect("can write the file");
-            site.peers[1].users(&["import", &file.to_string_lossy()], "")
-        };
-        assert!(import(&format!("bob:{hash}\neve:plain\n")).err.contains("line 2: the hash is not a complete"));
-        assert_eq!(import(&format!("\u{feff}# team\r\nbob:{hash}\r\neve:{hash}\r\n")).out, "Imported 2 users\n");
-        assert!(site.peers[0].users(&["set", "bob", "--proxy"], PASSWORD).status.success());
+    let site = Site::start(2, ROUTE);
+    site.set_password("ada", PASSWORD);
+    // Made with `openssl passwd -apr1`.
+    let (file, hash) = (site.folder.path().join("htpasswd"), "$apr1$Xk3/a.9z$R2qgTpOjAvKnyOknwjnrf1");
+    let import = |text: &str| {
+        std::fs::write(&file, text).expect("can write the file");
+        site.peers[1].users(&["import", &file.to_string_lossy()], "")
+    };
+    assert!(import(&format!("bob:{hash}\neve:plain\n")).err.contains("line 2: the hash is not a complete"));
+    assert_eq!(import(&format!("\u{feff}# team\r\nbob:{hash}\r\neve:{hash}\r\n")).out, "Imported 2 users\n");
+    assert!(site.peers[0].users(&["set", "bob", "--proxy"], PASSWORD).status.success());
 
-        let (cookie, location) = log_in(&site, "//private/evil.test", "").expect("a login");
-        assert_eq!(location, "https://wiki.test//private/evil.test", "the browser stays at the host");
-        for fields in ["Sec-Fetch-Site: cross-site\r\n", "Origin: https://evil.test\r\n", "Host: other.test\r\n"] {
-            assert_eq!(log_in(&site, "/private/", fields), Err(400), "{fields}");
-        }
-        let session = format!("Cookie: a=1; {cookie}; b=2\r\n");
-        for (fields, status, user) in [
-            (String::new(), 401, None),
-            (basic("ada", PASSWORD), 200, Some("ada")),
-            (basic("bob", "secret"), 200, Some("bob")),
-            (basic("bob", PASSWORD), 401, None),
-            (basic("eve", "secret"), 403, None),
-            (basic("ada", PASSWORD) + "X-Forwarded-Proto: http\r\n", 403, None),
-            (format!("{PAGE}X-Forwarded-Proto: http\r\n"), 303, None),
-            (session.clone() + &basic("bob", "secret"), 200, Some("ada")),
-            (session.clone() + "Host: other.test\r\n", 401, None),
-            (session.replace("=ey", "=eY"), 401, None),
-        ] {
-            site.app.forget();
-            let forged = "Remote-User: root\r\nremote_groups: admin\r\nConnection: remote-user\r\n";
-            assert_eq!(site.get(1, "/private/a", &format!("{fields}{forged}")).status, status, "{fields}");
-            let seen = site.app.seen().requests;
-            assert_eq!(seen.front().map(|request| request.field("remote-user")), user.map(Some), "{fields}");
-            let text = format!("{seen:?}");
-            assert!(["evenkeel-login", "Basic", "root", "admin"].iter().all(|word| !text.contains(word)), "{text}");
-        }
-        assert_eq!(
-            site.get(0, "/private/a", "").field("www-authenticate"),
-            Some("Basic realm=\"login\", charset=\"UTF-8\"")
-        );
-        site.get(0, "/public", &format!("{session}Remote-User: root\r\n"));
-        let seen = site.seen("/public");
-        assert_eq!((seen.field("cookie"), seen.field("remote-user")), (Some("a=1; b=2"), None));
-        for path in ["/api/v1/catalog", "/api/v1/site-users", "/api/v1/config"] {
-            assert!(!site.peers[0].get(path).text().contains("$a"), "{path} has no hash");
-        }
-        assert!(!site.loopback.gossip_state(0).contains("$a"));
+    let (cookie, location) = log_in(&site, "//private/evil.test", "").expect("a login");
+    assert_eq!(location, "https://wiki.test//private/evil.test", "the browser stays at the host");
+    for fields in ["Sec-Fetch-Site: cross-site\r\n", "Origin: https://evil.test\r\n", "Host: other.test\r\n"] {
+        assert_eq!(log_in(&site, "/private/", fields), Err(400), "{fields}");
+    }
+    let session = format!("Cookie: a=1; {cookie}; b=2\r\n");
+    for (fields, status, user) in [
+        (String::new(), 401, None),
+        (basic("ada", PASSWORD), 200, Some("ada")),
+        (basic("bob", "secret"), 200, Some("bob")),
+        (basic("bob", PASSWORD), 401, None),
+        (basic("eve", "secret"), 403, None),
+        (basic("ada", PASSWORD) + "X-Forwarded-Proto: http\r\n", 403, None),
+        (format!("{PAGE}X-Forwarded-Proto: http\r\n"), 303, None),
+        (session.clone() + &basic("bob", "secret"), 200, Some("ada")),
+        (session.clone() + "Host: other.test\r\n", 401, None),
+        (session.replace("=ey", "=eY"), 401, None),
+    ] {
+        site.app.forget();
+        let forged = "Remote-User: root\r\nremote_groups: admin\r\nConnection: remote-user\r\n";
+        assert_eq!(site.get(1, "/private/a", &format!("{fields}{forged}")).status, status, "{fields}");
+        let seen = site.app.seen().requests;
+        assert_eq!(seen.front().map(|request| request.field("remote-user")), user.map(Some), "{fields}");
+        let text = format!("{seen:?}");
+        assert!(["evenkeel-login", "Basic", "root", "admin"].iter().all(|word| !text.contains(word)), "{text}");
+    }
+    assert_eq!(
+        site.get(0, "/private/a", "").field("www-authenticate"),
+        Some("Basic realm=\"login\", charset=\"UTF-8\"")
+    );
+    site.get(0, "/public", &format!("{session}Remote-User: root\r\n"));
+    let seen = site.seen("/public");
+    assert_eq!((seen.field("cookie"), seen.field("remote-user")), (Some("a=1; b=2"), None));
+    for path in ["/api/v1/catalog", "/api/v1/site-users", "/api/v1/config"] {
+        assert!(!site.peers[0].get(path).text().contains("$a"), "{path} has no hash");
+    }
+    assert!(!site.loopback.gossip_state(0).contains("$a"));
 
-        site.set_password("ada", PASSWORD);
-        wait_until("the end of the session", || site.get(1, "/private/a", &session).status == 401);
-        let session = format!("Cookie: {}\r\n", log_in(&site, "/private/", "").expect("a login").0);
-        assert_eq!(site.peers[0].users(&["remove", "ada"], "").out, "Removed ada\n");
-        wait_until("the removal", || site.get(1, "/private/a", &session).status == 401);
-        assert_eq!(site.get(1, "/private/a", &basic("ada", PASSWORD)).status, 401);
-    });
+    site.set_password("ada", PASSWORD);
+    wait_until("the end of the session", || site.get(1, "/private/a", &session).status == 401);
+    let session = format!("Cookie: {}\r\n", log_in(&site, "/private/", "").expect("a login").0);
+    assert_eq!(site.peers[0].users(&["remove", "ada"], "").out, "Removed ada\n");
+    wait_until("the removal", || site.get(1, "/private/a", &session).status == 401);
+    assert_eq!(site.get(1, "/private/a", &basic("ada", PASSWORD)).status, 401);
 }
 
 /// Returns the median and the 99th percentile of requests without a login, during three seconds.
@@ -137,6 +136,7 @@ fn measure_latency(site: &Site) -> [Duration; 2] {
 }
 
 #[test]
+#[ignore = "system: creates load"]
 fn guessing_is_blocked_at_all_peers_and_delays_nobody_else() {
     run_alone(|| {
         let site = Site::start(2, ROUTE);

@@ -3,7 +3,6 @@
 use cluster_tests::certificates::Authority;
 use cluster_tests::node::{Behavior, TestNode, Then};
 use cluster_tests::raw::Response;
-use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::wait_until;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -89,181 +88,169 @@ fn cookie_of(response: &Response) -> String {
 
 #[test]
 fn only_verified_addresses_are_names_and_refusals_say_why() {
-    run_beside_others(|| {
-        let provider = Provider::start();
-        let keys = ("user_claim = 'email'", "user_claim = 'email'\ntrust_email = true");
-        let route = "[[route]]\nname = 'wiki'\n\
-            then.login = { oidc = 'id', jwt = 'api', users = ['*@corp.test', 'root'], groups = 'staff' }\n";
-        let site = provider.site(keys, route);
-        for (claims, expected) in [
-            (json!({ "email": "Bo@CORP.test", "email_verified": true }), Ok("Bo@CORP.test")),
-            (json!({ "email": "cy@corp.test", "xms_edov": "1" }), Ok("cy@corp.test")),
-            (json!({ "sub": "ada", "email": "di@corp.test" }), Err(("ada", "trust_email = true"))),
-            (json!({ "email": "ed@corp.test", "email_verified": false, "xms_edov": true }), Err(("ada", "verified"))),
-            (json!({ "email": "Root", "email_verified": true }), Err(("Root", "names neither the user"))),
-            (json!({ "email": "<b>@x.test", "email_verified": "true" }), Err(("<b>@x.test", "names neither"))),
-            (
-                json!({ "email": "fy@x.test", "xms_edov": true, "_claim_names": { "groups": "src1" } }),
-                Err(("fy@x.test", "left out the groups")),
-            ),
-        ] {
-            let page = site.get(0, "/page", &(provider.log_in(&site, &claims) + PAGE));
-            match expected {
-                Ok(user) => assert_eq!((page.status, site.seen("/page").field("remote-user")), (200, Some(user))),
-                Err((user, reason)) => {
-                    let (text, shown) = (page.text(), format!("logged in as {}", user.replace('<', "&lt;")));
-                    assert!(page.status == 403 && text.contains(&shown) && text.contains(reason), "{claims}: {text}");
-                    let is_logged = |line: &str| line.contains(user) && line.contains(reason);
-                    wait_until("the line in the log", || site.peers[0].log().lines().any(is_logged));
-                }
+    let provider = Provider::start();
+    let keys = ("user_claim = 'email'", "user_claim = 'email'\ntrust_email = true");
+    let route = "[[route]]\nname = 'wiki'\n\
+        then.login = { oidc = 'id', jwt = 'api', users = ['*@corp.test', 'root'], groups = 'staff' }\n";
+    let site = provider.site(keys, route);
+    for (claims, expected) in [
+        (json!({ "email": "Bo@CORP.test", "email_verified": true }), Ok("Bo@CORP.test")),
+        (json!({ "email": "cy@corp.test", "xms_edov": "1" }), Ok("cy@corp.test")),
+        (json!({ "sub": "ada", "email": "di@corp.test" }), Err(("ada", "trust_email = true"))),
+        (json!({ "email": "ed@corp.test", "email_verified": false, "xms_edov": true }), Err(("ada", "verified"))),
+        (json!({ "email": "Root", "email_verified": true }), Err(("Root", "names neither the user"))),
+        (json!({ "email": "<b>@x.test", "email_verified": "true" }), Err(("<b>@x.test", "names neither"))),
+        (
+            json!({ "email": "fy@x.test", "xms_edov": true, "_claim_names": { "groups": "src1" } }),
+            Err(("fy@x.test", "left out the groups")),
+        ),
+    ] {
+        let page = site.get(0, "/page", &(provider.log_in(&site, &claims) + PAGE));
+        match expected {
+            Ok(user) => assert_eq!((page.status, site.seen("/page").field("remote-user")), (200, Some(user))),
+            Err((user, reason)) => {
+                let (text, shown) = (page.text(), format!("logged in as {}", user.replace('<', "&lt;")));
+                assert!(page.status == 403 && text.contains(&shown) && text.contains(reason), "{claims}: {text}");
+                let is_logged = |line: &str| line.contains(user) && line.contains(reason);
+                wait_until("the line in the log", || site.peers[0].log().lines().any(is_logged));
             }
         }
-        // Okta says only at the userinfo endpoint that an address is verified.
-        provider.set("/userinfo", &json!({ "sub": "ada", "email": "gu@corp.test", "email_verified": true }));
-        for (email, status) in [("gu@corp.test", 200), ("boss@corp.test", 403)] {
-            let session = provider.log_in(&site, &json!({ "email": email, "groups": ["guests"] }));
-            assert_eq!(site.get(0, "/", &session).status, status, "{email}");
-        }
-        for (is_verified, status) in [(Value::Null, 200), (json!(false), 403)] {
-            let token = provider.bearer(&json!({ "email": "hu@corp.test", "email_verified": is_verified }));
-            assert_eq!(site.get(0, "/", &token).status, status, "with trust_email: {is_verified}");
-        }
-    });
+    }
+    // Okta says only at the userinfo endpoint that an address is verified.
+    provider.set("/userinfo", &json!({ "sub": "ada", "email": "gu@corp.test", "email_verified": true }));
+    for (email, status) in [("gu@corp.test", 200), ("boss@corp.test", 403)] {
+        let session = provider.log_in(&site, &json!({ "email": email, "groups": ["guests"] }));
+        assert_eq!(site.get(0, "/", &session).status, status, "{email}");
+    }
+    for (is_verified, status) in [(Value::Null, 200), (json!(false), 403)] {
+        let token = provider.bearer(&json!({ "email": "hu@corp.test", "email_verified": is_verified }));
+        assert_eq!(site.get(0, "/", &token).status, status, "with trust_email: {is_verified}");
+    }
 }
 
 #[test]
 fn a_session_counts_when_steps_are_repeated_and_beside_other_tokens() {
-    run_beside_others(|| {
-        let provider = Provider::start();
-        let routes = "[[route]]\nname = 'form'\nwhen.path = '/form'\nthen.login.users = 'bo@corp.test'\n\
-            [[route]]\nname = 'wiki'\nwhen.path = '/page'\nthen.login = { oidc = 'id', jwt = 'api' }\n";
-        let site = provider.site(("", "audience_claim = 'client_id'"), routes);
-        let (callback, pending) = provider.begin(&site, &json!({}));
-        let declined = format!("{callback}&error=invalid_scope&error_description=Invalid+scopes%3A+roles");
-        assert_eq!(site.get(0, &declined, &pending).status, 403);
-        let is_logged = |line: &str| line.contains("Invalid scopes: roles") && line.contains("set `scopes`");
-        wait_until("the reason", || site.peers[0].log().lines().any(is_logged));
+    let provider = Provider::start();
+    let routes = "[[route]]\nname = 'form'\nwhen.path = '/form'\nthen.login.users = 'bo@corp.test'\n\
+        [[route]]\nname = 'wiki'\nwhen.path = '/page'\nthen.login = { oidc = 'id', jwt = 'api' }\n";
+    let site = provider.site(("", "audience_claim = 'client_id'"), routes);
+    let (callback, pending) = provider.begin(&site, &json!({}));
+    let declined = format!("{callback}&error=invalid_scope&error_description=Invalid+scopes%3A+roles");
+    assert_eq!(site.get(0, &declined, &pending).status, 403);
+    let is_logged = |line: &str| line.contains("Invalid scopes: roles") && line.contains("set `scopes`");
+    wait_until("the reason", || site.peers[0].log().lines().any(is_logged));
 
-        let callback = format!("{callback}&code=c");
-        let session = cookie_of(&site.get(0, &callback, &pending));
-        provider.node.set_behavior("/token", Behavior::status(400));
-        site.set_password("bo@corp.test", PASSWORD);
-        site.set_password("Bo@corp.test", PASSWORD);
-        let form = site.get(0, "/form", THROUGH_WORKER).text();
-        let state = form.split("value=\"").nth(1).and_then(|rest| rest.split('"').next()).expect("a form");
-        let (web, password) = (site.peers[0].listener("web"), PASSWORD.replace(' ', "+"));
-        let form = format!("state={state}&user=bo@corp.test&password={password}");
-        let by_form = cookie_of(&send(web, "POST /.evenkeel/login", "", &form));
-        for (target, cookies, status, location) in [
-            (callback.as_str(), session.clone(), 303, Some("https://wiki.test/")),
-            (callback.as_str(), session.clone() + &pending, 303, Some("https://wiki.test/page")),
-            (callback.as_str(), session.replace("=ey", "=eY"), 400, None),
-            (callback.as_str(), pending.clone(), 502, None),
-            ("/.evenkeel/login", by_form, 303, Some("https://wiki.test/")),
-            ("/.evenkeel/login", String::new(), 400, None),
-        ] {
-            let response = site.get(0, target, &cookies);
-            assert_eq!((response.status, response.field("location")), (status, location), "{target} {cookies}");
-        }
-        for line in ["POST /page", "POST /form"] {
-            let response = send(web, line, THROUGH_WORKER, "a=b");
-            assert!(response.status == 401 && response.text().contains(">Log in</a>"), "{line}");
-        }
+    let callback = format!("{callback}&code=c");
+    let session = cookie_of(&site.get(0, &callback, &pending));
+    provider.node.set_behavior("/token", Behavior::status(400));
+    site.set_password("bo@corp.test", PASSWORD);
+    site.set_password("Bo@corp.test", PASSWORD);
+    let form = site.get(0, "/form", THROUGH_WORKER).text();
+    let state = form.split("value=\"").nth(1).and_then(|rest| rest.split('"').next()).expect("a form");
+    let (web, password) = (site.peers[0].listener("web"), PASSWORD.replace(' ', "+"));
+    let form = format!("state={state}&user=bo@corp.test&password={password}");
+    let by_form = cookie_of(&send(web, "POST /.evenkeel/login", "", &form));
+    for (target, cookies, status, location) in [
+        (callback.as_str(), session.clone(), 303, Some("https://wiki.test/")),
+        (callback.as_str(), session.clone() + &pending, 303, Some("https://wiki.test/page")),
+        (callback.as_str(), session.replace("=ey", "=eY"), 400, None),
+        (callback.as_str(), pending.clone(), 502, None),
+        ("/.evenkeel/login", by_form, 303, Some("https://wiki.test/")),
+        ("/.evenkeel/login", String::new(), 400, None),
+    ] {
+        let response = site.get(0, target, &cookies);
+        assert_eq!((response.status, response.field("location")), (status, location), "{target} {cookies}");
+    }
+    for line in ["POST /page", "POST /form"] {
+        let response = send(web, line, THROUGH_WORKER, "a=b");
+        assert!(response.status == 401 && response.text().contains(">Log in</a>"), "{line}");
+    }
 
-        let own_token = "Authorization: Bearer own\r\n";
-        assert_eq!(site.get(0, "/page", &(session + own_token)).status, 200);
-        let seen = site.seen("/page");
-        assert_eq!((seen.field("remote-user"), seen.field("authorization")), (Some("ada"), Some("Bearer own")));
-        for (path, fields, status) in [
-            ("/page", own_token.to_owned(), 401),
-            ("/page", provider.bearer(&json!({ "aud": null, "client_id": "api" })), 200),
-            ("/page", provider.bearer(&json!({ "client_id": "other" })), 401),
-            ("/page", provider.bearer(&json!({})), 401),
-            ("/form", basic("Bo@corp.test", PASSWORD), 403),
-        ] {
-            assert_eq!(site.get(0, path, &fields).status, status, "{fields}");
-        }
-    });
+    let own_token = "Authorization: Bearer own\r\n";
+    assert_eq!(site.get(0, "/page", &(session + own_token)).status, 200);
+    let seen = site.seen("/page");
+    assert_eq!((seen.field("remote-user"), seen.field("authorization")), (Some("ada"), Some("Bearer own")));
+    for (path, fields, status) in [
+        ("/page", own_token.to_owned(), 401),
+        ("/page", provider.bearer(&json!({ "aud": null, "client_id": "api" })), 200),
+        ("/page", provider.bearer(&json!({ "client_id": "other" })), 401),
+        ("/page", provider.bearer(&json!({})), 401),
+        ("/form", basic("Bo@corp.test", PASSWORD), 403),
+    ] {
+        assert_eq!(site.get(0, path, &fields).status, status, "{fields}");
+    }
 }
 
 #[test]
 fn a_preflight_passes_without_a_user_and_gets_nothing_of_the_page() {
-    run_beside_others(|| {
-        let routes = "[[route]]\nname = 'strict'\nwhen.path = '/strict'\nthen.login.jwt = 'api'\n\
-            [[route]]\nname = 'api'\nthen.login = { jwt = 'api', preflight = true }\n\
-            [[route]]\nname = 'fixed'\nwhen.path = '/fixed'\nthen.answer = { status = 200, body = 'secret' }\n";
-        let provider = Provider::start();
-        let site = provider.site(("", ""), routes);
-        let page = "HTTP/1.1 103 Early Hints\r\nLink: </secret>\r\n\r\nHTTP/1.1 200 OK\r\nVary: Origin\r\n\
-            Access-Control-Allow-Origin: *\r\nSet-Cookie: secret=1\r\nContent-Length: 6\r\n\r\nsecret";
-        site.app.set_behavior("/page", Behavior::raw(page, Then::Close));
-        let web = site.peers[0].listener("web");
-        let response = send(web, "OPTIONS /page", &format!("{PREFLIGHT}Remote-User: root\r\n"), "");
-        let fields = ["access-control-allow-origin", "vary"].map(|name| response.field(name));
-        assert_eq!((response.status, fields), (200, [Some("*"), Some("Origin")]));
-        assert_eq!(site.seen("/page").field("remote-user"), None);
-        for response in [response, send(web, "OPTIONS /fixed", PREFLIGHT, "")] {
-            assert!(response.status == 200 && response.text().is_empty(), "{response:?}");
-            assert!(response.interim.is_empty() && response.field("set-cookie").is_none(), "{response:?}");
-        }
-        for (line, fields, body) in [
-            ("OPTIONS /strict", PREFLIGHT, ""),
-            ("GET /page", PREFLIGHT, ""),
-            ("OPTIONS /page", PREFLIGHT, "a"),
-            ("OPTIONS /page", "Origin: https://shop.test\r\n", ""),
-            ("OPTIONS /page", "Access-Control-Request-Method: PUT\r\n", ""),
-        ] {
-            assert_eq!(send(web, line, fields, body).status, 401, "{line} {fields} {body}");
-        }
-        assert_eq!(site.get(0, "/page", &provider.bearer(&json!({}))).text(), "secret");
-    });
+    let routes = "[[route]]\nname = 'strict'\nwhen.path = '/strict'\nthen.login.jwt = 'api'\n\
+        [[route]]\nname = 'api'\nthen.login = { jwt = 'api', preflight = true }\n\
+        [[route]]\nname = 'fixed'\nwhen.path = '/fixed'\nthen.answer = { status = 200, body = 'secret' }\n";
+    let provider = Provider::start();
+    let site = provider.site(("", ""), routes);
+    let page = "HTTP/1.1 103 Early Hints\r\nLink: </secret>\r\n\r\nHTTP/1.1 200 OK\r\nVary: Origin\r\n\
+        Access-Control-Allow-Origin: *\r\nSet-Cookie: secret=1\r\nContent-Length: 6\r\n\r\nsecret";
+    site.app.set_behavior("/page", Behavior::raw(page, Then::Close));
+    let web = site.peers[0].listener("web");
+    let response = send(web, "OPTIONS /page", &format!("{PREFLIGHT}Remote-User: root\r\n"), "");
+    let fields = ["access-control-allow-origin", "vary"].map(|name| response.field(name));
+    assert_eq!((response.status, fields), (200, [Some("*"), Some("Origin")]));
+    assert_eq!(site.seen("/page").field("remote-user"), None);
+    for response in [response, send(web, "OPTIONS /fixed", PREFLIGHT, "")] {
+        assert!(response.status == 200 && response.text().is_empty(), "{response:?}");
+        assert!(response.interim.is_empty() && response.field("set-cookie").is_none(), "{response:?}");
+    }
+    for (line, fields, body) in [
+        ("OPTIONS /strict", PREFLIGHT, ""),
+        ("GET /page", PREFLIGHT, ""),
+        ("OPTIONS /page", PREFLIGHT, "a"),
+        ("OPTIONS /page", "Origin: https://shop.test\r\n", ""),
+        ("OPTIONS /page", "Access-Control-Request-Method: PUT\r\n", ""),
+    ] {
+        assert_eq!(send(web, line, fields, body).status, 401, "{line} {fields} {body}");
+    }
+    assert_eq!(site.get(0, "/page", &provider.bearer(&json!({}))).text(), "secret");
 }
 
 #[test]
 fn an_expired_secret_is_a_problem_and_a_wrong_code_is_none() {
-    run_beside_others(|| {
-        let provider = Provider::start();
-        let site = provider.site(("", ""), "[[route]]\nname = 'wiki'\nthen.login.oidc = 'id'\n");
-        let health = || site.peers[0].get("/api/health").text();
-        for (status, code, is_problem) in [(400, "invalid_grant", false), (401, "invalid_client", true)] {
-            let (callback, pending) = provider.begin(&site, &json!({}));
-            let response = format!("HTTP/1.1 {status} No\r\n\r\n{}", json!({ "error": code }));
-            provider.node.set_behavior("/token", Behavior::raw(response, Then::Close));
-            assert_eq!(site.get(0, &format!("{callback}&code=c"), &pending).status, 502);
-            wait_until(code, || health().contains(code) == is_problem);
-        }
-        provider.log_in(&site, &json!({}));
-        wait_until("the end of the problem", || !health().contains("provider_failing"));
-    });
+    let provider = Provider::start();
+    let site = provider.site(("", ""), "[[route]]\nname = 'wiki'\nthen.login.oidc = 'id'\n");
+    let health = || site.peers[0].get("/api/health").text();
+    for (status, code, is_problem) in [(400, "invalid_grant", false), (401, "invalid_client", true)] {
+        let (callback, pending) = provider.begin(&site, &json!({}));
+        let response = format!("HTTP/1.1 {status} No\r\n\r\n{}", json!({ "error": code }));
+        provider.node.set_behavior("/token", Behavior::raw(response, Then::Close));
+        assert_eq!(site.get(0, &format!("{callback}&code=c"), &pending).status, 502);
+        wait_until(code, || health().contains(code) == is_problem);
+    }
+    provider.log_in(&site, &json!({}));
+    wait_until("the end of the problem", || !health().contains("provider_failing"));
 }
 
 #[test]
 fn a_provider_that_cannot_be_read_is_a_problem_until_it_is_back() {
-    run_beside_others(|| {
-        let provider = Provider::start();
-        provider.node.reset_behavior();
-        provider.node.set_behavior("*", Behavior::status(502));
-        let site = provider.site(("", ""), "[[route]]\nname = 'wiki'\nthen.login = { oidc = 'id', jwt = 'api' }\n");
-        let health = || site.peers[0].get("/api/health").text();
-        let reasons = ["[[oidc]] id: the server responded with 502", "[[jwt]] api: keys_url: the server responded"];
-        wait_until("both problems, without a visitor", || reasons.iter().all(|reason| health().contains(reason)));
-        assert!(health().contains("\"degraded\"") && health().contains("provider_failing"), "{}", health());
-        provider.publish();
-        wait_until("the end of the problems", || !health().contains("provider_failing"));
-    });
+    let provider = Provider::start();
+    provider.node.reset_behavior();
+    provider.node.set_behavior("*", Behavior::status(502));
+    let site = provider.site(("", ""), "[[route]]\nname = 'wiki'\nthen.login = { oidc = 'id', jwt = 'api' }\n");
+    let health = || site.peers[0].get("/api/health").text();
+    let reasons = ["[[oidc]] id: the server responded with 502", "[[jwt]] api: keys_url: the server responded"];
+    wait_until("both problems, without a visitor", || reasons.iter().all(|reason| health().contains(reason)));
+    assert!(health().contains("\"degraded\"") && health().contains("provider_failing"), "{}", health());
+    provider.publish();
+    wait_until("the end of the problems", || !health().contains("provider_failing"));
 }
 
 #[test]
 fn a_user_with_many_groups_logs_in_and_a_large_bearer_token_gets_its_reason() {
-    run_beside_others(|| {
-        let provider = Provider::start();
-        let route = "[[route]]\nname = 'wiki'\nthen.login = { oidc = 'id', jwt = 'api', groups = 'staff' }\n";
-        let site = provider.site(("", ""), route);
-        let groups: Vec<String> = (0..450).map(|number| format!("{number:036}")).chain(["staff".into()]).collect();
-        let claims = json!({ "groups": groups });
-        assert_eq!(site.get(0, "/page", &provider.log_in(&site, &claims)).status, 200);
-        assert_eq!(site.seen("/page").field("remote-groups"), Some("staff"));
-        let refusal = site.get(0, "/page", &provider.bearer(&claims));
-        assert!(refusal.status == 401 && refusal.text().contains("larger than 16 KiB"), "{}", refusal.text());
-    });
+    let provider = Provider::start();
+    let route = "[[route]]\nname = 'wiki'\nthen.login = { oidc = 'id', jwt = 'api', groups = 'staff' }\n";
+    let site = provider.site(("", ""), route);
+    let groups: Vec<String> = (0..450).map(|number| format!("{number:036}")).chain(["staff".into()]).collect();
+    let claims = json!({ "groups": groups });
+    assert_eq!(site.get(0, "/page", &provider.log_in(&site, &claims)).status, 200);
+    assert_eq!(site.seen("/page").field("remote-groups"), Some("staff"));
+    let refusal = site.get(0, "/page", &provider.bearer(&claims));
+    assert!(refusal.status == 401 && refusal.text().contains("larger than 16 KiB"), "{}", refusal.text());
 }

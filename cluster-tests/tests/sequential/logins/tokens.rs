@@ -6,7 +6,6 @@ use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPai
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use cluster_tests::node::{Behavior, TestNode, Then};
-use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::wait_until;
 use evenkeel::sys;
 use serde_json::{Value, json};
@@ -117,52 +116,50 @@ fn invalid_tokens(key: &SigningKey) -> Vec<String> {
 
 #[test]
 fn only_valid_tokens_pass_and_their_claims_select_routes() {
-    run_beside_others(|| {
-        let (issuer, none) = (TestNode::start("issuer"), json!({}));
-        let [key, next, third] = ["1", "2", "3"].map(SigningKey::new);
-        let sections = format!(
-            "[[jwt]]\nname = 'api'\nkeys_url = 'http://{}/keys'\nissuer = 'https://id.test'\naudience = 'api'\n\
-             [[route]]\nname = 'gold'\nwhen.claim = {{ name = 'scope', value = 'gold' }}\nthen.answer.status = 202\n\
-             [[route]]\nname = 'admin'\nwhen.path = '/admin'\nthen.login = {{ jwt = 'api', groups = 'admin' }}\n\
-             [[route]]\nname = 'api'\nthen.login.jwt = 'api'\n\
-             [[route]]\nname = 'write'\nwhen = {{ path = '/write', not.claim.name = 'writes' }}\nthen.refuse = 403\n",
-            issuer.address()
-        );
-        let site = Site::start(1, &sections);
-        let status = |path: &str, token: &str| site.get(0, path, &format!("Authorization: Bearer {token}\r\n")).status;
-        let publish = |keys: &[&SigningKey]| {
-            let body = json!({ "keys": keys.iter().map(|key| key.public()).collect::<Vec<_>>() }).to_string();
-            issuer.set_behavior("/keys", Behavior::raw(format!("HTTP/1.1 200 OK\r\n\r\n{body}"), Then::Close));
-        };
-        assert_eq!(status("/", &key.sign(&none, &none)), 503, "there is no key set yet");
-        publish(&[&key]);
-        wait_until("the keys", || status("/", &key.sign(&none, &none)) == 200);
-        assert_eq!(site.seen("/").field("remote-user"), Some("ada"));
-        assert_eq!(site.get(0, "/", "").field("www-authenticate"), Some("Bearer"));
+    let (issuer, none) = (TestNode::start("issuer"), json!({}));
+    let [key, next, third] = ["1", "2", "3"].map(SigningKey::new);
+    let sections = format!(
+        "[[jwt]]\nname = 'api'\nkeys_url = 'http://{}/keys'\nissuer = 'https://id.test'\naudience = 'api'\n\
+         [[route]]\nname = 'gold'\nwhen.claim = {{ name = 'scope', value = 'gold' }}\nthen.answer.status = 202\n\
+         [[route]]\nname = 'admin'\nwhen.path = '/admin'\nthen.login = {{ jwt = 'api', groups = 'admin' }}\n\
+         [[route]]\nname = 'api'\nthen.login.jwt = 'api'\n\
+         [[route]]\nname = 'write'\nwhen = {{ path = '/write', not.claim.name = 'writes' }}\nthen.refuse = 403\n",
+        issuer.address()
+    );
+    let site = Site::start(1, &sections);
+    let status = |path: &str, token: &str| site.get(0, path, &format!("Authorization: Bearer {token}\r\n")).status;
+    let publish = |keys: &[&SigningKey]| {
+        let body = json!({ "keys": keys.iter().map(|key| key.public()).collect::<Vec<_>>() }).to_string();
+        issuer.set_behavior("/keys", Behavior::raw(format!("HTTP/1.1 200 OK\r\n\r\n{body}"), Then::Close));
+    };
+    assert_eq!(status("/", &key.sign(&none, &none)), 503, "there is no key set yet");
+    publish(&[&key]);
+    wait_until("the keys", || status("/", &key.sign(&none, &none)) == 200);
+    assert_eq!(site.seen("/").field("remote-user"), Some("ada"));
+    assert_eq!(site.get(0, "/", "").field("www-authenticate"), Some("Bearer"));
 
-        issuer.forget();
-        publish(&[&key, &next]);
-        assert_eq!(status("/", &next.sign(&none, &none)), 200, "an unknown key is fetched");
-        publish(&[&key, &next, &third]);
-        let gold = json!({ "scope": "read gold" });
-        for (path, token, expected) in [
-            ("/", third.sign(&none, &none), 401),
-            ("/", key.sign(&json!({ "kid": null }), &none), 200),
-            ("/", key.sign(&none, &gold), 202),
-            ("/write", key.sign(&none, &json!({ "writes": true })), 200),
-            ("/write", key.sign(&none, &none), 403),
-            ("/write", key.sign(&none, &json!({ "writes": true, "exp": 1 })), 401),
-            ("/", SigningKey::new("1").sign(&none, &gold), 401),
-            ("/admin", key.sign(&none, &json!({ "groups": ["a,admin"] })), 403),
-            ("/admin", key.sign(&none, &json!({ "groups": ["a,b", "admin"] })), 200),
-            ("/", format!("{}\r\nAuthorization: Bearer other", key.sign(&none, &none)), 401),
-        ] {
-            assert_eq!(status(path, &token), expected, "{path} {token}");
-        }
-        assert_eq!(site.seen("/admin").field("remote-groups"), Some("a%2Cb,admin"));
-        let invalid = invalid_tokens(&key);
-        assert_eq!(invalid.len(), 64);
-        invalid.iter().for_each(|token| assert_eq!(status("/", token), 401, "{token}"));
-        assert_eq!(issuer.seen().requests.len(), 1, "the keys are fetched at most once a minute");
-    });
+    issuer.forget();
+    publish(&[&key, &next]);
+    assert_eq!(status("/", &next.sign(&none, &none)), 200, "an unknown key is fetched");
+    publish(&[&key, &next, &third]);
+    let gold = json!({ "scope": "read gold" });
+    for (path, token, expected) in [
+        ("/", third.sign(&none, &none), 401),
+        ("/", key.sign(&json!({ "kid": null }), &none), 200),
+        ("/", key.sign(&none, &gold), 202),
+        ("/write", key.sign(&none, &json!({ "writes": true })), 200),
+        ("/write", key.sign(&none, &none), 403),
+        ("/write", key.sign(&none, &json!({ "writes": true, "exp": 1 })), 401),
+        ("/", SigningKey::new("1").sign(&none, &gold), 401),
+        ("/admin", key.sign(&none, &json!({ "groups": ["a,admin"] })), 403),
+        ("/admin", key.sign(&none, &json!({ "groups": ["a,b", "admin"] })), 200),
+        ("/", format!("{}\r\nAuthorization: Bearer other", key.sign(&none, &none)), 401),
+    ] {
+        assert_eq!(status(path, &token), expected, "{path} {token}");
+    }
+    assert_eq!(site.seen("/admin").field("remote-groups"), Some("a%2Cb,admin"));
+    let invalid = invalid_tokens(&key);
+    assert_eq!(invalid.len(), 64);
+    invalid.iter().for_each(|token| assert_eq!(status("/", token), 401, "{token}"));
+    assert_eq!(issuer.seen().requests.len(), 1, "the keys are fetched at most once a minute");
 }
