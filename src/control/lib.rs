@@ -18,6 +18,9 @@ pub mod containers;
 pub mod discovery;
 pub mod dns;
 pub mod failover;
+#[cfg(any(test, fuzzing))]
+#[doc(hidden)]
+pub mod fuzzing;
 pub mod health;
 pub mod history;
 pub mod limits;

@@ -3,6 +3,7 @@
 use evenkeel_testing::Target;
 
 use super::first_bytes::client_hello::{find_server_name, sample_hello};
+use super::forward_proxy::fuzzing::{check_request, sample_requests};
 use super::http::body::{DecodeStep, Decoder};
 use super::http::fields::Fields;
 use super::http::h1::error::{ProtocolError, Tolerance};
@@ -13,7 +14,8 @@ use super::http::message::{Length, RequestHead, ResponseHead};
 use crate::model::{ConnectionInfo, ProxyHeader, ProxyVersion};
 
 /// All decoders under test.
-pub const TARGETS: [Target; 4] = [
+pub const TARGETS: [Target; 5] = [
+    Target { name: "proxy_request", run: check_request, samples: sample_requests },
     Target { name: "first_bytes", run: check_first_bytes, samples: sample_first_bytes },
     Target { name: "h1_head", run: check_head, samples: sample_heads },
     Target { name: "chunked", run: check_chunked_body, samples: sample_chunked_bodies },

@@ -11,6 +11,8 @@ mod addresses;
 mod counters;
 mod directory;
 mod distance_updates;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzzing;
 mod handle;
 mod name;
 mod peers;

@@ -10,6 +10,8 @@
 mod direct;
 mod error;
 mod exits;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzzing;
 mod http;
 mod login;
 mod outbound;
