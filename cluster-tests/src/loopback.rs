@@ -40,7 +40,13 @@ impl Loopback {
         let key = ClusterKey::generate().expect("can generate a cluster key").to_text();
         std::fs::write(folder.path().join("cluster.key"), key.as_bytes()).expect("can write to the temporary folder");
         let members = (1..=peers).map(|peer| (format!("p{peer}"), None)).collect();
-        Self { addresses: (0..peers).map(|_| ports::free()).collect(), members, folder, announce: "0s", peer_lines: "" }
+        Self {
+            addresses: (0..peers).map(|_| ports::free()).collect(),
+            members,
+            folder,
+            announce: "0s",
+            peer_lines: "workers = 2\n",
+        }
     }
 
     /// Sets the ID and the region of each peer.
@@ -54,7 +60,7 @@ impl Loopback {
         Self { announce, ..self }
     }
 
-    /// Adds lines to the section `[peer]`.
+    /// Sets further lines of the section `[peer]`, in place of the number of workers.
     #[must_use]
     pub fn with_peer_lines(self, peer_lines: &'static str) -> Self {
         Self { peer_lines, ..self }

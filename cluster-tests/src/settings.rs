@@ -129,6 +129,10 @@ impl Settings {
     pub fn evenkeel_toml(&self) -> String {
         let mut text = String::from("[peer]\n");
         let mut add = |line: &str| writeln!(text, "{line}").expect("writing to a string cannot fail");
+        // Otherwise, results would depend on the number of cores.
+        if !self.peer.iter().any(|line| line.starts_with("workers")) {
+            add("workers = 2");
+        }
         self.peer.iter().for_each(|line| add(line));
         add("[api]\nlisten = \"127.0.0.1:0\"");
         for listener in &self.listeners {

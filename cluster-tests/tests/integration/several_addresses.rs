@@ -290,7 +290,7 @@ fn a_peer_whose_only_address_is_dead_sends_it_no_requests() {
     let closed = Pool::new("closed").checked_fast().line("panic = \"closed\"").node(&name, &[]);
     let open = Pool::new("open").checked_fast().node(&name, &[]);
     let settings = Settings::default().serve("http", web).serve("http", closed).serve("http", open).evenkeel_toml();
-    let sections = settings.strip_prefix("[peer]\n").expect("the settings begin with this section");
+    let sections = &settings[settings.find("[api]").expect("this section follows [peer]")..];
     let cluster = Loopback::new(3);
     let started = [&wrong, &right, &right].into_iter().enumerate();
     let started: Vec<_> = started.map(|(peer, dns)| dns.spawn_peer(&cluster.toml(peer, sections))).collect();

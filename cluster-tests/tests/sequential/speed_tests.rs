@@ -93,29 +93,32 @@ fn the_latency_through_a_proxy_includes_the_whole_path() {
 }
 
 #[test]
+#[ignore = "system: measures time"]
 fn a_speed_test_stops_at_its_size_and_at_its_timeout() {
-    let node = TestNode::start("endless");
-    let pool = |name: &str, more: &str| {
-        let testing = format!("speed_test = {{ every = \"never\", {more} }}");
-        Pool::new(name).line(testing).unchecked().nodes([node.address()])
-    };
-    let settings = Settings::default()
-        .serve("tcp", pool("large", "download = \"/chunked/4000000000\""))
-        .serve("tcp", pool("slow", "size = \"100MB\", timeout = \"1s\", download = \"/slow/4000000000\""));
-    let peer = Peer::start(&settings);
-    let large = post(&api_of(&peer), "/api/speed-test/node/large-1", json!({}));
-    let bytes = large["bytes"].as_u64().expect("bytes");
-    assert!((1_000_000..1_070_000).contains(&bytes) && large["failure"].is_null(), "{large}");
-    let slow = post(&api_of(&peer), "/api/speed-test/node/slow-1", json!({}));
-    let took_ms = slow["took_ms"].as_u64().expect("a time");
-    report::figure(
-        "duration of a test with a timeout of 1 s at a server that sends endlessly",
-        format!("{took_ms} ms"),
-    );
-    assert!((900..1_300).contains(&took_ms), "{slow}");
-    assert!(slow["failure"].as_str().is_some_and(|why| why.contains("stopped at the timeout")), "{slow}");
-    assert!(number(&slow, "download_mbps") > 1.0, "the bytes before the timeout count: {slow}");
-    wait_until("the speed tests to close their connections", || node.inspect(|seen| seen.connections_open) == 0);
+    run_beside_others(|| {
+        let node = TestNode::start("endless");
+        let pool = |name: &str, more: &str| {
+            let testing = format!("speed_test = {{ every = \"never\", {more} }}");
+            Pool::new(name).line(testing).unchecked().nodes([node.address()])
+        };
+        let settings = Settings::default()
+            .serve("tcp", pool("large", "download = \"/chunked/4000000000\""))
+            .serve("tcp", pool("slow", "size = \"100MB\", timeout = \"1s\", download = \"/slow/4000000000\""));
+        let peer = Peer::start(&settings);
+        let large = post(&api_of(&peer), "/api/speed-test/node/large-1", json!({}));
+        let bytes = large["bytes"].as_u64().expect("bytes");
+        assert!((1_000_000..1_070_000).contains(&bytes) && large["failure"].is_null(), "{large}");
+        let slow = post(&api_of(&peer), "/api/speed-test/node/slow-1", json!({}));
+        let took_ms = slow["took_ms"].as_u64().expect("a time");
+        report::figure(
+            "duration of a test with a timeout of 1 s at a server that sends endlessly",
+            format!("{took_ms} ms"),
+        );
+        assert!((900..1_300).contains(&took_ms), "{slow}");
+        assert!(slow["failure"].as_str().is_some_and(|why| why.contains("stopped at the timeout")), "{slow}");
+        assert!(number(&slow, "download_mbps") > 1.0, "the bytes before the timeout count: {slow}");
+        wait_until("the speed tests to close their connections", || node.inspect(|seen| seen.connections_open) == 0);
+    });
 }
 
 #[test]
