@@ -31,6 +31,7 @@ pub struct Loopback {
     announce: &'static str,
     /// Further lines of the section `[peer]`.
     peer_lines: &'static str,
+    preset: &'static str,
 }
 
 impl Loopback {
@@ -46,6 +47,7 @@ impl Loopback {
             folder,
             announce: "0s",
             peer_lines: "workers = 2\n",
+            preset: "lan",
         }
     }
 
@@ -64,6 +66,12 @@ impl Loopback {
     #[must_use]
     pub fn with_peer_lines(self, peer_lines: &'static str) -> Self {
         Self { peer_lines, ..self }
+    }
+
+    /// Uses the timers for distant peers, so that a busy machine causes no election.
+    #[must_use]
+    pub fn with_long_timers(self) -> Self {
+        Self { preset: "wan", ..self }
     }
 
     /// Returns the ID of a peer.
@@ -111,13 +119,14 @@ impl Loopback {
         let region = self.members[peer].1.map(|region| format!("region = {region:?}\n")).unwrap_or_default();
         format!(
             "[peer]\nid = \"{}\"\nannounce = \"{}\"\ndata_dir = {:?}\n{}{region}\
-             [cluster]\nlisten = \"{}\"\nseeds = {:?}\npreset = \"lan\"\nkey_file = {:?}\n{sections}",
+             [cluster]\nlisten = \"{}\"\nseeds = {:?}\npreset = {:?}\nkey_file = {:?}\n{sections}",
             self.id(peer),
             self.announce,
             self.data_folder(peer),
             self.peer_lines,
             self.addresses[peer],
             self.addresses.iter().map(ToString::to_string).collect::<Vec<_>>(),
+            self.preset,
             self.folder.path().join("cluster.key"),
         )
     }

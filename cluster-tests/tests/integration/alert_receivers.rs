@@ -10,7 +10,6 @@ use cluster_tests::ports;
 use cluster_tests::raw::{RawClient, get_once};
 use cluster_tests::receiver::{PostedMessage, WebhookServer};
 use cluster_tests::settings::{Pool, Settings};
-use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_for, wait_until};
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -189,7 +188,7 @@ fn start_cluster(url: impl Fn(usize) -> String, node: &TestNode) -> Vec<Peer> {
     let settings = |index: usize| {
         let settings = Settings::default().peer_line(format!("id = \"p{index}\"")).serve("http", pool("web", node));
         let cluster_section = format!(
-            "[cluster]\nlisten = \"{}\"\npreset = \"lan\"\nseeds = [{seeds}]\nelectors = [\"p0\", \"p1\", \"p2\"]\n",
+            "[cluster]\nlisten = \"{}\"\npreset = \"wan\"\nseeds = [{seeds}]\nelectors = [\"p0\", \"p1\", \"p2\"]\n",
             addresses[index]
         );
         let hook = webhook("hook", &url(index), "");
@@ -210,21 +209,17 @@ fn index_of(peer: &str) -> usize {
 
 /// Each peer has its own way to the service, and that of the leader is broken.
 #[test]
-#[ignore = "system: measures time"]
 fn another_peer_sends_a_message_that_the_leader_cannot_deliver() {
-    // If a slow machine makes another peer the leader, that one delivers the message itself.
-    run_beside_others(|| {
-        let (node, chats) = (TestNode::start("web-1"), [(); 3].map(|()| WebhookServer::start()));
-        let peers = start_cluster(|peer| chats[peer].url("/"), &node);
-        let (leader, _) = wait_for("a leader", 3 * WAIT_TIMEOUT, || leader(&peers));
-        chats[index_of(&leader)].set_response(502, "no route");
-        node.set_behavior("/health", Behavior::status(503));
-        let (message, _) = wait_for("the message from another peer", 3 * WAIT_TIMEOUT, || {
-            let mut messages = chats.iter().flat_map(WebhookServer::messages);
-            messages.find(|message| message.body["condition"] == "node_down")
-        });
-        assert_eq!((&message.body["state"], &message.body["peer"]), (&json!("raised"), &json!(leader)));
+    let (node, chats) = (TestNode::start("web-1"), [(); 3].map(|()| WebhookServer::start()));
+    let peers = start_cluster(|peer| chats[peer].url("/"), &node);
+    let (leader, _) = wait_for("a leader", 3 * WAIT_TIMEOUT, || leader(&peers));
+    chats[index_of(&leader)].set_response(502, "no route");
+    node.set_behavior("/health", Behavior::status(503));
+    let (message, _) = wait_for("the message from another peer", 3 * WAIT_TIMEOUT, || {
+        let mut messages = chats.iter().flat_map(WebhookServer::messages);
+        messages.find(|message| message.body["condition"] == "node_down")
     });
+    assert_eq!((&message.body["state"], &message.body["peer"]), (&json!("raised"), &json!(leader)));
 }
 
 #[test]

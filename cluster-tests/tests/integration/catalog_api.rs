@@ -490,7 +490,7 @@ fn unknown_nodes_and_invalid_parameters_are_rejected() {
 
 /// Starts three peers in front of one node, and returns them with the index of the leader.
 fn start_three_peers() -> (Cluster, usize) {
-    let cluster = Cluster::start(Shape { peers: 3, nodes: 1, preset: "lan", health: None });
+    let cluster = Cluster::start(Shape { peers: 3, nodes: 1, preset: "wan", health: None });
     let ((leader, _), _) = cluster.wait_for_leader(&[0, 1, 2]);
     cluster.wait_for_agreement(WAIT_TIMEOUT);
     wait_until("the first catalog", || (0..3).all(|peer| cluster.json(peer, CATALOG)["source"] == "cluster"));
