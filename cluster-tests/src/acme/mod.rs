@@ -42,6 +42,9 @@ _acme-challenge.shop.example.com. 1 NS shop.example.com.
 apps.example.com. 1 A 127.0.0.99
 *.apps.example.com. 1 A 127.0.0.11
 _acme-challenge.apps.example.com. 1 NS peers.apps.example.com.
+pair.example.com. 1 A 127.0.0.12
+pair.example.com. 1 A 127.0.0.13
+_acme-challenge.pair.example.com. 1 NS pair.example.com.
 closed.example.com. 1 A 127.0.0.99
 elsewhere.example.com. 1 A 127.0.0.98
 forbidden.example.com. 1 A 127.0.0.11
@@ -207,9 +210,11 @@ fn start_resolver(unbound: &Path) -> Process {
     let folder = tempfile::tempdir().expect("can create a temporary folder");
     let (zone, settings) = (folder.path().join("zone"), folder.path().join("unbound.conf"));
     fs::write(&zone, ZONE).expect("can write to the temporary folder");
+    // Tests stop peers. The resolver must find a running one within the 10 s for which the authority waits.
     let text = format!(
         "server:\n interface: {RESOLVER}\n username: \"\"\n chroot: \"\"\n pidfile: \"\"\n use-syslog: no\n do-ip6: no\n \
-         module-config: \"iterator\"\n do-not-query-localhost: no\n use-caps-for-id: yes\n\
+         module-config: \"iterator\"\n do-not-query-localhost: no\n use-caps-for-id: yes\n \
+         infra-host-ttl: 0\n unknown-server-time-limit: 100\n caps-exempt: pair.example.com\n\
          auth-zone:\n name: \".\"\n zonefile: {zone:?}\n for-downstream: no\n fallback-enabled: no\n"
     );
     fs::write(&settings, text).expect("can write to the temporary folder");

@@ -89,7 +89,7 @@ fn a_witness_gets_no_key_and_its_status_hides_no_lost_certificate() {
     run_beside_others(|| {
         AcmeWorld::run(PEBBLE, 3, |mut world| {
             // The resolver finds a peer that answers its challenge, whichever runs.
-            let (name, host) = ("*.shop.example.com", "a.shop.example.com");
+            let (name, host) = ("*.pair.example.com", "a.pair.example.com");
             world.witnesses.push(0);
             world.kill_peer(0);
             world.start_peer(0);
