@@ -92,6 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "system: some kernels let only privileged processes filter a TCP socket"]
     fn a_pause_delays_only_new_connections_to_its_addresses() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
