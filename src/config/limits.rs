@@ -1,5 +1,7 @@
 //! Warnings about limits and lists of clients.
 
+use std::collections::HashSet;
+
 use super::finding::MissingPart;
 use crate::model::{FinalAction, ListName, Route};
 use crate::peer::Settings;
@@ -10,8 +12,11 @@ use crate::settings::DocumentReader;
 pub(super) fn find_list_problems(peer: &Settings) -> Vec<MissingPart> {
     let routes: Vec<&Route> =
         peer.catalog.routes().iter().filter(|route| route.enabled && !route.when.lists().is_empty()).collect();
-    let mut relays = peer.proxy.listeners.iter().filter(|listener| !matches!(listener.protocol, Protocol::Http(_)));
-    let open = relays.find(|relay| routes.iter().all(|route| !route.when.listeners.contains(&relay.name)));
+    let relays = || peer.proxy.listeners.iter().filter(|listener| !matches!(listener.protocol, Protocol::Http(_)));
+    let mut in_use = HashSet::new();
+    for Route { when, .. } in &routes {
+        in_use.extend(when.listeners.iter().flat_map(|name| when.lists().into_iter().map(move |list| (name, list))));
+    }
     let describe = |Route { when, then, .. }: &Route| {
         let is_missing = |name: &&ListName| peer.lists.iter().all(|list| list.name != **name);
         if let Some(name) = when.lists().into_iter().find(is_missing) {
@@ -20,6 +25,7 @@ pub(super) fn find_list_problems(peer: &Settings) -> Vec<MissingPart> {
                  the name, or add the list"
             ));
         }
+        let open = relays().find(|relay| when.lists().iter().any(|list| !in_use.contains(&(&relay.name, *list))));
         let blocks =
             matches!(then.end, Some(FinalAction::Refuse(_))) && when.listeners.is_empty() && !when.needs_http();
         Some(format!(

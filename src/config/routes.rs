@@ -81,8 +81,8 @@ fn describe_bypass(route: &Route, search: &EndSearch<'_>, is_http: impl Fn(&List
     let serves = |of: &Route| matches!(of.then.end, Some(FinalAction::Forward(_) | FinalAction::Files(_)));
     let earlier = search.find_bypasses(route).into_iter().find(|of| serves(of) && has_requests(of))?;
     Some(format!(
-        "route \"{}\" comes first and serves some of its requests without this protection; give it a lower `priority` \
-         than that route, or exclude these requests with `not`",
+        "route \"{}\" comes first and serves some of its requests without this protection; give the protection a \
+         lower `priority` than that route, or exclude these requests with `not`",
         earlier.name
     ))
 }

@@ -143,3 +143,14 @@ fn a_route_for_all_hosts_must_come_after_those_of_labels() {
     let last = "[[route]]\nname = 'last'\npriority = 65535\nthen = { refuse = 410 }\n";
     assert_eq!(find(&(with_labels + last), &[TO_HTTPS]), [""; 0]);
 }
+
+#[test]
+fn only_a_route_with_the_same_list_ends_the_warning_about_an_open_listener() {
+    let lists = ["bots", "guests"].map(|name| format!("[[list]]\nname = '{name}'\nurl = 'http://127.0.0.1:9/'\n"));
+    let sections = format!("{PLAIN}{RELAY}{}", lists.concat());
+    for (list, count) in [("bots", 0), ("guests", 1)] {
+        let at_relay = format!("listener = 'mqtt', client = '@{list}'");
+        let routes = [("client = '@bots'", "refuse = 403"), (&at_relay, "refuse = 403")];
+        assert_eq!(warnings_with("blocks nobody", &sections, &routes).len(), count, "{list}");
+    }
+}
