@@ -55,9 +55,11 @@ jobs:
         with:
           persist-credentials: false
       - name: Check licenses and advisories
-        run: cargo install --locked cargo-deny && cargo deny check
+        run: cargo install --locked cargo-deny@0.19.0 && cargo deny check
       - name: Check that the fuzz targets build
+        if: ${{ !cancelled() }}
         run: cargo check --locked
         working-directory: fuzz
       - name: Check the oldest supported Rust
+        if: ${{ !cancelled() }}
         run: rustup toolchain install 1.88 --profile minimal && cargo +1.88 check --workspace --all-targets --locked
