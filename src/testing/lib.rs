@@ -6,6 +6,7 @@ mod decoders;
 mod name_server;
 mod privileges;
 mod released;
+mod soak;
 mod text_forms;
 
 pub use certificate::CERTIFICATE_OF_VERSION_1;
@@ -15,4 +16,5 @@ pub use name_server::{
 };
 pub use privileges::without_privileges;
 pub use released::{Rewrite, Sample, check, rewrite};
+pub use soak::is_soak;
 pub use text_forms::{damaged_forms, saved_forms};

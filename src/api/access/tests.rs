@@ -38,13 +38,23 @@ async fn send(
     method: Method,
     path: &str,
 ) -> (StatusCode, Value) {
+    send_to(router(handles(), gate.clone(), Arc::default()), client, authorization, method, path).await
+}
+
+async fn send_to(
+    api: axum::Router,
+    client: ApiClient,
+    authorization: &str,
+    method: Method,
+    path: &str,
+) -> (StatusCode, Value) {
     let mut request = Request::builder().method(method).uri(path).header(header::HOST, "10.0.0.1:8080");
     if !authorization.is_empty() {
         request = request.header(header::AUTHORIZATION, authorization);
     }
     let mut request = request.body(Body::empty()).unwrap();
     request.extensions_mut().insert(client);
-    let response = router(handles(), gate.clone(), Arc::default()).oneshot(request).await.unwrap();
+    let response = api.oneshot(request).await.unwrap();
     let status = response.status();
     assert_eq!(response.headers().contains_key(header::WWW_AUTHENTICATE), status == StatusCode::UNAUTHORIZED);
     let body = response.into_body().collect().await.unwrap().to_bytes();
@@ -59,11 +69,12 @@ const CLIENT: ApiClient = ApiClient::Ip(IpAddr::V4(std::net::Ipv4Addr::new(10, 0
 
 #[tokio::test(start_paused = true)]
 async fn every_operation_requires_its_role() {
-    let gate = gate(users_of_all_roles());
+    let api = router(handles(), gate(users_of_all_roles()), Arc::default());
     for operation in operations() {
         let path = operation.path.replace(['{', '}'], "");
-        let send_with =
-            async |authorization: &str| send(&gate, CLIENT, authorization, operation.method.clone(), &path).await;
+        let send_with = async |authorization: &str| {
+            send_to(api.clone(), CLIENT, authorization, operation.method.clone(), &path).await
+        };
         let (anonymous, _) = send_with("").await;
         let request = format!("{} {path}", operation.method);
         let RequiredAccess::Role(needed) = operation.needs else {

@@ -93,6 +93,7 @@ async fn stalled_clients_block_neither_new_clients_nor_a_shutdown() {
     let _clients = connect_stalled_clients(address, 3).await;
     // This response shows that the API is handling the stalled clients too.
     assert!(exchange(address, READY).await.unwrap().starts_with("HTTP/1.1 200"));
+    tokio::time::pause();
     stop.send(()).unwrap();
     let stop_requested = sys::now();
     tokio::time::timeout(TIMEOUT, serving).await.expect("the API stops").unwrap();

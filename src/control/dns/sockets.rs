@@ -140,14 +140,11 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "system: needs IPv6"]
     fn all_ipv4_and_all_ipv6_addresses_can_be_listed_together() {
         let port = DnsSockets::bind(&["0.0.0.0:0".parse().unwrap()]).unwrap().addresses().next().unwrap().port();
         let all = [format!("0.0.0.0:{port}"), format!("[::]:{port}")].map(|address| address.parse().unwrap());
-        match DnsSockets::bind(&all) {
-            Ok(bound) => assert_eq!(bound.addresses().count(), 2),
-            // The machine may have no IPv6.
-            Err(error) => assert!(error.address.is_ipv6() && error.error.kind() != io::ErrorKind::AddrInUse, "{error}"),
-        }
+        assert_eq!(DnsSockets::bind(&all).unwrap().addresses().count(), 2);
     }
 
     #[test]

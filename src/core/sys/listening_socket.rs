@@ -47,6 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "system: needs IPv6"]
     fn sockets_can_be_bound_before_the_machine_has_their_address() {
         for (address, kind) in [
             ("192.0.2.7:0", Type::STREAM),
@@ -56,14 +57,9 @@ mod tests {
             ("[::]:0", Type::STREAM),
         ] {
             let address: SocketAddr = address.parse().unwrap();
-            match bind_socket(address, kind, |_| Ok(())) {
-                Ok(socket) => {
-                    assert_eq!(socket.local_addr().unwrap().as_socket().unwrap().ip(), address.ip());
-                    assert!(!address.ip().is_unspecified() || !socket.only_v6().unwrap(), "IPv4 is included");
-                }
-                // The machine may have no IPv6.
-                Err(error) => assert!(address.is_ipv6() && error.kind() != io::ErrorKind::AddrNotAvailable, "{error}"),
-            }
+            let socket = bind_socket(address, kind, |_| Ok(())).unwrap();
+            assert_eq!(socket.local_addr().unwrap().as_socket().unwrap().ip(), address.ip());
+            assert!(!address.ip().is_unspecified() || !socket.only_v6().unwrap(), "IPv4 is included");
         }
     }
 }

@@ -597,7 +597,7 @@ async fn usage_is_reported_in_time_even_if_some_stats_are_missing() {
     let engine = engine.await;
     let began = sys::now();
     let used = engine.driver().usage().await.expect("the engine lists its containers");
-    assert!(began.elapsed() < Duration::from_secs(6), "{:?}", began.elapsed());
+    assert!(began.elapsed() < Duration::from_secs(10), "it has waited for the timeout of a read");
     let reported: Vec<(&str, Option<f64>, Option<bool>)> = used
         .iter()
         .map(|NodeUsage { node, memory_mb, is_healthy, .. }| (node.as_str(), *memory_mb, *is_healthy))

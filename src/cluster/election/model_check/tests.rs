@@ -70,9 +70,8 @@ fn with_clock() -> Scenario {
 /// minutes.
 const STATES: usize = 150_000;
 
-#[expect(clippy::disallowed_methods, reason = "tests run at their larger size where the environment says so")]
 fn max_states() -> usize {
-    if std::env::var_os("EVENKEEL_SOAK").is_some() { usize::MAX } else { STATES }
+    if evenkeel_testing::is_soak() { usize::MAX } else { STATES }
 }
 
 fn check(scenario: Scenario) -> impl Checker<Space> {

@@ -28,7 +28,7 @@ struct Process {
     thread: thread::JoinHandle<()>,
 }
 
-const TIMING: LinkTiming = LinkTiming::LOCAL;
+const TIMING: LinkTiming = LinkTiming::WAN;
 
 impl Machine {
     fn new() -> Self {
@@ -106,6 +106,7 @@ async fn a_restart_is_detected_before_the_idle_timeout() {
 }
 
 #[tokio::test]
+#[ignore = "system: measures time"]
 async fn peers_connect_within_200_ms() {
     let machine = Machine::new();
     let mut ams = machine.start("ams", 1, None);

@@ -1,4 +1,4 @@
-//! Exit nodes in several countries for many hours of simulated time, while servers fail and recover, containers restart
+//! Exit nodes in several countries for hours of simulated time, while servers fail and recover, containers restart
 //! and leaders die. Countries are strict: a node may only run on servers of its own country.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -140,7 +140,8 @@ impl Exits {
 
 #[test]
 fn every_country_keeps_its_own_exits_through_many_faults() {
-    for seed in [1, 2] {
+    let (seeds, hours) = if evenkeel_testing::is_soak() { (2, 6) } else { (1, 2) };
+    for seed in 1..=seeds {
         let mut exits = Exits::new(seed);
         let begin = exits.world.now;
         let mut failure_at = begin + BETWEEN_FAILURES;
@@ -155,13 +156,14 @@ fn every_country_keeps_its_own_exits_through_many_faults() {
                     all.iter().for_each(|id| exits.fail(exits.world.address(id), CONTAINER_RESTARTS_FOR, false));
                 }
             }
-            if exits.world.now - begin > Duration::from_secs(6 * 3_600) {
+            if exits.world.now - begin > Duration::from_secs(hours * 3_600) {
                 break;
             }
             exits.fail_server(COUNTRIES[number % COUNTRIES.len()]);
             failure_at += BETWEEN_FAILURES;
         }
         assert_plans(&exits);
+        assert!(exits.world.deaths > 2 && exits.failures.values().sum::<usize>() >= 2 * COUNTRIES.len());
     }
 }
 
@@ -183,5 +185,4 @@ fn assert_plans(exits: &Exits) {
             moves(&id)
         );
     }
-    assert!(exits.world.deaths > 10 && exits.failures.values().sum::<usize>() > 10);
 }

@@ -250,10 +250,18 @@ impl World {
         self.wall_ms += u64::try_from(TICK_INTERVAL.as_millis()).expect("milliseconds");
     }
 
+    /// Runs ticks for this time. While nothing happens, only the soak tier runs every one of them.
     pub(super) fn run(&mut self, time: Duration) {
-        let end = self.now + time;
+        const QUIET: Duration = Duration::from_secs(15);
+        let (end, may_skip) = (self.now + time, !evenkeel_testing::is_soak());
+        let mut changed = (self.now, self.revision);
         while self.now < end {
             self.look();
+            if self.revision != changed.1 {
+                changed = (self.now, self.revision);
+            } else if may_skip && self.now > changed.0 + QUIET && self.now + QUIET < end {
+                self.pass(7 * TICK_INTERVAL);
+            }
         }
     }
 

@@ -113,8 +113,7 @@ const DAMAGES: [(&str, Damage); 4] = [
 /// Damages each file of one window in turn, in every way.
 #[test]
 fn damage_affects_one_window_and_is_reported_once() {
-    #[expect(clippy::disallowed_methods, reason = "more of the same on request")]
-    let rounds = if std::env::var("EVENKEEL_SOAK").is_ok() { 200 } else { 4 };
+    let rounds = if evenkeel_testing::is_soak() { 200 } else { 4 };
     let intact = tempfile::tempdir().unwrap();
     let store = HistoryStore::new(intact.path(), retention());
     put(&store, 0..1_080);

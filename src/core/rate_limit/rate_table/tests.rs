@@ -46,8 +46,7 @@ fn limited_keys_stay_limited_among_a_million_others() {
 
 #[test]
 fn many_new_keys_do_not_evict_a_limited_one() {
-    #[expect(clippy::disallowed_methods, reason = "more of the same on request")]
-    let keys = if std::env::var_os("EVENKEEL_SOAK").is_some() { 10_000_000 } else { 4_000_000 };
+    let keys = if evenkeel_testing::is_soak() { 10_000_000 } else { 4_000_000 };
     let (table, gcra) = (RateTable::default(), gcra("60/h", 60));
     assert_eq!(exhaust(&table, 0, gcra, SECOND), 60);
     for key in 1..keys {

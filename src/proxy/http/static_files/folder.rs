@@ -169,13 +169,14 @@ mod tests {
     #[test]
     fn the_name_of_an_unreadable_file_is_logged_on_one_line() {
         let root = tempfile::tempdir().unwrap();
+        std::fs::set_permissions(root.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
         let closed = root.path().join("a\nERROR forged");
         std::fs::create_dir(&closed).unwrap();
         std::fs::set_permissions(&closed, std::fs::Permissions::from_mode(0o600)).unwrap();
         let backend = FolderBackend::new(root.path());
-        let opened = backend.open_blocking(&closed.join("file"), OFlags::NONBLOCK);
+        let opened =
+            evenkeel_testing::without_privileges(|| backend.open_blocking(&closed.join("file"), OFlags::NONBLOCK));
         assert_eq!(opened.unwrap_err().kind(), io::ErrorKind::NotFound);
-        // For root, the file just does not exist.
-        assert!(backend.forbidden.get().is_none_or(|file| file.ends_with("/a ERROR forged")));
+        assert!(backend.forbidden.get().is_some_and(|file| file.ends_with("/a ERROR forged")));
     }
 }
