@@ -71,8 +71,10 @@ impl Chromium {
     pub fn start() -> Self {
         let program = need::program("chromium");
         let profile = tempfile::tempdir().expect("can create a temporary folder");
-        let mut process = Command::new("sh")
-            .args(["-c", WITH_PIPES])
+        need::root();
+        // Its dozens of threads would leave the peers no CPU time, and as root it raises their priority.
+        let mut process = Command::new("setpriv")
+            .args(["--bounding-set=-sys_nice", "nice", "--adjustment=5", "sh", "-c", WITH_PIPES])
             .arg(program)
             .args(["--headless=new", "--remote-debugging-pipe", "--no-sandbox", "--disable-gpu", "--no-first-run"])
             .args(["--disable-dev-shm-usage", "--disable-background-networking", "--disable-component-update"])
@@ -211,7 +213,8 @@ impl Tab<'_> {
     /// Waits until the reader sees the page. Before that, the browser ignores input, and gives no element the focus.
     #[track_caller]
     fn wait_for_paint(&self) {
-        self.wait_for_script("the page to be painted", "performance.getEntriesByType('paint').length > 0");
+        let is_painted = "document.readyState === 'complete' && performance.getEntriesByType('paint').length > 0";
+        self.wait_for_script("the page to be painted", is_painted);
     }
 
     /// Waits until a JavaScript expression is true. `what` describes the condition.
@@ -236,10 +239,11 @@ impl Tab<'_> {
     pub fn click(&self, selector: &str) {
         let find = format!("({FIND_CENTER})({})", json!(selector));
         let (place, _) = wait_for(&format!("an element {selector}"), PAGE_TIMEOUT, || {
+            // Before that, the element may still move.
+            self.wait_for_paint();
             let place = self.evaluate(&find);
             Some((place[0].as_f64()?, place[1].as_f64()?))
         });
-        self.wait_for_paint();
         for kind in ["mouseMoved", "mousePressed", "mouseReleased"] {
             let button = if kind == "mouseMoved" { "none" } else { "left" };
             let event = json!({ "type": kind, "x": place.0, "y": place.1, "button": button, "clickCount": 1 });

@@ -89,7 +89,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts the nodes and then all peers at once.
+    /// Starts the nodes and then all peers at once, and waits until they have formed the cluster.
     #[track_caller]
     pub fn start(shape: Shape) -> Self {
         Self::start_with_options(shape, ClusterOptions::default())
@@ -98,6 +98,14 @@ impl Cluster {
     /// Starts a cluster with optional settings; see [`Self::start`].
     #[track_caller]
     pub fn start_with_options(shape: Shape, special: ClusterOptions) -> Self {
+        let cluster = Self::start_unformed(shape, special);
+        cluster.peers.iter().flatten().for_each(Peer::wait_for_first_commit);
+        cluster
+    }
+
+    /// Starts a cluster, and waits only until each peer is ready.
+    #[track_caller]
+    pub fn start_unformed(shape: Shape, special: ClusterOptions) -> Self {
         // Build the programs first: processes in a namespace have no access to the network.
         binary::evenkeel();
         binary::test_node();
@@ -310,15 +318,6 @@ impl Cluster {
             let all = peers.iter().all(|&peer| self.leader_at(peer) == Some(first)) && peers.contains(&first.0);
             all.then_some(first)
         })
-    }
-
-    /// Waits until every running peer uses a committed catalog. The first commit needs all electors; later ones need a
-    /// majority.
-    #[track_caller]
-    pub fn wait_for_first_commit(&self) {
-        let serves = |peer: usize| self.json(peer, "/api/v1/catalog")["revision"].is_u64();
-        let has_catalog = || self.running().into_iter().all(serves);
-        wait_for("a committed catalog on every peer", WAIT_TIMEOUT, || has_catalog().then_some(()));
     }
 
     /// Returns the data folder of a peer.

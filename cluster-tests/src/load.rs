@@ -316,7 +316,7 @@ mod tests {
                 "200 requests per second that take 400 ms mean 80 concurrent requests"
             );
             let offered = LoadStatistics::of(&outcomes);
-            assert!((190.0..210.0).contains(&offered.rate()), "{offered}");
+            crate::assert_in_time!((190.0..210.0).contains(&offered.rate()), "{offered}");
         });
     }
 

@@ -14,9 +14,9 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::peer::{Peer, write_settings};
-use crate::ports;
 use crate::process::{Process, Spawn};
 use crate::wait::WAIT_TIMEOUT;
+use crate::{need, ports};
 
 /// The settings that all peers of a cluster share.
 #[derive(Debug)]
@@ -35,7 +35,8 @@ pub struct Loopback {
 }
 
 impl Loopback {
-    /// Prepares a cluster with this number of peers, none of which runs yet.
+    /// Prepares a cluster with this number of peers, none of which runs yet. It has the timers for distant peers, so
+    /// that a busy machine causes no election.
     pub fn new(peers: usize) -> Self {
         let folder = tempfile::tempdir().expect("can create a temporary folder");
         let key = ClusterKey::generate().expect("can generate a cluster key").to_text();
@@ -47,7 +48,7 @@ impl Loopback {
             folder,
             announce: "0s",
             peer_lines: "workers = 2\n",
-            preset: "lan",
+            preset: "wan",
         }
     }
 
@@ -68,10 +69,12 @@ impl Loopback {
         Self { peer_lines, ..self }
     }
 
-    /// Uses the timers for distant peers, so that a busy machine causes no election.
+    /// Uses the timers for peers in one network, to test how soon they notice something.
     #[must_use]
-    pub fn with_long_timers(self) -> Self {
-        Self { preset: "wan", ..self }
+    #[track_caller]
+    pub fn with_short_timers(self) -> Self {
+        need::system_tier("measures time");
+        Self { preset: "lan", ..self }
     }
 
     /// Returns the ID of a peer.

@@ -187,16 +187,29 @@ impl Host {
     }
 }
 
-/// Runs a test with a loopback interface of its own, and no other. Chromium cancels its requests when an interface
+/// Returns its thread to the previous network when dropped.
+#[derive(Debug)]
+#[must_use]
+pub struct Isolation(File);
+
+impl Drop for Isolation {
+    fn drop(&mut self) {
+        enter_namespace(&self.0);
+    }
+}
+
+/// Gives a test a loopback interface of its own, and no other. Chromium cancels its requests when an interface
 /// appears, as it does whenever another test starts a container.
 #[track_caller]
-pub fn run_isolated(test: impl FnOnce() + Send) {
+pub fn isolate() -> Isolation {
     need::root();
     // cargo may need the network.
     crate::binary::evenkeel();
     let namespace = Namespace::new().expect("can create a network namespace");
     namespace.run("ip", &["link", "set", "lo", "up"], "").expect("the namespace has a loopback interface");
-    namespace.within(test);
+    let previous = File::open("/proc/thread-self/ns/net").expect("can open the namespace");
+    enter(&namespace.file());
+    Isolation(previous)
 }
 
 /// Moves the calling thread, and all threads that it starts later, to the host with this namespace

@@ -19,6 +19,8 @@ use crate::{binary, wait};
 /// The signal that stops a peer at the end of its test. A graceful shutdown would wait for active requests, which some
 /// tests leave on purpose.
 const STOP_SIGNAL: Signal = Signal::KILL;
+/// For settings without a number of workers. Results would otherwise depend on the number of cores.
+const WORKERS: (&str, &str) = ("EVENKEEL_PEER_WORKERS", "2");
 
 /// A running `evenkeel run`.
 #[derive(Debug)]
@@ -60,7 +62,7 @@ impl Peer {
     #[track_caller]
     pub fn start_bare(variables: &[(&str, &str)]) -> Self {
         let mut spawn = Spawn::new("evenkeel", &binary::evenkeel(), STOP_SIGNAL).arg("run");
-        for (name, value) in variables {
+        for (name, value) in [WORKERS].iter().chain(variables) {
             spawn = spawn.env(name, value);
         }
         Self::run(spawn, tempfile::tempdir().expect("can create a temporary folder"))
@@ -72,7 +74,7 @@ impl Peer {
         let folder = tempfile::tempdir().expect("can create a temporary folder");
         let file = write_settings(folder.path(), toml);
         let mut spawn = Spawn::new("evenkeel", &binary::evenkeel(), STOP_SIGNAL).arg("run").arg("--config").arg(file);
-        for (name, value) in variables {
+        for (name, value) in (!toml.contains("workers")).then_some(&WORKERS).into_iter().chain(variables) {
             spawn = spawn.env(name, value);
         }
         Self::run(spawn, folder)
@@ -109,6 +111,14 @@ impl Peer {
             .find_map(|line| address(line.strip_prefix("api ")?))
             .expect("the peer prints the address of its API");
         Self { process, listeners, api, ready_after }
+    }
+
+    /// Waits until the peer uses a committed catalog. The first commit needs all electors, so an earlier fault would
+    /// leave the cluster without a leader.
+    #[track_caller]
+    pub fn wait_for_first_commit(&self) {
+        // The API may need a login.
+        wait::wait_until("a committed catalog", || self.log().contains("Applied a revision of the catalog"));
     }
 
     /// Returns the address of a listener.

@@ -92,7 +92,7 @@ impl StabilityCheck {
     pub fn check_until(&mut self, cluster: &Cluster, is_over: impl Fn() -> bool) {
         while !is_over() {
             self.check(cluster);
-            crate::wait::pause(Duration::from_millis(50));
+            crate::wait::pause(Duration::from_millis(200));
         }
     }
 }

@@ -7,8 +7,11 @@ use evenkeel::sys;
 /// Time limit for most operations on a busy machine. It only determines how late a test fails.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Time between two checks of a condition.
-const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// Returns the time until the next check of a condition. Most checks are requests to a peer, so at a constant short
+/// interval each waiting test would use a whole core. It adds 2 ms or 4 % to a measured time.
+fn poll_interval(waited: Duration) -> Duration {
+    (waited / 25).clamp(Duration::from_millis(2), Duration::from_millis(100))
+}
 
 /// Calls `poll` until it returns a value, and returns the value and the time that this took. After `timeout` it panics
 /// with the description `what`.
@@ -20,7 +23,7 @@ pub fn wait_for<T>(what: &str, timeout: Duration, mut poll: impl FnMut() -> Opti
             return (found, began.elapsed());
         }
         assert!(began.elapsed() < timeout, "waited {timeout:?} in vain for {what}");
-        pause(POLL_INTERVAL);
+        pause(poll_interval(began.elapsed()));
     }
 }
 
@@ -35,7 +38,7 @@ pub async fn wait_until_async(what: &str, mut holds: impl FnMut() -> bool) {
     let began = sys::now();
     while !holds() {
         assert!(began.elapsed() < WAIT_TIMEOUT, "waited {WAIT_TIMEOUT:?} in vain for {what}");
-        pause_async(POLL_INTERVAL).await;
+        pause_async(poll_interval(began.elapsed())).await;
     }
 }
 

@@ -173,8 +173,8 @@ impl Run<'_> {
         let mut starved = 0;
         while self.peers.elapsed() < end {
             let peer = self.rng.below(self.peers.count());
-            // From a pause that is hardly noticed to one after which all peers call it dead.
-            let ms = 100 << self.rng.below(8);
+            // From a pause after which all peers call it dead to one that is hardly noticed.
+            let ms = 12_800 >> (starved % 8);
             let lasts = Duration::from_millis(ms + self.rng.below(100) as u64);
             let now = self.peers.elapsed();
             self.trace.event(now, &format_args!("-- p{peer:02} starved for {} ms", lasts.as_millis()));

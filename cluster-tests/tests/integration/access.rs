@@ -8,11 +8,13 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::thread;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use cluster_tests::api::{Api, Request};
 use cluster_tests::certificates::{Authority, self_signed};
 use cluster_tests::node::{Behavior, TestNode};
 use cluster_tests::peer::{CommandOutput, Peer, evenkeel};
 use cluster_tests::process::Spawn;
+use cluster_tests::raw::{End, RawClient};
 use cluster_tests::settings::{Pool, Settings};
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_until};
 use cluster_tests::{binary, need};
@@ -96,20 +98,17 @@ fn roles_are_enforced_over_tls_and_no_secret_leaks() {
     let local = evenkeel(&["undrain", "web-1"], &runtime);
     assert!(local.status.success(), "a command on the machine needs no login: {}", combined_output(&local));
 
-    let get = |path: &str| {
-        let response = Command::new("curl")
-            .args(["-s", "--cacert", &ca, "-H", &format!("Authorization: Bearer {token}"), &format!("{api}{path}")])
-            .output()
-            .expect("curl runs");
-        String::from_utf8_lossy(&response.stdout).into_owned()
+    let get_as = |authorization: &str, path: &str| {
+        let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nAuthorization: {authorization}\r\n\r\n");
+        RawClient::connect_tls(peer.api(), &authority.client("127.0.0.1")).request(request).expect("a response").text()
     };
+    let get = |path: &str| get_as(&format!("Bearer {token}"), path);
     // A secret that is sent as the user name by mistake must not appear in the log.
     for user in [&token, PASSWORD] {
-        let arguments = ["-s", "--cacert", &ca, "-u", &format!("{user}:x"), &format!("{api}/api/v1/nodes")];
-        let response = Command::new("curl").args(arguments).output().expect("curl runs");
-        assert!(String::from_utf8_lossy(&response.stdout).contains("Wrong user name or password"));
+        let basic = format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:x")));
+        assert!(get_as(&basic, "/api/v1/nodes").contains("Wrong user name or password"));
     }
-    assert!(peer.log().contains("API login failed: wrong password or token"));
+    wait_until("the log line", || peer.log().contains("API login failed: wrong password or token"));
     let command_line = fs::read(format!("/proc/{}/cmdline", peer.pid())).expect("the command line of the peer");
     let outputs = [
         ("the log", peer.log()),
@@ -229,18 +228,18 @@ fn a_reload_revokes_the_tokens_of_removed_users() {
     assert!(is_accepted());
     // The user also has an open event stream.
     let token = fs::read_to_string(&token_file).expect("the token");
-    let mut event_stream = Command::new("curl")
-        .args(["-sN", "-H", "Accept: text/event-stream", "-H", &format!("Authorization: Bearer {}", token.trim())])
-        .arg(format!("http://{}/api/v1/events", peer.api()))
-        .stdout(Stdio::piped())
-        .spawn()
-        .expect("curl runs");
-    let mut first = [0; 6];
-    event_stream.stdout.as_mut().expect("stdout is piped").read_exact(&mut first).expect("the event stream sends data");
-    assert_eq!(&first, b"retry:");
+    let mut event_stream = RawClient::connect(peer.api());
+    let fields = format!("Host: localhost\r\nAccept: text/event-stream\r\nAuthorization: Bearer {}\r\n", token.trim());
+    event_stream.send(format!("GET /api/v1/events HTTP/1.0\r\n{fields}\r\n")).expect("the request is sent");
+    event_stream.head().expect("a response");
+    assert_eq!(event_stream.bytes(6).expect("the event stream sends data"), b"retry:");
     fs::write(&file, format!("{toml}\n{other}")).expect("the file is written");
     wait_until("the token to be rejected", || !is_accepted());
-    wait_until("the event stream to end", || event_stream.try_wait().expect("curl is a child process").is_some());
+    let has_ended = || match event_stream.state() {
+        End::Bytes(events) => event_stream.bytes(events.len()).is_err(),
+        state => state != End::Open,
+    };
+    wait_until("the event stream to end", has_ended);
 
     // The reload also revokes the token if the file changes the address of the API, which requires a restart.
     fs::write(&file, format!("{toml}\n{ci}")).expect("the file is written");

@@ -259,9 +259,13 @@ fn requests_above_max_connections_are_queued() {
 
 #[test]
 fn requests_get_503_if_the_queue_is_full_or_times_out() {
-    for lines in [["queue = 0", "queue_timeout = \"1m\""], ["queue = 100", "queue_timeout = \"100ms\""]] {
+    // By default, requests wait for five seconds.
+    for (lines, waits) in [
+        (["queue = 0", "queue_timeout = \"1m\""], Duration::ZERO),
+        (["queue = 100", "queue_timeout = \"5500ms\""], Duration::from_millis(5_400)),
+    ] {
         let nodes = TestNode::start_many(1);
-        let pool = lines.iter().fold(Pool::new("web").unchecked(), |pool, line| pool.line(*line));
+        let pool = lines.iter().fold(Pool::new("web").unchecked().line("buffer = 0"), |pool, line| pool.line(*line));
         let pool = with_nodes(pool, &nodes, &[&["max_connections = 1"]]);
         let peer = Peer::start(&Settings::default().serve("http", pool));
         let mut active = RawClient::connect(peer.listener("web"));
@@ -270,8 +274,7 @@ fn requests_get_503_if_the_queue_is_full_or_times_out() {
         wait_until("the node to be full", || nodes[0].inspect(|seen| seen.in_flight) == 1);
         let began = sys::now();
         assert_eq!(send_at_once(&peer, 4), [503; 4], "{lines:?}");
-        // By default, requests wait for five seconds.
-        assert!(began.elapsed() < Duration::from_secs(4), "{lines:?}: {:?}", began.elapsed());
+        assert!(began.elapsed() >= waits, "{lines:?}: {:?}", began.elapsed());
         active.send("o\r\n0\r\n\r\n").expect("the rest of the request is sent");
         assert_eq!(active.read_response("POST").expect("a response").status, 200, "{lines:?}");
     }

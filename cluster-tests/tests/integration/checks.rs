@@ -329,7 +329,7 @@ fn a_frozen_docker_engine_hides_no_result_of_another_engine() {
     );
     let special =
         ClusterOptions { catalog: catalog.leak(), sections: Some(drivers_of_second_peer), ..ClusterOptions::default() };
-    let shape = Shape { peers: 2, nodes: 1, preset: "local", health: None };
+    let shape = Shape { peers: 2, nodes: 1, preset: "wan", health: None };
     let cluster = Cluster::start_with_options(shape, special);
     let wait_both = |result: &str| {
         let path = format!("/api/v1/nodes/{id}/observations");

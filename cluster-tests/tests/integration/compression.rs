@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use cluster_tests::need;
-use cluster_tests::network::run_isolated;
+use cluster_tests::network::isolate;
 use cluster_tests::node::{Behavior, TestNode, Then};
 use cluster_tests::peer::Peer;
 use cluster_tests::raw::RawClient;
@@ -245,57 +245,54 @@ const PAGE: &str = r#"<!doctype html><title>page</title><body><script src="/app.
 #[test]
 #[ignore = "system: needs root"]
 fn a_browser_decodes_and_caches_compressed_responses() {
-    run_isolated(|| {
-        let program = need::program("chromium");
-        let node = TestNode::start("a");
-        let folder = tempfile::tempdir().unwrap();
-        let (site, log, profile) =
-            (folder.path().join("site"), folder.path().join("log"), folder.path().join("profile"));
-        fs::create_dir(&site).unwrap();
-        fs::write(site.join("index.html"), PAGE).unwrap();
-        fs::write(site.join("frame.html"), "<!doctype html><script src=\"/app.js\"></script>").unwrap();
-        fs::write(site.join("app.js"), format!("/*{}*/ window.loaded = 'script';", text())).unwrap();
-        let numbers: Vec<String> = (0..2_000).map(|number| number.to_string()).collect();
-        fs::write(site.join("data.json"), format!("[{}]", numbers.join(","))).unwrap();
-        let format = "{method} {path} {status} {answer_header:content-encoding}";
-        let settings = Settings::one("web", "http", [node.address()])
-            .listener_line("compression = { }")
-            .listener_line(format!("access_log = {{ to = \"file:{}\", format = \"{format}\" }}", log.display()));
-        let routes = format!(
-            "[[files]]\nname = \"site\"\nroot = {site:?}\n[[route]]\nname = \"data\"\npriority = 1\nwhen = {{ path = \
+    let _isolation = isolate();
+    let program = need::program("chromium");
+    let node = TestNode::start("a");
+    let folder = tempfile::tempdir().unwrap();
+    let (site, log, profile) = (folder.path().join("site"), folder.path().join("log"), folder.path().join("profile"));
+    fs::create_dir(&site).unwrap();
+    fs::write(site.join("index.html"), PAGE).unwrap();
+    fs::write(site.join("frame.html"), "<!doctype html><script src=\"/app.js\"></script>").unwrap();
+    fs::write(site.join("app.js"), format!("/*{}*/ window.loaded = 'script';", text())).unwrap();
+    let numbers: Vec<String> = (0..2_000).map(|number| number.to_string()).collect();
+    fs::write(site.join("data.json"), format!("[{}]", numbers.join(","))).unwrap();
+    let format = "{method} {path} {status} {answer_header:content-encoding}";
+    let settings = Settings::one("web", "http", [node.address()])
+        .listener_line("compression = { }")
+        .listener_line(format!("access_log = {{ to = \"file:{}\", format = \"{format}\" }}", log.display()));
+    let routes = format!(
+        "[[files]]\nname = \"site\"\nroot = {site:?}\n[[route]]\nname = \"data\"\npriority = 1\nwhen = {{ path = \
             \"/data.json\" }}\nthen = {{ files = {{ folder = \"site\", cache = \"0s\" }} }}\n[[route]]\nname = \
             \"site\"\nthen = {{ files = {{ folder = \"site\", cache = \"1h\" }} }}\n"
-        );
-        let peer = Peer::start_file(&format!("{}{routes}", settings.evenkeel_toml()), &[]);
-        let output = Command::new(program)
-            .args([
-                "--headless=new",
-                "--no-sandbox",
-                "--disable-gpu",
-                "--disable-dev-shm-usage",
-                "--disable-background-networking",
-            ])
-            .args(["--no-first-run", "--virtual-time-budget=8000", "--dump-dom"])
-            .arg(format!("--user-data-dir={}", profile.display()))
-            .arg(format!("http://{}/", peer.listener("web")))
-            .output()
-            .unwrap();
-        let dom = String::from_utf8_lossy(&output.stdout).into_owned();
-        let errors = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(dom.contains("data 2000 2000 script"), "{dom}\n{errors}");
-        let (lines, _) = wait_for("the lines of the access log", WAIT_TIMEOUT, || {
-            let text = fs::read_to_string(&log).ok()?;
-            // The peer may be writing another line.
-            let lines: Vec<String> = text.rsplit_once('\n')?.0.lines().map(str::to_owned).collect();
-            (lines.iter().filter(|line| line.contains("/data.json")).count() >= 2).then_some(lines)
-        });
-        let lines_with =
-            |path: &str| -> Vec<String> { lines.iter().filter(|line| line.contains(path)).cloned().collect() };
-        assert_eq!(lines_with("/app.js"), ["GET /app.js 200 zstd"], "the browser caches the script: {lines:?}");
-        assert_eq!(
-            lines_with("/data.json"),
-            ["GET /data.json 200 zstd", "GET /data.json 304 -"],
-            "the browser revalidates the data: {lines:?}"
-        );
+    );
+    let peer = Peer::start_file(&format!("{}{routes}", settings.evenkeel_toml()), &[]);
+    let output = Command::new(program)
+        .args([
+            "--headless=new",
+            "--no-sandbox",
+            "--disable-gpu",
+            "--disable-dev-shm-usage",
+            "--disable-background-networking",
+        ])
+        .args(["--no-first-run", "--virtual-time-budget=8000", "--dump-dom"])
+        .arg(format!("--user-data-dir={}", profile.display()))
+        .arg(format!("http://{}/", peer.listener("web")))
+        .output()
+        .unwrap();
+    let dom = String::from_utf8_lossy(&output.stdout).into_owned();
+    let errors = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(dom.contains("data 2000 2000 script"), "{dom}\n{errors}");
+    let (lines, _) = wait_for("the lines of the access log", WAIT_TIMEOUT, || {
+        let text = fs::read_to_string(&log).ok()?;
+        // The peer may be writing another line.
+        let lines: Vec<String> = text.rsplit_once('\n')?.0.lines().map(str::to_owned).collect();
+        (lines.iter().filter(|line| line.contains("/data.json")).count() >= 2).then_some(lines)
     });
+    let lines_with = |path: &str| -> Vec<String> { lines.iter().filter(|line| line.contains(path)).cloned().collect() };
+    assert_eq!(lines_with("/app.js"), ["GET /app.js 200 zstd"], "the browser caches the script: {lines:?}");
+    assert_eq!(
+        lines_with("/data.json"),
+        ["GET /data.json 200 zstd", "GET /data.json 304 -"],
+        "the browser revalidates the data: {lines:?}"
+    );
 }

@@ -19,7 +19,6 @@ use serde_json::{Value, json};
 
 fn start_cluster() -> Cluster {
     let cluster = Cluster::start(Shape { peers: 3, nodes: 1, preset: "lan", health: None });
-    cluster.wait_for_first_commit();
     cluster
 }
 

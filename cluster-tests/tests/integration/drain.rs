@@ -10,10 +10,10 @@ use cluster_tests::node::{NodeResponse, TestNode};
 use cluster_tests::pattern::Pattern;
 use cluster_tests::peer::Peer;
 use cluster_tests::raw::{End, RawClient, ResponseError};
-use cluster_tests::report;
 use cluster_tests::settings::{Pool, Settings};
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_until};
+use cluster_tests::{assert_in_time, report};
 use evenkeel::sys;
 use rustix::process::Signal;
 
@@ -48,7 +48,7 @@ fn no_request_fails_when_a_peer_stops_under_load() {
         let count = load.count();
         wait_until("300 responses while /health returns 503", || load.count() > count + 300);
         let outcomes = [load.stop(), slow.stop()].concat();
-        assert!(signaled.elapsed() < Duration::from_secs(6), "{:?}", signaled.elapsed());
+        assert_in_time!(signaled.elapsed() < Duration::from_secs(6), "{:?}", signaled.elapsed());
         assert_eq!(failures(&outcomes, 10), [""; 0]);
         let after_signal = outcomes
             .iter()

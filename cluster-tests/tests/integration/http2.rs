@@ -310,7 +310,7 @@ fn empty_and_interim_responses_and_expect_continue_are_forwarded() {
 #[test]
 fn an_early_response_ends_the_upload_without_an_error() {
     let node = TestNode::start("a");
-    let peer = Peer::start(&settings_for(&[&node]));
+    let peer = Peer::start(&settings_for(&[&node]).pool_line("buffer_wait = '10ms'"));
     let client = Http2::connect(peer.listener("web"));
     let (response, mut stream) = client.begin(http2::request("POST", "/early"));
     client.run(async {
@@ -367,7 +367,7 @@ fn canceled_streams_release_their_node_connections() {
     let node = TestNode::start("a");
     node.set_behavior("/stuck", Behavior { delay_ms: 60_000, ..Behavior::default() });
     let pool = Pool::new("web").unchecked().node(&node.address().to_string(), &["max_connections = 2"]);
-    let peer = Peer::start(&Settings::default().serve("http", pool));
+    let peer = Peer::start(&Settings::default().serve("http", pool.line("buffer_wait = '10ms'")));
     let client = Http2::connect(peer.listener("web"));
     let open_streams = |client: &Http2| -> Vec<_> {
         let before = node.seen().requests_total;

@@ -181,7 +181,6 @@ fn curl_commands_of_replaced_systems_work_at_a_follower() {
     let shape = Shape { peers: 3, nodes: 2, preset: "wan", health: Some(HEALTH) };
     let cluster = Cluster::start_with_options(shape, special);
     let ((leader, _), _) = cluster.wait_for_leader(&[0, 1, 2]);
-    cluster.wait_for_first_commit();
     cluster.wait_for_agreement(WAIT_TIMEOUT);
     let peer = (leader + 1) % 3;
     let api = cluster.api(peer).address.to_string();

@@ -14,7 +14,6 @@ use cluster_tests::peer::Peer;
 use cluster_tests::raw::{RawClient, SILENCE_MAX};
 use cluster_tests::settings::{Pool, Settings};
 use cluster_tests::wait::{pause, wait_until};
-use rustix::process::{Resource, getrlimit};
 
 const UPGRADE: &str = "GET /upgrade HTTP/1.1\r\nHost: test\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n";
 
@@ -30,11 +29,10 @@ fn open_relay(listener: SocketAddr) -> Option<TcpStream> {
 
 #[test]
 #[ignore = "system: needs thousands of open files"]
-fn ten_thousand_relays_reach_one_node_with_default_settings() {
+fn thousands_of_relays_reach_one_node_with_default_settings() {
     // Each relay needs two descriptors here and two in the peer, and other tests need some too.
-    let allowed = getrlimit(Resource::Nofile).maximum.map_or(u64::MAX, |files| files.saturating_sub(5_000) / 2);
-    let count = allowed.clamp(1_100, 10_000);
-    need::open_files(2 * count + 1_000);
+    let count = 7_500;
+    need::open_files(2 * count + 5_000);
     for protocol in ["tcp", "http"] {
         let node = TestNode::start("a");
         let peer = Peer::start(&Settings::one("web", protocol, [node.address()]));

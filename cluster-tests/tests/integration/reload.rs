@@ -27,7 +27,7 @@ fn start_peer(id: &str, key_file: &Path, seeds: &[SocketAddr]) -> Peer {
     let seeds: Vec<String> = seeds.iter().map(|seed| format!("\"{seed}\"")).collect();
     let settings = Settings::default().peer_line(format!("id = \"{id}\"")).serve("http", Pool::new("web").unchecked());
     let cluster = format!(
-        "[cluster]\nlisten = \"127.0.0.1:0\"\npreset = \"local\"\nseeds = [{}]\nkey_file = {key_file:?}\n",
+        "[cluster]\nlisten = \"127.0.0.1:0\"\npreset = \"wan\"\nseeds = [{}]\nkey_file = {key_file:?}\n",
         seeds.join(", ")
     );
     Peer::start_file(&format!("{}{cluster}", settings.evenkeel_toml()), &[])
@@ -292,7 +292,7 @@ fn the_api_shows_a_new_key_file_beside_settings_that_need_a_restart() {
     }
     let mut peer = start_peer("a", &old, &[]);
     let toml = std::fs::read_to_string(peer.process().folder().join("evenkeel.toml")).expect("the settings file");
-    let changed = toml.replace("old.key", "new.key").replace("preset = \"local\"", "preset = \"lan\"");
+    let changed = toml.replace("old.key", "new.key").replace("preset = \"wan\"", "preset = \"lan\"");
     rewrite(&mut peer, &changed, "Some changed settings need a restart");
     let value = |key: &str| {
         let config = peer.json("/api/config");
@@ -300,7 +300,7 @@ fn the_api_shows_a_new_key_file_beside_settings_that_need_a_restart() {
         setting.expect("a setting")["value"].clone()
     };
     wait_until("the new key file", || value("cluster.key_file") == json!(format!("{new:?}")));
-    assert_eq!(value("cluster.preset"), "\"local\"");
+    assert_eq!(value("cluster.preset"), "\"wan\"");
 }
 
 #[test]

@@ -4,7 +4,6 @@ use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::time::Duration;
 
 use cluster_tests::api::Request;
-use cluster_tests::binary;
 use cluster_tests::cluster::{Cluster, Shape};
 use cluster_tests::load::{Load, Plan, failures};
 use cluster_tests::node::TestNode;
@@ -14,6 +13,7 @@ use cluster_tests::raw::RawClient;
 use cluster_tests::settings::{Pool, Settings};
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_until};
+use cluster_tests::{assert_in_time, binary};
 use evenkeel_core::keys::ClusterKey;
 use rustix::process::Signal;
 use serde_json::json;
@@ -27,7 +27,6 @@ fn the_first_requests_of_a_peer_avoid_nodes_that_are_down_or_drained() {
     let health = "{ type = \"http\", path = \"/health\", interval = \"250ms\", timeout = \"3s\", rise = 1, fall = 2 }";
     let shape = Shape { peers: 3, nodes: 3, preset: "lan", health: Some(health) };
     let mut cluster = Cluster::start(shape);
-    cluster.wait_for_first_commit();
     cluster.wait_for_agreement(WAIT_TIMEOUT);
 
     // The third peer does not run meanwhile, so its data folder has the catalog from before the drain.
@@ -74,7 +73,11 @@ fn a_peer_serves_soon_although_no_seed_and_not_every_node_responds() {
         let settings = Settings::default().serve("http", pool);
         let usual = Peer::start(&Settings::one("web", "http", [node.address()])).ready_after();
         let peer = Peer::start_file(&format!("{}{cluster}", settings.evenkeel_toml()), &[]);
-        assert!(peer.ready_after() < usual + Duration::from_secs(2), "{:?} instead of {usual:?}", peer.ready_after());
+        assert_in_time!(
+            peer.ready_after() < usual + Duration::from_secs(2),
+            "{:?} instead of {usual:?}",
+            peer.ready_after()
+        );
         let load = Load::start(&Plan::busy(peer.listener("web"), 4));
         wait_until("100 responses", || load.count() >= 100);
         assert_eq!(failures(&load.stop(), 5), [""; 0]);

@@ -424,7 +424,6 @@ fn a_restart_succeeds_when_the_api_gets_another_port() {
 #[ignore = "system: needs root"]
 fn peers_restart_one_after_the_other() {
     let cluster = Cluster::start(Shape { peers: 3, nodes: 1, preset: "lan", health: None });
-    cluster.wait_for_first_commit();
     cluster.wait_for_leader(&[0, 1, 2]);
     let mut processes = NewProcesses::default();
     let is_restarted = |peer: usize, begun: &ApiResponse| {

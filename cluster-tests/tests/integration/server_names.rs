@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_tests::certificates::Authority;
-use cluster_tests::network::run_isolated;
+use cluster_tests::network::isolate;
 use cluster_tests::node::TestNode;
 use cluster_tests::peer::Peer;
 use cluster_tests::process::{Process, Spawn};
@@ -128,17 +128,16 @@ route = [
 #[test]
 #[ignore = "system: needs root"]
 fn clients_reach_a_web_app_and_a_tls_server_on_one_port() {
-    run_isolated(|| {
-        let site = Site::start();
-        for program in ["curl", "openssl", "chromium"] {
-            for listener in ["https", "shared"] {
-                for (host, expected) in [("shop.test", "web app"), ("mail.test", OPENSSL_PAGE)] {
-                    let output = site.request(program, host, site.peer.listener(listener));
-                    assert!(output.contains(expected), "{program} for {host} at {listener}: {output}");
-                }
+    let _isolation = isolate();
+    let site = Site::start();
+    for program in ["curl", "openssl", "chromium"] {
+        for listener in ["https", "shared"] {
+            for (host, expected) in [("shop.test", "web app"), ("mail.test", OPENSSL_PAGE)] {
+                let output = site.request(program, host, site.peer.listener(listener));
+                assert!(output.contains(expected), "{program} for {host} at {listener}: {output}");
             }
         }
-    });
+    }
 }
 
 #[test]

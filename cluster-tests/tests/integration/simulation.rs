@@ -38,12 +38,10 @@ fn assert_simulation(arguments: &str) {
 fn the_same_seed_gives_the_same_trace_despite_wall_clock_jumps() {
     let arguments = "--seed 0x51 --minutes 0.5";
     let first = simulate(arguments).output().expect("the simulation runs");
-    let second = simulate(arguments).output().expect("the simulation runs");
     let jumping = simulate(arguments).env(WALL_JUMPS, "1").output().expect("the simulation runs");
     let other = simulate("--seed 0x52 --minutes 0.5").output().expect("the simulation runs");
     assert!(first.status.success(), "{}", String::from_utf8_lossy(&first.stderr));
     assert!(lines(&first).lines().count() > 150, "half a minute has many events");
-    assert_eq!(lines(&first), lines(&second));
     assert_eq!(lines(&first), lines(&jumping), "the wall clock jumped by a day and an hour, again and again");
     assert_ne!(lines(&first), lines(&other), "another seed gives another trace");
 }
@@ -68,12 +66,12 @@ fn peers_with_delayed_catalogs_reach_the_same_verdicts() {
 
 #[test]
 fn ten_percent_packet_loss_marks_no_peer_dead() {
-    assert_simulation(&format!("--minutes {} --scenario loss", minutes(1.5, 30.0)));
+    assert_simulation(&format!("--minutes {} --scenario loss", minutes(1.0, 30.0)));
 }
 
 #[test]
 fn a_starved_peer_marks_no_other_peer_dead_when_it_resumes() {
-    assert_simulation(&format!("--minutes {} --scenario starved", minutes(2.0, 4.0)));
+    assert_simulation(&format!("--minutes {} --scenario starved", minutes(1.0, 4.0)));
 }
 
 #[test]

@@ -78,7 +78,6 @@ fn peers_with_their_own_authority_share_a_key_for_cookies() {
     let pool_lines = vec!["sticky = { by = \"cookie\" }"];
     let special = ClusterOptions { pool_lines, authority: Some(Authority::new()), ..ClusterOptions::default() };
     let mut cluster = Cluster::start_with_options(shape, special);
-    cluster.wait_for_first_commit();
     let traffic: Vec<SocketAddr> = (0..3).map(|peer| cluster.traffic(peer)).collect();
     let moves = |cluster: &Cluster, sessions: &[Session]| cluster.client().within(|| count_moves(sessions, &traffic));
     let (sessions, _) = wait_for("cookies that every peer accepts", WAIT_TIMEOUT, || {
@@ -99,7 +98,6 @@ fn sessions_survive_a_leader_failure_and_a_node_drain() {
         ..ClusterOptions::default()
     };
     let mut cluster = Cluster::start_with_options(shape, special);
-    cluster.wait_for_first_commit();
     let traffic: Vec<SocketAddr> = (0..3).map(|peer| cluster.traffic(peer)).collect();
     let sessions: Vec<Session> = cluster.client().within(|| (0..SESSIONS).map(|at| begin(traffic[at % 3])).collect());
     let nodes: BTreeSet<&str> = sessions.iter().map(|session| session.node.as_str()).collect();

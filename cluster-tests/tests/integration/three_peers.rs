@@ -50,8 +50,7 @@ fn wait_until_all_use(peers: &[Peer], server: &TestNode) {
 #[test]
 fn a_new_leader_moves_a_dead_node_and_the_old_one_catches_up() {
     let (first, spare) = (TestNode::start_at("first", ports::free()), TestNode::start("spare"));
-    let (cluster, program, sections) =
-        (Loopback::new(3).with_long_timers(), binary::evenkeel(), sections([&first, &spare]));
+    let (cluster, program, sections) = (Loopback::new(3), binary::evenkeel(), sections([&first, &spare]));
     let mut peers = cluster.start(&[program.as_path(); 3], &sections);
     wait_until_all_use(&peers, &first);
 
@@ -75,8 +74,7 @@ fn a_new_leader_moves_a_dead_node_and_the_old_one_catches_up() {
 #[test]
 fn changes_at_any_peer_reach_all_and_survive_the_death_of_all() {
     let [first, spare] = ["first", "spare"].map(TestNode::start);
-    let (cluster, program, sections) =
-        (Loopback::new(3).with_long_timers(), binary::evenkeel(), sections([&first, &spare]));
+    let (cluster, program, sections) = (Loopback::new(3), binary::evenkeel(), sections([&first, &spare]));
     let mut peers = cluster.start(&[program.as_path(); 3], &sections);
     let (_, term) = wait_for_leader(&peers, 0);
     for (number, peer) in peers.iter().enumerate() {

@@ -176,7 +176,7 @@ impl Cluster {
         let words = words.chain([("@nobody@", ports::free())]);
         let sections =
             words.fold(SECTIONS.to_owned(), |text, (word, address)| text.replace(word, &address.to_string()));
-        let (program, loopback) = (binary::evenkeel(), Loopback::new(2).with_long_timers());
+        let (program, loopback) = (binary::evenkeel(), Loopback::new(2));
         let peers = loopback.start(&[&program, &program], &sections);
         let folder = tempfile::tempdir().expect("a temporary folder");
         write_settings(folder.path(), &sections.replace("name = \"gone\"", "name = \"gone\"\nretries = 1"));

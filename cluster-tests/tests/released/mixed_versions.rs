@@ -65,7 +65,7 @@ impl Cluster {
             servers[0].address(),
             spare.address(),
         );
-        let (loopback, now) = (Loopback::new(3), binary::evenkeel());
+        let (loopback, now) = (Loopback::new(3).with_short_timers(), binary::evenkeel());
         let programs = [released, now.clone(), now];
         let peers = loopback.start(&programs.each_ref().map(PathBuf::as_path), &sections);
         let cluster = Self { loopback, programs, sections, peers, servers, _spare: spare };

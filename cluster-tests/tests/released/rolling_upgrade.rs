@@ -109,7 +109,7 @@ fn upgrade_under_load(release: &str, program: &Path) {
          [[pool]]\nname = \"web\"\n{}",
         pool.collect::<String>()
     );
-    let loopback = Loopback::new(PEERS).with_announce("1s");
+    let loopback = Loopback::new(PEERS).with_short_timers().with_announce("1s");
     let mut peers = loopback.start(&[program; PEERS], &sections);
     wait_until("a complete cluster", || peers.iter().all(sees_a_complete_cluster));
     let api = Api { address: peers[0].api(), namespace: None };

@@ -38,7 +38,6 @@ fn start_cluster() -> Cluster {
     };
     let cluster = Cluster::start_with_options(shape, special);
     cluster.wait_for_leader(&[0, 1, 2]);
-    cluster.wait_for_first_commit();
     cluster.wait_for_agreement(WAIT_TIMEOUT);
     cluster
 }
@@ -188,7 +187,6 @@ address = \"10.77.0.5:9100\"
         };
         let shape = Shape { peers: 3, nodes: 1, preset: "lan", health: Some(CHECK) };
         let cluster = Cluster::start_with_options(shape, special);
-        cluster.wait_for_first_commit();
         cluster.wait_for_agreement(WAIT_TIMEOUT);
         let body = r#"{"cpu_percent":100,"memory_mb":9000}"#;
         let response = format!(

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use cluster_tests::api::Request;
 use cluster_tests::cluster::{Cluster, Shape};
-use cluster_tests::report;
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::wait_until;
+use cluster_tests::{assert_in_time, report};
 use evenkeel::sys;
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -46,7 +46,7 @@ fn read_all(cluster: &Cluster, peer: usize, missing: Option<usize>) -> Duration 
         let response = cluster.send(peer, &Request::get(path));
         let took = began.elapsed();
         assert_eq!(response.status, 200, "{path}: {}", response.json);
-        assert!(took <= Duration::from_secs(1), "{path} took {took:?}");
+        assert_in_time!(took <= Duration::from_secs(1), "{path} took {took:?}");
         slowest = slowest.max(took);
         if let Some(missing) = missing.filter(|_| READS_WITH_MISSING_PEERS.contains(&path)) {
             let missing_peers = response.json["missing_peers"].as_array().cloned().unwrap_or_default();
@@ -70,7 +70,6 @@ fn reads_take_at_most_a_second_and_writes_are_rejected_while_peers_are_lost() {
         let shape = Shape { peers: 3, nodes: 1, preset: "lan", health: None };
         let mut cluster = Cluster::start(shape);
         let ((leader, _), _) = cluster.wait_for_leader(&[0, 1, 2]);
-        cluster.wait_for_first_commit();
         let (reader, other) = ((leader + 1) % 3, (leader + 2) % 3);
 
         cluster.peer(other).process().signal(Signal::STOP);

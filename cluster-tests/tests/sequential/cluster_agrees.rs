@@ -4,21 +4,21 @@
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use cluster_tests::cluster::{Cluster, Shape};
+use cluster_tests::cluster::{Cluster, ClusterOptions, Shape};
 use cluster_tests::load::{Load, LoadStatistics, Plan, failures};
 use cluster_tests::raw::RawClient;
-use cluster_tests::report;
-use cluster_tests::turns::run_beside_others;
+use cluster_tests::turns::{run_alone, run_beside_others};
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_for};
+use cluster_tests::{assert_in_time, report};
 use evenkeel::sys;
 
 #[test]
 #[ignore = "system: needs root"]
 fn three_peers_agree_on_peers_and_nodes_within_two_seconds() {
-    run_beside_others(|| {
+    run_alone(|| {
         let began = sys::now();
         let shape = Shape { peers: 3, nodes: 2, preset: "lan", health: None };
-        let cluster = Cluster::start(shape);
+        let cluster = Cluster::start_unformed(shape, ClusterOptions::default());
         cluster.wait_for_agreement(WAIT_TIMEOUT);
         let took = began.elapsed();
         let names = |peer: usize, path: &str| -> Vec<String> {
@@ -30,7 +30,7 @@ fn three_peers_agree_on_peers_and_nodes_within_two_seconds() {
             assert_eq!(names(peer, "/api/v1/nodes"), ["web-1", "web-2"]);
         }
         report::figure("time until all peers agree, with the start of the network and the nodes", format!("{took:?}"));
-        assert!(took < Duration::from_secs(2), "{took:?}");
+        assert_in_time!(took < Duration::from_secs(2), "{took:?}");
     });
 }
 
@@ -61,7 +61,7 @@ fn a_killed_peer_is_dead_within_a_second_and_alive_after_its_restart() {
             cluster.wait_for_agreement(WAIT_TIMEOUT);
             report::figure("time from its start until all peers see it alive", format!("{:?}", began.elapsed()));
         }
-        assert!(slowest <= Duration::from_secs(1), "{slowest:?}");
+        assert_in_time!(slowest <= Duration::from_secs(1), "{slowest:?}");
     });
 }
 
@@ -90,7 +90,7 @@ fn every_peer_shows_the_connections_of_all_peers_within_two_seconds() {
         }
         let took = began.elapsed();
         report::figure("time until all five peers show 200 connections", format!("{took:?}"));
-        assert!(took < Duration::from_secs(2), "{took:?}");
+        assert_in_time!(took < Duration::from_secs(2), "{took:?}");
         for _ in 0..20 {
             pause(Duration::from_millis(250));
             let counts: Vec<_> = (0..5).filter_map(connection_count).collect();
@@ -149,7 +149,7 @@ fn a_killed_node_fails_no_request_and_is_down_within_half_a_second() {
             let failed = failures(outcomes, 10);
             assert!(failed.is_empty(), "{failed:?}");
         }
-        assert!(detected_after <= Duration::from_millis(500), "{detected_after:?}");
+        assert_in_time!(detected_after <= Duration::from_millis(500), "{detected_after:?}");
     });
 }
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 use cluster_tests::api::Request;
 use cluster_tests::cluster::{Cluster, Shape};
 use cluster_tests::raw::get_once;
-use cluster_tests::report;
-use cluster_tests::turns::run_beside_others;
+use cluster_tests::turns::{run_alone, run_beside_others};
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, pause_until, wait_for};
+use cluster_tests::{assert_in_time, report};
 use evenkeel::sys;
 use serde_json::json;
 
@@ -39,7 +39,7 @@ fn heal_and_expect_agreement(cluster: &Cluster, figure: &str) {
     cluster.network().heal();
     let took = cluster.wait_for_agreement(WAIT_TIMEOUT);
     report::figure(figure, format!("{took:?}"));
-    assert!(took <= AGREED_MAX, "{took:?}");
+    assert_in_time!(took <= AGREED_MAX, "{took:?}");
 }
 
 /// Asserts that a client gets a response through each of these peers.
@@ -129,7 +129,7 @@ fn partitioned_peers_serve_clients_and_agree_within_two_seconds_after_healing() 
 #[test]
 #[ignore = "system: needs root"]
 fn more_lost_peers_than_parallel_dials_reconnect_within_two_seconds() {
-    run_beside_others(|| {
+    run_alone(|| {
         // Longer than the timeout of a dial and the pause after it, so that dials are in progress when the network is
         // healed.
         const PARTITIONED_FOR: Duration = Duration::from_secs(7);
@@ -174,7 +174,7 @@ fn a_one_way_network_failure_marks_no_peer_dead() {
 fn a_peer_without_a_path_to_the_leader_gets_changes_and_accepts_writes() {
     run_beside_others(|| {
         const REGION: &str = "/api/v1/regions/eu";
-        let cluster = start_five_peers(1);
+        let cluster = Cluster::start(Shape { peers: 5, nodes: 1, preset: "wan", health: None });
         let ((leader, term), _) = cluster.wait_for_leader(&[0, 1, 2, 3, 4]);
         let (behind, third) = ((leader + 1) % 5, (leader + 2) % 5);
         cluster.network().cut_one_way(leader, behind);
@@ -192,7 +192,9 @@ fn a_peer_without_a_path_to_the_leader_gets_changes_and_accepts_writes() {
         assert_eq!(put(behind, "8/s"), first + 1);
         assert_eq!(cluster.json(leader, REGION)["capacity"], "8/s");
         assert_eq!(cluster.leader_at(third), Some((leader, term)), "one broken path must not cost a leader its role");
-        heal_and_expect_agreement(&cluster, "all agree after the path to the leader is healed");
+        cluster.network().heal();
+        assert_eq!(cluster.wait_for_leader(&[0, 1, 2, 3, 4]).0, (leader, term));
+        cluster.wait_for_agreement(WAIT_TIMEOUT);
     });
 }
 
@@ -216,7 +218,7 @@ fn peers_agree_within_two_seconds_after_a_flapping_partition() {
         }
         let took = cluster.wait_for_agreement(WAIT_TIMEOUT);
         report::figure("time until all peers agree after the flapping ends", format!("{took:?}"));
-        assert!(took <= AGREED_MAX, "{took:?}");
+        assert_in_time!(took <= AGREED_MAX, "{took:?}");
         for peer in 0..5 {
             let children = cluster.json(peer, "/api/health/detailed")["children"].clone();
             assert!(children.as_array().unwrap().iter().all(|child| child["restarts"] == 0), "{children}");
@@ -250,6 +252,7 @@ fn ten_percent_packet_loss_marks_no_peer_dead() {
                 checks += 1;
             }
             assert_peers_serve(&cluster, 0..5);
+            pause(Duration::from_millis(500));
         }
         report::figure("checks in which all peers were alive", checks);
         for peer in 0..5 {

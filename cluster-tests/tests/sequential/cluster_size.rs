@@ -10,7 +10,7 @@ use std::time::Duration;
 use cluster_tests::cluster::{Cluster, ClusterOptions, Shape};
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{pause, wait_for};
-use cluster_tests::{need, procfs, report};
+use cluster_tests::{assert_in_time, need, procfs, report};
 use evenkeel::sys;
 use serde_json::Value;
 
@@ -92,7 +92,7 @@ fn many_peers_agree_on_many_nodes_quickly_at_low_cost() {
         let shape = Shape { peers: count, nodes: 1, preset: "lan", health: None };
         let special =
             ClusterOptions { crowd: nodes - 1, sections: Some(disable_speed_tests), ..ClusterOptions::default() };
-        let mut cluster = Cluster::start_with_options(shape, special);
+        let mut cluster = Cluster::start_unformed(shape, special);
         let all = u64::from(nodes);
         let took = wait_for_all_peers(&cluster, "a verdict on every node at every peer", |peer| {
             count_nodes_and_peers(&cluster, peer, "up").0 == all
@@ -155,6 +155,6 @@ fn many_peers_agree_on_many_nodes_quickly_at_low_cost() {
         }
 
         assert!(bytes <= BYTES_PER_SECOND_MAX as f64, "{bytes} bytes per second to other peers");
-        assert!(cpu <= CPU_PERCENT_MAX, "CPU usage is {cpu} percent of a core");
+        assert_in_time!(cpu <= CPU_PERCENT_MAX, "CPU usage is {cpu} percent of a core");
     });
 }

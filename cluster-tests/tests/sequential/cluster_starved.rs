@@ -74,6 +74,7 @@ fn a_peer_paused_for_three_seconds_reports_no_false_failure_and_recovers() {
         report::figure("time until both other peers see it as dead", format!("{:?}", stopped.elapsed()));
         while stopped.elapsed() < Duration::from_secs(3) {
             assert_other_peers_are_healthy(&cluster);
+            pause(Duration::from_millis(100));
         }
         cluster.peer(STARVED).process().signal(Signal::CONT);
         let resumed = sys::now();

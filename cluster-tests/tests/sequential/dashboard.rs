@@ -4,6 +4,7 @@
 use std::process::Command;
 
 use cluster_tests::chromium::{Chromium, Key, Tab};
+use cluster_tests::network;
 use cluster_tests::node::TestNode;
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::wait_until;
@@ -52,6 +53,7 @@ fn log_in_at(tab: &Tab<'_>, cluster: &DashboardCluster, peer: usize, user: &str)
 #[ignore = "system: needs chromium"]
 fn an_open_page_shows_dead_nodes_peers_and_leaders() {
     run_beside_others(|| {
+        let _isolation = network::isolate();
         let browser = Chromium::start();
         let mut cluster = DashboardCluster::start("");
         let leader = cluster.leader();
@@ -91,6 +93,7 @@ fn an_open_page_shows_dead_nodes_peers_and_leaders() {
 #[ignore = "system: needs chromium"]
 fn each_role_sees_its_actions_and_uses_them_by_mouse_and_keyboard() {
     run_beside_others(|| {
+        let _isolation = network::isolate();
         let browser = Chromium::start();
         let cluster = DashboardCluster::start(&dashboard_setup::users());
         let node = cluster.page(0, "/ui/nodes/web-1");
@@ -162,6 +165,7 @@ fn each_role_sees_its_actions_and_uses_them_by_mouse_and_keyboard() {
 #[ignore = "system: needs chromium"]
 fn a_page_of_another_origin_with_a_valid_cookie_changes_nothing() {
     run_beside_others(|| {
+        let _isolation = network::isolate();
         let browser = Chromium::start();
         let cluster = DashboardCluster::start(&dashboard_setup::users());
         let tab = browser.open(&cluster.page(0, "/ui/"));
@@ -190,6 +194,7 @@ fn a_page_of_another_origin_with_a_valid_cookie_changes_nothing() {
 #[ignore = "system: needs chromium"]
 fn ten_tabs_of_one_browser_stay_up_to_date() {
     run_beside_others(|| {
+        let _isolation = network::isolate();
         let browser = Chromium::start();
         let mut cluster = DashboardCluster::start("");
         let tabs: Vec<Tab<'_>> = (0..10).map(|_| browser.open(&cluster.page(0, "/ui/"))).collect();

@@ -6,6 +6,7 @@ use cluster_tests::chromium::Chromium;
 use cluster_tests::environment::variable;
 use cluster_tests::load::{Load, Plan};
 use cluster_tests::loopback::Loopback;
+use cluster_tests::network;
 use cluster_tests::node::{Behavior, NodeProcess};
 use cluster_tests::past_traffic::{PastNode, write_last_hour};
 use cluster_tests::turns::run_alone;
@@ -63,6 +64,7 @@ fn catalog(nodes: &[PastNode], processes: &[NodeProcess]) -> String {
 #[ignore = "soak: makes the images of the manual"]
 fn soak_images_of_the_manual_are_made() {
     run_alone(|| {
+        let _isolation = network::isolate();
         let folder = variable("EVENKEEL_SCREENSHOTS").unwrap_or_else(|| "target/images".into());
         let browser = Chromium::start();
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(folder);
@@ -70,7 +72,7 @@ fn soak_images_of_the_manual_are_made() {
         let nodes = nodes();
         let processes: Vec<NodeProcess> = nodes.iter().map(|node| NodeProcess::start(&node.id)).collect();
         processes.iter().for_each(|process| process.set_behavior("*", Behavior::delayed(20)));
-        let shared = Loopback::new(3).with_members(&PEERS);
+        let shared = Loopback::new(3).with_short_timers().with_members(&PEERS);
         write_last_hour(&shared.data_folder(0), PEERS[0].0, &nodes);
         let sections = catalog(&nodes, &processes);
         let mut cluster = DashboardCluster::start_peers(shared, processes, sections);

@@ -3,8 +3,8 @@
 use std::fs;
 
 use cluster_tests::chromium::{Chromium, Tab};
-use cluster_tests::python;
 use cluster_tests::turns::run_beside_others;
+use cluster_tests::{network, python};
 use serde_json::{Value, json};
 
 use super::dashboard::log_in;
@@ -81,6 +81,7 @@ fn page_findings(tab: &Tab<'_>, axe: &str) -> Vec<String> {
 #[ignore = "system: needs chromium"]
 fn the_login_and_results_of_actions_fit_every_screen_and_are_accessible() {
     run_beside_others(|| {
+        let _isolation = network::isolate();
         let (browser, axe) = (Chromium::start(), accessibility_checker());
         let cluster = DashboardCluster::start(&dashboard_setup::users());
         let tab = browser.open(&cluster.page(0, "/ui/login"));
@@ -99,6 +100,7 @@ fn the_login_and_results_of_actions_fit_every_screen_and_are_accessible() {
 #[ignore = "system: needs chromium"]
 fn pages_fit_every_screen_and_are_accessible() {
     run_beside_others(|| {
+        let _isolation = network::isolate();
         let (browser, axe) = (Chromium::start(), accessibility_checker());
         let cluster = troubled_cluster();
         let tab = browser.open(&cluster.page(0, "/ui/"));
@@ -121,6 +123,7 @@ fn pages_fit_every_screen_and_are_accessible() {
 #[ignore = "system: needs chromium"]
 fn lists_are_filtered_and_sorted_in_the_address() {
     run_beside_others(|| {
+        let _isolation = network::isolate();
         let browser = Chromium::start();
         let cluster = troubled_cluster();
         let tab = browser.open(&cluster.page(0, "/ui/nodes"));

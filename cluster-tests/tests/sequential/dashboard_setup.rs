@@ -60,6 +60,7 @@ impl DashboardCluster {
         // A peer is ready only when it knows the others.
         let spawned: Vec<_> = (0..3).map(|peer| cluster.spawn(peer)).collect();
         cluster.peers = spawned.into_iter().map(|process| Some(Peer::await_ready_of(process))).collect();
+        cluster.peers.iter().flatten().for_each(Peer::wait_for_first_commit);
         cluster
     }
 

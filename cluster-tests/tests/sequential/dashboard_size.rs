@@ -8,9 +8,9 @@ use cluster_tests::environment::is_soak;
 use cluster_tests::past_traffic::{PastNode, write_last_hour};
 use cluster_tests::peer::Peer;
 use cluster_tests::raw::RawClient;
-use cluster_tests::report;
 use cluster_tests::settings::{Pool, Settings};
 use cluster_tests::turns::run_beside_others;
+use cluster_tests::{assert_in_time, network, report};
 use evenkeel::sys;
 
 const NODES: u16 = 5_000;
@@ -69,6 +69,7 @@ fn limit((optimized, other): (Duration, Duration)) -> Duration {
 #[ignore = "system: needs chromium"]
 fn pages_are_fast_with_thousands_of_nodes() {
     run_beside_others(|| {
+        let _isolation = network::isolate();
         let mut pool = Pool::new("web").unchecked();
         for _ in 0..NODES {
             pool = pool.node("127.0.0.1:1", &["region = \"eu-west\""]);
@@ -96,14 +97,14 @@ fn pages_are_fast_with_thousands_of_nodes() {
             report::figure(&format!("{page} with {NODES} nodes"), format!("{fastest:.1?} to {slowest:.1?}"));
             // Without an optimized build, other tests run at the same time.
             let counted = if is_soak() { slowest } else { fastest };
-            assert!(counted <= limit(PAGE_MAX), "{page} takes {counted:?}");
+            assert_in_time!(counted <= limit(PAGE_MAX), "{page} takes {counted:?}");
         }
         let browser = Chromium::start();
         let tab = browser.open(&format!("http://{}/ui/nodes", peer.api()));
         tab.wait_for_text("5000 nodes");
         let took = Duration::from_secs_f64(tab.evaluate(FILTER).as_f64().expect("a time") / 1_000.0);
         report::figure("from a key press to the filtered list", format!("{took:.1?}"));
-        assert!(took <= limit(FILTER_MAX), "filtering takes {took:?}");
+        assert_in_time!(took <= limit(FILTER_MAX), "filtering takes {took:?}");
     });
 }
 
@@ -111,6 +112,7 @@ fn pages_are_fast_with_thousands_of_nodes() {
 #[ignore = "system: needs chromium"]
 fn the_first_view_is_small_and_fast() {
     run_beside_others(|| {
+        let _isolation = network::isolate();
         let browser = Chromium::start();
         let peer = Peer::start(&Settings::one("web", "http", ["127.0.0.1:1".parse().expect("an address")]));
         let views = (0..TRIES).map(|_| {
@@ -123,6 +125,6 @@ fn the_first_view_is_small_and_fast() {
         });
         let (fastest, bytes) = views.min_by_key(|(took, _)| *took).expect("at least one view");
         report::figure("first view of the overview", format!("{fastest:.1?}, {bytes} bytes"));
-        assert!(fastest <= limit(FIRST_VIEW_MAX), "the first view takes {fastest:?}");
+        assert_in_time!(fastest <= limit(FIRST_VIEW_MAX), "the first view takes {fastest:?}");
     });
 }

@@ -9,6 +9,7 @@ use cluster_tests::chromium::{Chromium, Tab};
 use cluster_tests::environment::variable;
 use cluster_tests::load::{Load, Plan};
 use cluster_tests::loopback::Loopback;
+use cluster_tests::network;
 use cluster_tests::node::NodeProcess;
 use cluster_tests::peer::evenkeel;
 use cluster_tests::turns::run_beside_others;
@@ -143,10 +144,12 @@ fn expect_state(tab: &Tab<'_>, cluster: &DashboardCluster, Expected { state, car
 #[ignore = "system: needs chromium"]
 fn every_page_shows_every_state_at_three_sizes() {
     run_beside_others(|| {
+        let _isolation = network::isolate();
         let browser = Chromium::start();
         let folder = tempfile::tempdir().unwrap();
         let start_nodes = || Vec::from(["web-1", "web-2", "web-3"].map(NodeProcess::start));
-        let mut cluster = DashboardCluster::start_peers(Loopback::new(3), start_nodes(), settings(folder.path()));
+        let mut cluster =
+            DashboardCluster::start_peers(Loopback::new(3).with_short_timers(), start_nodes(), settings(folder.path()));
         cluster.leader();
         let tab = browser.open(&cluster.page(0, "/ui/"));
         expect_state(&tab, &cluster, &EMPTY);

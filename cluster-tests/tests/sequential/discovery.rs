@@ -45,7 +45,6 @@ fn start_cluster(peers: u8, options: ClusterOptions) -> Cluster {
     FOLDER.set(Some(tempfile::tempdir().expect("can create a temporary folder")));
     let cluster = Cluster::start_with_options(Shape { peers, nodes: 0, preset: "lan", health: Some(HEALTH) }, options);
     cluster.wait_for_leader(&cluster.running());
-    cluster.wait_for_first_commit();
     cluster
 }
 

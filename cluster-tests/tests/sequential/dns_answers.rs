@@ -12,7 +12,7 @@ use cluster_tests::peer::Peer;
 use cluster_tests::process::{Process, Spawn};
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, pause_until, wait_for, wait_until};
-use cluster_tests::{need, ports, report};
+use cluster_tests::{assert_in_time, need, ports, report};
 use evenkeel::sys;
 use rustix::process::Signal;
 
@@ -169,12 +169,17 @@ fn clients_get_the_peer_of_the_nearest_region_that_is_left() {
         let left = [PEERS[US].2, PEERS[US].2, PEERS[ASIA].2];
         while sys::now() < forgotten_at {
             for server in [servers[US], servers[ASIA]] {
-                assert!(["dig", "kdig"].iter().all(|program| answers(program, server, left)), "the region is lost");
+                for program in ["dig", "kdig"] {
+                    let found = PEERS.map(|peer| resolve(program, server, peer.3).join(" "));
+                    assert!(found == left || found == nearest, "{found:?}");
+                    assert_in_time!(found == left, "the lost region is in an answer after {:?}", lost_at.elapsed());
+                }
             }
+            pause(Duration::from_millis(200));
         }
         let (last, later) = watch.join().expect("the resolver has the right answers");
         report::line(&format!("last answer of the resolver with the lost region: after {:?}", last - lost_at));
-        assert!(last < forgotten_at && later > 0, "after {:?}, with {later} later answers", last - lost_at);
+        assert_in_time!(last < forgotten_at && later > 0, "after {:?}, with {later} later answers", last - lost_at);
         assert!(answers("dig", resolver.address, left));
         let path = format!("/api/v1/explain/dns?name={NAME}&from=203.0.113.7");
         let explanation = peers[US].json(&path);
@@ -216,7 +221,7 @@ fn answers_avoid_a_lost_region_as_soon_if_it_is_far_away() {
             }
         }
         report::figure("last answer with a lost region that is 250 ms away", format!("after {:?}", last - lost_at));
-        assert!(last - lost_at <= FAR_LOST_WITHIN, "after {:?}", last - lost_at);
+        assert_in_time!(last - lost_at <= FAR_LOST_WITHIN, "after {:?}", last - lost_at);
     });
 }
 

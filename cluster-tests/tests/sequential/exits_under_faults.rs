@@ -114,7 +114,7 @@ impl<'e> Deployment<'e> {
                 )
             })
             .collect();
-        let loopback = Loopback::new(PEERS);
+        let loopback = Loopback::new(PEERS).with_short_timers();
         let spawned: Vec<_> =
             sections.iter().enumerate().map(|(at, of)| loopback.spawn(at, &binary::evenkeel(), of)).collect();
         let peers = spawned.into_iter().map(|process| Some(Peer::await_ready_of(process))).collect();

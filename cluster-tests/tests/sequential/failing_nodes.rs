@@ -5,10 +5,10 @@ use std::time::Duration;
 use cluster_tests::load::{Load, Outcome, Plan, failures};
 use cluster_tests::node::{Behavior, TestNode, Then};
 use cluster_tests::peer::Peer;
-use cluster_tests::report;
 use cluster_tests::settings::{Pool, Settings};
-use cluster_tests::turns::run_beside_others;
+use cluster_tests::turns::{run_alone, run_beside_others};
 use cluster_tests::wait::{WAIT_TIMEOUT, pause_until, wait_for, wait_until};
+use cluster_tests::{assert_in_time, report};
 use evenkeel::sys;
 
 /// The path for which the tests make nodes fail.
@@ -72,7 +72,7 @@ fn a_node_that_fails_a_third_of_its_requests_gets_fewer_within_five_seconds() {
 #[test]
 #[ignore = "system: creates load"]
 fn retries_add_few_requests_when_all_nodes_are_overloaded() {
-    run_beside_others(|| {
+    run_alone(|| {
         let nodes = ["a", "b", "c"].map(TestNode::start);
         let peer = start_peer(&nodes);
         let overloaded = Behavior { delay_ms: 100, ..Behavior::status(503) };
@@ -152,8 +152,9 @@ fn expect_hanging_node_is_avoided(requests_per_second: u32) {
         outcomes.len(),
     ));
     assert_eq!(failures(&outcomes, 10), [""; 0]);
-    assert!(slow * 100 <= outcomes.len() * 3, "{slow} of {} took over a second", outcomes.len());
-    assert!((1..=4).contains(&late), "the node gets a copy of a request every two seconds, but got {late} requests");
+    assert_in_time!(slow * 100 <= outcomes.len() * 3, "{slow} of {} took over a second", outcomes.len());
+    assert!(late >= 1, "the node gets a copy of a request every two seconds");
+    assert_in_time!(late <= 4, "the node got {late} requests after two seconds");
 }
 
 #[test]

@@ -19,7 +19,7 @@ use evenkeel_driver::{DriverAction, ExecutorRequest, ExecutorResponse};
 use serde_json::{Value, json};
 
 const HEALTH: &str =
-    "{ type = \"http\", path = \"/health\", interval = \"250ms\", timeout = \"500ms\", rise = 1, fall = 2 }";
+    "{ type = \"http\", path = \"/health\", interval = \"250ms\", timeout = \"3s\", rise = 1, fall = 2 }";
 /// Address of the spare servers, which run on the host of clients of a cluster with three peers and one node.
 const SPARE_ADDRESS: &str = "10.77.0.5";
 
@@ -43,8 +43,8 @@ address = \"10.77.0.5:9102\"
 ";
 
 /// Starts three peers, and one node on the first of four servers.
-fn start_cluster(failover: &'static str, sections: Option<fn(usize) -> String>) -> Cluster {
-    let shape = Shape { peers: 3, nodes: 1, preset: "lan", health: Some(HEALTH) };
+fn start_cluster(preset: &'static str, failover: &'static str, sections: Option<fn(usize) -> String>) -> Cluster {
+    let shape = Shape { peers: 3, nodes: 1, preset, health: Some(HEALTH) };
     let special = ClusterOptions {
         node_lines: vec!["server = \"s-0\""],
         pool_lines: vec![failover],
@@ -55,7 +55,6 @@ fn start_cluster(failover: &'static str, sections: Option<fn(usize) -> String>) 
     };
     let cluster = Cluster::start_with_options(shape, special);
     cluster.wait_for_leader(&[0, 1, 2]);
-    cluster.wait_for_first_commit();
     cluster.wait_for_agreement(WAIT_TIMEOUT);
     cluster
 }
@@ -88,7 +87,7 @@ fn request_move(cluster: &Cluster, peer: usize, body: Value) -> (u16, Value) {
 #[ignore = "system: needs root"]
 fn a_node_moves_to_an_available_server_when_its_server_dies() {
     run_beside_others(|| {
-        let mut cluster = start_cluster("failover = { driver = \"static\", cooldown = \"0s\" }", None);
+        let mut cluster = start_cluster("wan", "failover = { driver = \"static\", cooldown = \"0s\" }", None);
         let load = cluster.client().within(|| Load::start(&Plan::get(cluster.traffic(2), 50)));
         wait_until("traffic", || load.count() > 50);
         // The best remaining server does not respond, and the next one is blacklisted.
@@ -139,7 +138,7 @@ fn a_node_moves_to_an_available_server_when_its_server_dies() {
 #[ignore = "system: needs root"]
 fn a_fourth_move_within_an_hour_needs_ignore_limits() {
     run_beside_others(|| {
-        let cluster = start_cluster("failover = { cooldown = \"0s\" }", None);
+        let cluster = start_cluster("wan", "failover = { cooldown = \"0s\" }", None);
         for (number, peer) in [0, 1, 2].into_iter().enumerate() {
             let (status, response) = request_move(&cluster, peer, json!({}));
             assert_eq!(status, 202, "{response}");
@@ -258,7 +257,7 @@ fn a_failed_switch_is_rolled_back_and_graceful_mode_drains_first() {
         remove_journals();
         let failover =
             "failover = { driver = \"vpn\", mode = \"graceful\", drain_timeout = \"60s\", cooldown = \"0s\" }";
-        let cluster = start_cluster(failover, Some(exec_driver));
+        let cluster = start_cluster("wan", failover, Some(exec_driver));
         wait_for_driver(&cluster);
         set_driver_file("fail", true, "switch");
         let (status, response) = request_move(&cluster, 0, json!({ "mode": "immediate" }));
@@ -330,7 +329,7 @@ fn a_new_leader_finishes_each_plan_of_a_failed_leader_once() {
     run_beside_others(|| {
         remove_journals();
         let failover = "failover = { driver = \"vpn\", cooldown = \"0s\", moves_per_hour = 60 }";
-        let mut cluster = start_cluster(failover, Some(exec_driver));
+        let mut cluster = start_cluster("lan", failover, Some(exec_driver));
         wait_for_driver(&cluster);
         let mut plan_count = 0;
         // Kills come last, because the commands that restarted peers repeat stay in the journal.
@@ -444,7 +443,7 @@ fn an_executor_rejects_orders_of_a_former_leader() {
     run_beside_others(|| {
         remove_journals();
         let failover = "failover = { driver = \"vpn\", cooldown = \"0s\", moves_per_hour = 60 }";
-        let mut cluster = start_cluster(failover, Some(exec_driver));
+        let mut cluster = start_cluster("wan", failover, Some(exec_driver));
         wait_for_driver(&cluster);
         assert_eq!(request_move(&cluster, 0, json!({})).0, 202);
         let first_attempt = wait_for_attempts(&cluster, 1).remove(0);

@@ -9,6 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
+use cluster_tests::assert_in_time;
 use cluster_tests::cluster::{Cluster, ClusterOptions, Shape, TRAFFIC_PORT};
 use cluster_tests::network::Host;
 use cluster_tests::peer::{CommandOutput, evenkeel};
@@ -97,7 +98,9 @@ impl Site {
     #[track_caller]
     fn end(mut self, address: IpAddr) {
         (0..self.peers).for_each(|peer| self.kill_peer(peer));
-        wait_for("the address to expire", Duration::from_secs(4), || self.hosts_with(address).is_empty().then_some(()));
+        let (_, took) =
+            wait_for("the address to expire", WAIT_TIMEOUT, || self.hosts_with(address).is_empty().then_some(()));
+        assert_in_time!(took <= Duration::from_secs(4), "the address expired after {took:?}");
     }
 }
 

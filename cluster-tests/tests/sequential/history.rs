@@ -14,10 +14,10 @@ use cluster_tests::load::{Load, Plan};
 use cluster_tests::node::TestNode;
 use cluster_tests::peer::{Peer, evenkeel};
 use cluster_tests::raw::get_once;
-use cluster_tests::report;
 use cluster_tests::settings::{Pool, Settings};
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_for, wait_until};
+use cluster_tests::{assert_in_time, report};
 use evenkeel::sys;
 use serde_json::Value;
 
@@ -75,7 +75,11 @@ fn samples_older_than_two_seconds_survive_kill_9() {
             let ready = sys::now();
             let ready_ms = sys::wall_now_ms();
             slowest_start = slowest_start.max(peer.ready_after());
-            assert!(peer.ready_after() < Duration::from_secs(3), "the peer took {:?} to start", peer.ready_after());
+            assert_in_time!(
+                peer.ready_after() < Duration::from_secs(3),
+                "the peer took {:?} to start",
+                peer.ready_after()
+            );
             let newest_sample_ms = |peer: &Peer| {
                 let path = "/api/v1/history/samples?node=many-500&resolution=measured&since=-1m";
                 peer.json(path)["items"].as_array().and_then(|items| items.last()?["at_ms"].as_u64())
@@ -233,7 +237,6 @@ fn remaining_peers_list_events_in_order_and_name_missing_peers() {
         let health =
             "{ type = \"http\", path = \"/health\", interval = \"250ms\", timeout = \"1s\", rise = 1, fall = 2 }";
         let mut cluster = Cluster::start(Shape { peers: 3, nodes: 2, preset: "lan", health: Some(health) });
-        cluster.wait_for_first_commit();
         let verdicts = |cluster: &Cluster, verdict: &str| {
             let events = cluster.json(0, "/api/v1/history/events?kind=verdict_changed&node=web-1");
             let items = events["items"].as_array().cloned().expect("the value is a list");
@@ -316,7 +319,7 @@ fn remaining_peers_list_events_in_order_and_name_missing_peers() {
         let took = began.elapsed();
         signal(pid, "CONT");
         assert_eq!(missing, serde_json::json!([cluster.id(killed)]));
-        assert!(took < Duration::from_secs(3), "{took:?}");
+        assert_in_time!(took < Duration::from_secs(3), "{took:?}");
         report::figure("time of a response while a peer hangs", format!("{took:?}"));
     });
 }

@@ -8,7 +8,7 @@ use cluster_tests::peer::Peer;
 use cluster_tests::raw::RawClient;
 use cluster_tests::report;
 use cluster_tests::settings::{Pool, Settings};
-use cluster_tests::turns::run_once;
+use cluster_tests::turns::run_alone;
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_for, wait_until};
 use evenkeel::sys;
 
@@ -51,7 +51,7 @@ fn assert_healthy(peer: &mut Peer) {
 #[test]
 #[ignore = "system: creates load"]
 fn a_killed_peer_restarts_healthy_and_serves_at_once() {
-    run_once(|| {
+    run_alone(|| {
         let nodes = TestNode::start_many(3);
         let pool = Pool::new("web").checked_fast().nodes(nodes.iter().map(TestNode::address));
         let memory = tempfile::tempdir().unwrap();

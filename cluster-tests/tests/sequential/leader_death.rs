@@ -10,9 +10,9 @@ use cluster_tests::api::Request;
 use cluster_tests::cluster::{Cluster, Shape};
 use cluster_tests::environment::is_soak;
 use cluster_tests::load::{Load, Outcome, Plan, failures};
-use cluster_tests::turns::{Watch, run_beside_others};
+use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_for};
-use cluster_tests::{network, report};
+use cluster_tests::{assert_in_time, network, report};
 use evenkeel::sys;
 use rustix::process::Signal;
 use serde_json::json;
@@ -20,13 +20,15 @@ use serde_json::json;
 /// Limits of the time until all peers know a new leader.
 const MEDIAN_MAX: Duration = Duration::from_millis(500);
 const WORST_MAX: Duration = Duration::from_millis(1_200);
-/// Factor for both limits on a machine whose cores other programs use all the time.
-const SHARED_MACHINE_FACTOR: u32 = 3;
 
-fn start_cluster(peers: u8) -> Cluster {
-    let cluster = Cluster::start(Shape { peers, nodes: 2, preset: "lan", health: None });
+/// Returns timers with which busy cores cause no further election. The soak tier reports the times of the default ones.
+fn preset_for_one_election() -> &'static str {
+    if is_soak() { "lan" } else { "wan" }
+}
+
+fn start_cluster(peers: u8, preset: &'static str) -> Cluster {
+    let cluster = Cluster::start(Shape { peers, nodes: 2, preset, health: None });
     cluster.wait_for_agreement(WAIT_TIMEOUT);
-    cluster.wait_for_first_commit();
     cluster
 }
 
@@ -71,16 +73,10 @@ impl<'s> Clients<'s> {
 /// Kills the leader in each round, and measures the time until all other peers know a new one and the time until a
 /// write is done that was sent right after the kill.
 fn measure_elections(peers: u8, rounds: usize) {
-    let mut cluster = start_cluster(peers);
+    let mut cluster = start_cluster(peers, "lan");
     let (mut election_times, mut write_times) = (Vec::new(), Vec::new());
-    let (mut disturbed_election_times, mut disturbed_write_times) = (Vec::new(), Vec::new());
     let mut requests = 0;
-    // Repeats a round that was disturbed by other programs, up to three times as many rounds in all.
-    for round in 1..=3 * rounds {
-        if election_times.len() == rounds {
-            break;
-        }
-        let watch = Watch::begin();
+    for round in 1..=rounds {
         let ((leader, term), _) = cluster.wait_for_leader(&cluster.running());
         let others: Vec<usize> = cluster.running().into_iter().filter(|&peer| peer != leader).collect();
         let stop = AtomicBool::new(false);
@@ -102,24 +98,13 @@ fn measure_elections(peers: u8, rounds: usize) {
             let elected_after = killed_at.elapsed();
             let (response, written_after) = writer.join().expect("the writing thread does not panic");
             assert!(matches!(response.status, 200 | 201), "{}", response.json);
-            if watch.end().is_none() {
-                election_times.push(elected_after);
-                write_times.push(written_after);
-            } else {
-                disturbed_election_times.push(elected_after);
-                disturbed_write_times.push(written_after);
-            }
+            election_times.push(elected_after);
+            write_times.push(written_after);
             stop.store(true, Relaxed);
             clients.assert_none_failed()
         });
         cluster.restart_peer(leader);
         cluster.wait_for_agreement(WAIT_TIMEOUT);
-    }
-    let mut limit_factor = 1;
-    if election_times.is_empty() {
-        report::print_notice("other programs disturbed every round: their times count, with longer limits");
-        (election_times, write_times, limit_factor) =
-            (disturbed_election_times, disturbed_write_times, SHARED_MACHINE_FACTOR);
     }
     election_times.sort_unstable();
     write_times.sort_unstable();
@@ -133,7 +118,7 @@ fn measure_elections(peers: u8, rounds: usize) {
         format!("{:?}, {:?}", write_times[write_times.len() / 2], write_times[write_times.len() - 1]),
     );
     report::figure("requests during the test, none failed", requests);
-    assert!(median <= MEDIAN_MAX * limit_factor && worst <= WORST_MAX * limit_factor, "{election_times:?}");
+    assert_in_time!(median <= MEDIAN_MAX && worst <= WORST_MAX, "{election_times:?}");
 }
 
 #[test]
@@ -150,7 +135,7 @@ fn a_killed_leader_is_replaced_within_half_a_second_and_no_request_fails() {
 #[ignore = "system: needs root"]
 fn a_leader_that_hung_for_five_seconds_resumes_as_a_follower() {
     run_beside_others(|| {
-        let mut cluster = start_cluster(3);
+        let mut cluster = start_cluster(3, preset_for_one_election());
         let ((old_leader, term), _) = cluster.wait_for_leader(&[0, 1, 2]);
         let others: Vec<usize> = (0..3).filter(|&peer| peer != old_leader).collect();
         let stop = AtomicBool::new(false);
@@ -204,7 +189,7 @@ fn cut_off_leader(cluster: &Cluster, leader: usize) -> (Vec<usize>, Vec<usize>) 
 #[ignore = "system: needs root"]
 fn a_leader_in_a_minority_steps_down_and_the_majority_elects_another() {
     run_beside_others(|| {
-        let cluster = start_cluster(5);
+        let cluster = start_cluster(5, preset_for_one_election());
         let ((old_leader, term), _) = cluster.wait_for_leader(&cluster.running());
         let stop = AtomicBool::new(false);
         let requests = std::thread::scope(|scope| {
@@ -266,7 +251,7 @@ fn a_late_heartbeat_of_a_deposed_leader_is_rejected_and_logged() {
     run_beside_others(|| {
         /// Limit of the rounds until a heartbeat arrives late, which depends on timing.
         const ROUNDS_MAX: usize = 20;
-        let cluster = start_cluster(5);
+        let cluster = start_cluster(5, "lan");
         for round in 1..=ROUNDS_MAX {
             let ((old_leader, term), _) = cluster.wait_for_leader(&cluster.running());
             let (_, majority) = cut_off_leader(&cluster, old_leader);

@@ -7,10 +7,10 @@ use cluster_tests::load::{Load, LoadStatistics, Plan, failures};
 use cluster_tests::node::{Behavior, NodeProcess, TestNode, Then};
 use cluster_tests::peer::Peer;
 use cluster_tests::raw::{RawClient, ResponseError};
-use cluster_tests::report;
 use cluster_tests::settings::{Pool, Settings};
 use cluster_tests::turns::run_beside_others;
-use cluster_tests::wait::{pause, wait_for, wait_until};
+use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_for, wait_until};
+use cluster_tests::{assert_in_time, report};
 use evenkeel::sys;
 
 /// Limit of the time that an immediate reaction takes on a busy machine.
@@ -97,7 +97,7 @@ fn a_disconnected_client_frees_its_connection_to_the_node() {
             assert_eq!(queued.read_response("GET").map(|response| response.status), Ok(200), "after {how}");
             let freed_after = disconnected_at.elapsed();
             report::figure(&format!("time until the connection is free after {how}"), format!("{freed_after:?}"));
-            assert!(freed_after <= limit, "{how}: {freed_after:?}");
+            assert_in_time!(freed_after <= limit, "{how}: {freed_after:?}");
             wait_until("the request at the node to end", || node.inspect(|seen| seen.in_flight) == 0);
         }
     });
@@ -123,7 +123,7 @@ fn a_queued_request_whose_client_disconnects_never_reaches_the_node() {
             let disconnected_at = sys::now();
             disconnect(disconnecting);
             wait_for_queue(&peer, 1);
-            assert!(
+            assert_in_time!(
                 disconnected_at.elapsed() <= limit,
                 "the disconnected client stayed queued for {:?}",
                 disconnected_at.elapsed()
@@ -163,7 +163,7 @@ fn a_disconnect_is_noticed_after_pipelined_bytes() {
         let disconnected_at = sys::now();
         holder.reset();
         assert_eq!(queued.read_response("GET").map(|response| response.status), Ok(200));
-        assert!(disconnected_at.elapsed() <= IMMEDIATE_MAX, "{:?}", disconnected_at.elapsed());
+        assert_in_time!(disconnected_at.elapsed() <= IMMEDIATE_MAX, "{:?}", disconnected_at.elapsed());
     });
 }
 
@@ -197,7 +197,11 @@ fn a_disconnect_during_a_stalled_upload_frees_the_connection_to_the_node() {
         let disconnected_at = sys::now();
         holder.reset();
         wait_until("the queued request to be sent", || peer.json("/api/health/detailed")["pools"][0]["waiting"] == 0);
-        assert!(disconnected_at.elapsed() <= STALLED_DISCONNECT_MAX + IMMEDIATE_MAX, "{:?}", disconnected_at.elapsed());
+        assert_in_time!(
+            disconnected_at.elapsed() <= STALLED_DISCONNECT_MAX + IMMEDIATE_MAX,
+            "{:?}",
+            disconnected_at.elapsed()
+        );
         node.thaw();
         assert_eq!(queued.read_response("GET").map(|response| response.status), Ok(200));
     });
@@ -271,7 +275,8 @@ fn a_client_that_waits_for_100_continue_is_not_blamed_for_a_frozen_node() {
             let began_at = sys::now();
             assert_eq!(send_with_expect("one", method), Ok(Ok(504)), "{method}: there is no other node");
             let took = began_at.elapsed();
-            assert!((Duration::from_secs(1)..Duration::from_secs(3)).contains(&took), "{method}: {took:?}");
+            assert!(took >= Duration::from_secs(1), "{method}: {took:?}");
+            assert_in_time!(took < Duration::from_secs(3), "{took:?}");
         }
         // No byte of the body was sent, so an idempotent request is retried at the other node. A POST is not.
         let send_ten = |method: &str| (0..10).map(|_| send_with_expect("two", method)).collect::<Vec<_>>();
@@ -306,7 +311,7 @@ fn requests_that_break_connections_of_nodes_affect_no_other_client() {
         let broken: Vec<usize> =
             nodes.iter().map(|node| requested_paths(node).iter().filter(|path| *path == "/crash").count()).collect();
         let count = load.count();
-        wait_for("traffic after the last broken connection", Duration::from_secs(5), || {
+        wait_for("traffic after the last broken connection", WAIT_TIMEOUT, || {
             (load.count() > count + 100).then_some(())
         });
         let outcomes = load.stop();

@@ -9,9 +9,9 @@ use cluster_tests::load::{Load, Plan, failures};
 use cluster_tests::node::TestNode;
 use cluster_tests::pattern::Pattern;
 use cluster_tests::raw::{End, RawClient};
-use cluster_tests::report;
-use cluster_tests::turns::{run_beside_others, run_once};
+use cluster_tests::turns::{run_alone, run_beside_others};
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_until};
+use cluster_tests::{assert_in_time, report};
 use evenkeel::model::{
     AdminState, Catalog, Check, CheckKind, HttpCheck, Node, NodeId, Pool, RegionName, Revision, Strategy, Weight,
 };
@@ -160,7 +160,7 @@ fn open_tunnel(to: SocketAddr) -> RawClient {
 #[test]
 #[ignore = "system: creates load"]
 fn two_hundred_catalog_changes_fail_no_request_and_close_no_connection() {
-    run_once(|| {
+    run_alone(|| {
         let nodes: Vec<TestNode> = ["a", "b", "c", "d", "e"].iter().map(|name| TestNode::start(name)).collect();
         let sockets: Vec<TestNode> = ["s", "t", "u"].iter().map(|name| TestNode::start(name)).collect();
         let names_and_addresses =
@@ -317,7 +317,7 @@ fn a_drained_node_finishes_its_requests_until_the_timeout_of_the_drain() {
         peer.set_catalog(&[web_drains, calm(), relay_drains]);
         assert!(matches!(drained_tunnel.end(WAIT_TIMEOUT), End::Reset | End::Closed));
         assert!(drained_at.elapsed() >= Duration::from_millis(1_500), "{:?}", drained_at.elapsed());
-        assert!(drained_at.elapsed() < Duration::from_secs(4), "{:?}", drained_at.elapsed());
+        assert_in_time!(drained_at.elapsed() < Duration::from_secs(4), "{:?}", drained_at.elapsed());
         assert!(matches!(tcp.end(WAIT_TIMEOUT), End::Reset | End::Closed));
         let response = get_client.read_response("GET").expect("a response");
         assert_eq!(

@@ -48,6 +48,7 @@ impl Site {
         );
         let (loopback, program) = (Loopback::new(peers), binary::evenkeel());
         let peers = loopback.start(&vec![program.as_path(); peers], &sections);
+        peers.iter().for_each(Peer::wait_for_first_commit);
         Self { loopback, sections, peers, app, folder }
     }
 

@@ -58,7 +58,7 @@ use std::fs;
 use std::path::Path;
 
 /// The ways in which a system test of this program may begin.
-const TURNS: [&str; 3] = ["run_beside_others(|| {", "run_alone(|| {", "run_once(|| {"];
+const TURNS: [&str; 2] = ["run_beside_others(|| {", "run_alone(|| {"];
 
 #[test]
 fn every_system_test_of_this_program_takes_its_turn() {

@@ -7,8 +7,8 @@ use cluster_tests::node::TestNode;
 use cluster_tests::peer::Peer;
 use cluster_tests::raw::RawClient;
 use cluster_tests::settings::{Pool, Settings};
-use cluster_tests::turns::run_beside_others;
-use cluster_tests::{need, report};
+use cluster_tests::turns::run_alone;
+use cluster_tests::{assert_in_time, need, report};
 
 /// Numbers of nodes: with `EVENKEEL_SOAK=1`, which is for optimized builds, and without.
 const NODES: (usize, usize) = (1_000, 300);
@@ -17,7 +17,7 @@ const READY_MAX: Duration = Duration::from_secs(1);
 #[test]
 #[ignore = "system: needs thousands of open files"]
 fn a_peer_checks_many_nodes_and_is_ready_within_a_second() {
-    run_beside_others(|| {
+    run_alone(|| {
         let count = if is_soak() { NODES.0 } else { NODES.1 };
         need::open_files(8_192);
         let nodes = TestNode::start_many(count);
@@ -41,6 +41,6 @@ fn a_peer_checks_many_nodes_and_is_ready_within_a_second() {
         }
         let used = nodes.iter().filter(|node| node.inspect(|seen| seen.requests_total) > 0).count();
         assert!(used > count * 9 / 10, "only {used} nodes got one of {count} requests");
-        assert!(peer.ready_after() <= READY_MAX, "{:?}", peer.ready_after());
+        assert_in_time!(peer.ready_after() <= READY_MAX, "{:?}", peer.ready_after());
     });
 }

@@ -7,7 +7,7 @@ use cluster_tests::node::NodeProcess;
 use cluster_tests::peer::{CommandOutput, Peer, evenkeel};
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{wait_for, wait_until};
-use cluster_tests::{binary, report};
+use cluster_tests::{assert_in_time, binary, report};
 use evenkeel::sys;
 use serde_json::Value;
 
@@ -34,7 +34,7 @@ fn drain_without(dead: &str, peer: &Peer, when: &str) {
         )
     );
     assert!(status.code() == Some(1) && err.contains(dead), "{err}");
-    assert!(took < DRAIN_MAX, "the drain waited for a dead peer: {took:?}");
+    assert_in_time!(took < DRAIN_MAX, "the drain waited for a dead peer: {took:?}");
 }
 
 #[test]
@@ -51,7 +51,7 @@ fn missing_nodes_and_peers_are_reported_and_delay_no_command() {
                 2 }}\nnode = [{}]\n",
             node_list.collect::<Vec<_>>().join(", ")
         );
-        let (loopback, program) = (Loopback::new(3), binary::evenkeel());
+        let (loopback, program) = (Loopback::new(3).with_short_timers(), binary::evenkeel());
         let mut peers = loopback.start(&[&program, &program, &program], &sections);
         wait_until("all peers to be healthy", || {
             peers.iter().all(|peer| health(peer) == (Some(0), "healthy\n".into()))
@@ -89,7 +89,7 @@ fn missing_nodes_and_peers_are_reported_and_delay_no_command() {
 #[ignore = "system: measures time"]
 fn a_peer_that_stops_without_delay_is_not_taken_for_lost() {
     run_beside_others(|| {
-        let (loopback, program) = (Loopback::new(3), binary::evenkeel());
+        let (loopback, program) = (Loopback::new(3).with_short_timers(), binary::evenkeel());
         let mut peers = loopback.start(&[&program, &program, &program], "[api]\nlisten = \"127.0.0.1:0\"\n");
         wait_until("all peers to be healthy", || peers.iter().all(|peer| health(peer).0 == Some(0)));
         assert!(peers[2].process().terminate().success());

@@ -13,10 +13,10 @@ use cluster_tests::load::{Load, LoadStatistics, Outcome, Plan, failures};
 use cluster_tests::node::{NodeProcess, TestNode};
 use cluster_tests::peer::Peer;
 use cluster_tests::raw::{RawClient, get_once};
-use cluster_tests::report;
 use cluster_tests::settings::{Pool, Settings};
 use cluster_tests::turns::{run_alone, run_beside_others};
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, pause_until, wait_for, wait_until};
+use cluster_tests::{assert_in_time, report};
 use evenkeel::sys;
 use serde_json::Value;
 use socket2::{Domain, Socket, Type};
@@ -82,7 +82,7 @@ impl FrozenPeriod {
         ));
         if is_peer {
             assert_eq!(failures(&outcomes, 10), [""; 0]);
-            assert!(slow * 100 <= outcomes.len(), "{slow} of {} took over a second", outcomes.len());
+            assert_in_time!(slow * 100 <= outcomes.len(), "{slow} of {} took over a second", outcomes.len());
             assert!(self.late_requests.iter().all(|count| *count == 0), "late requests: {:?}", self.late_requests);
         }
     }
@@ -146,8 +146,8 @@ fn no_idempotent_request_fails_when_a_node_is_killed() {
         report::figure("slowest response", format!("{slowest:?}"));
 
         let (rate, expected) = (f64::from(REQUESTS_PER_SECOND), f64::from(REQUESTS_PER_SECOND) * ran.as_secs_f64());
-        assert!((offered.rate() / rate - 1.0).abs() < RATE_TOLERANCE, "{offered}");
-        assert!(
+        assert_in_time!((offered.rate() / rate - 1.0).abs() < RATE_TOLERANCE, "{offered}");
+        assert_in_time!(
             (offered.requests as f64 / expected - 1.0).abs() < RATE_TOLERANCE,
             "{offered}, but {expected:.0} were expected"
         );
@@ -156,7 +156,7 @@ fn no_idempotent_request_fails_when_a_node_is_killed() {
         assert_eq!(counted_requests.as_u64(), Some(outcomes.len() as u64), "each request was sent once");
         assert_eq!(reconnects, 0, "the peer closes no client connection when a node dies");
         assert!(failed.is_empty(), "{}", failed[..failed.len().min(10)].join("\n"));
-        assert!(resume_times.iter().all(|&took| took <= Duration::from_secs(1)), "{resume_times:?}");
+        assert_in_time!(resume_times.iter().all(|&took| took <= Duration::from_secs(1)), "{resume_times:?}");
     });
 }
 
@@ -307,7 +307,7 @@ fn peers_without_traffic_avoid_a_frozen_node_within_a_second() {
         }
         let took = frozen_at.elapsed();
         report::figure("time until all peers avoid a frozen node", format!("{took:?}"));
-        assert!(took <= Duration::from_secs(1), "{took:?}");
+        assert_in_time!(took <= Duration::from_secs(1), "{took:?}");
         assert_eq!(cluster.node_state_at(1, 0).0, "up", "the TCP check still succeeds");
 
         cluster.thaw_node(0);
@@ -344,7 +344,7 @@ fn requests_succeed_within_a_second_after_a_total_outage() {
         let (first, _) = wait_for("the first response", WAIT_TIMEOUT, find_first_success);
         let took = first.saturating_duration_since(restarted_at);
         report::figure("time from the restart of a node to the first response", format!("{took:?}"));
-        assert!(took <= Duration::from_secs(1), "{took:?}");
+        assert_in_time!(took <= Duration::from_secs(1), "{took:?}");
         drop(load.stop());
     });
 }

@@ -17,7 +17,7 @@ use cluster_tests::peer::{Peer, write_settings};
 use cluster_tests::raw::{RawClient, get_once};
 use cluster_tests::report;
 use cluster_tests::settings::{Pool, Settings};
-use cluster_tests::turns::run_once;
+use cluster_tests::turns::run_alone;
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_until};
 use cluster_tests::websocket::WebSocket;
 use rustix::process::Signal;
@@ -70,7 +70,7 @@ fn send_messages_and_download(to: SocketAddr, counts: &Counts, has_ended: &Atomi
 #[test]
 #[ignore = "system: creates load"]
 fn no_response_is_lost_during_reloads_drains_and_node_crashes() {
-    run_once(|| {
+    run_alone(|| {
         let requests = if is_soak() { 100_000 } else { 6_000 };
         let mut nodes = ["a", "b", "c"].map(NodeProcess::start);
         // WebSockets and downloads would end with a killed node, so these nodes are only drained.

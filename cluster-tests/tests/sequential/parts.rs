@@ -11,10 +11,10 @@ use cluster_tests::node::{Behavior, TestNode};
 use cluster_tests::pattern::Pattern;
 use cluster_tests::peer::write_settings;
 use cluster_tests::raw::RawClient;
-use cluster_tests::report;
 use cluster_tests::settings::{Pool, Settings};
-use cluster_tests::turns::run_once;
+use cluster_tests::turns::run_alone;
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_for, wait_until};
+use cluster_tests::{assert_in_time, report};
 use evenkeel::RunningPeer;
 use evenkeel::config::{self, SettingsSources};
 use evenkeel::sys;
@@ -130,7 +130,7 @@ fn expect_health_checks_work(node: &TestNode, load: &Load) {
 #[test]
 #[ignore = "system: creates load"]
 fn a_killed_task_is_restarted_while_traffic_continues() {
-    run_once(|| {
+    run_alone(|| {
         const ROUNDS: u64 = 2;
         let nodes = TestNode::start_many(3);
         let peer = Embedded::start(&settings_for(&nodes));
@@ -157,7 +157,7 @@ fn a_killed_task_is_restarted_while_traffic_continues() {
             }
         }
         for (task, fastest) in tasks.iter().zip(fastest) {
-            assert!(fastest <= RESTARTED_WITHIN, "{task} needed {fastest:?} at least");
+            assert_in_time!(fastest <= RESTARTED_WITHIN, "{task} needed {fastest:?} at least");
         }
         let outcomes = load.stop();
         let failed: Vec<&Outcome> = outcomes.iter().filter(|outcome| !outcome.is_good()).collect();
@@ -178,7 +178,7 @@ fn a_killed_task_is_restarted_while_traffic_continues() {
 #[test]
 #[ignore = "system: creates load"]
 fn a_killed_worker_closes_only_its_own_connections() {
-    run_once(|| {
+    run_alone(|| {
         const BYTES: u64 = 3_000_000;
         const CLIENTS: usize = 24;
         let nodes = TestNode::start_many(2);

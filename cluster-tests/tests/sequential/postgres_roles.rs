@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use cluster_tests::api::{Api, Request};
 use cluster_tests::peer::{Peer, evenkeel};
 use cluster_tests::postgres::Postgres;
-use cluster_tests::report;
 use cluster_tests::settings::{Pool, Settings};
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_for, wait_until};
+use cluster_tests::{assert_in_time, report};
 use evenkeel::sys;
 use evenkeel_core::keys::ClusterKey;
 use rustix::process::{Pid, Signal, kill_process};
@@ -179,7 +179,10 @@ fn replace_frozen_primary(peers: &Peers, first: &mut Postgres, second: &Postgres
         "time from promotion to the first write at the new primary, old primary alive",
         format!("{written_after:?}"),
     );
-    assert!(closed_after <= FOLLOWS_WITHIN && written_after <= FOLLOWS_WITHIN, "{closed_after:?}, {written_after:?}");
+    assert_in_time!(
+        closed_after <= FOLLOWS_WITHIN && written_after <= FOLLOWS_WITHIN,
+        "{closed_after:?}, {written_after:?}"
+    );
 
     wait_for_end("pgbench to finish with a connection per transaction", &mut reading);
     wait_for_end("pgbench to finish with persistent connections", &mut staying);
@@ -243,7 +246,7 @@ fn replace_dead_primary(peers: &Peers, second: &mut Postgres, third: &Postgres, 
     );
     report::figure("time from promotion to the queued write", format!("{:?}", written_at - promoted_at));
     report::figure("time from the death of the primary to the queued write", format!("{:?}", written_at - killed_at));
-    assert!(written_at - promoted_at <= FOLLOWS_WITHIN, "{:?}", written_at - promoted_at);
+    assert_in_time!(written_at - promoted_at <= FOLLOWS_WITHIN, "{:?}", written_at - promoted_at);
 }
 
 /// Restarts the killed server with its old data. Both servers were promoted from the first, so neither is chosen as the

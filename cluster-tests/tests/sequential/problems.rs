@@ -117,7 +117,7 @@ fn ten_things_that_break_are_named_with_the_same_words_everywhere() {
             pool("api", CHECKED, &[node("api-1", &api, "")]),
             pool("old", CHECKED, &[node("old-1", &web_1, "")]),
         ];
-        let (loopback, program) = (Loopback::new(3), binary::evenkeel());
+        let (loopback, program) = (Loopback::new(3).with_short_timers(), binary::evenkeel());
         let mut others = loopback.start(&[&program, &program, &program], &sections.concat());
         // The peer with the lowest id raises the alert about a missing leader.
         let peer = others.remove(0);

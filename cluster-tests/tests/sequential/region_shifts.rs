@@ -31,7 +31,6 @@ fn start_cluster() -> Cluster {
     };
     let cluster = Cluster::start_with_options(shape, special);
     cluster.wait_for_leader(&[0, 1, 2]);
-    cluster.wait_for_first_commit();
     cluster.wait_for_agreement(WAIT_TIMEOUT);
     cluster
 }

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use cluster_tests::cluster::{Cluster, ClusterOptions, Shape};
 use cluster_tests::environment::is_soak;
 use cluster_tests::load::{Load, Outcome, Plan};
-use cluster_tests::report;
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{pause, wait_until};
+use cluster_tests::{assert_in_time, report};
 use evenkeel::sys;
 
 const HEALTH: &str =
@@ -128,7 +128,7 @@ fn measure_takeovers(region: &str, leadership: &str) {
         times.sort_unstable();
         let (median, worst) = (times[times.len() / 2], times[times.len() - 1]);
         report::line(&format!("{region} {loss:?}, {leadership}: median {median:.2?}, worst {worst:.2?} of {count}"));
-        assert!(median <= SERVED_WITHIN_MEDIAN && worst <= SERVED_WITHIN_WORST, "{loss:?}: {times:?}");
+        assert_in_time!(median <= SERVED_WITHIN_MEDIAN && worst <= SERVED_WITHIN_WORST, "{loss:?}: {times:?}");
     }
 }
 

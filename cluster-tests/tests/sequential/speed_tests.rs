@@ -14,7 +14,7 @@ use cluster_tests::peer::{Peer, evenkeel};
 use cluster_tests::settings::{Pool, Settings};
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_for, wait_until};
-use cluster_tests::{need, report};
+use cluster_tests::{assert_in_time, need, report};
 use serde_json::{Value, json};
 
 /// Time limit of a request that runs a speed test, which may transfer 10 MB each way.
@@ -52,7 +52,6 @@ fn a_speed_test_measures_the_rate_within_10_percent_and_latency_within_2_ms() {
             "speed_test = { every = \"never\", size = \"10MB\", download = \"/bytes/{bytes}\", upload = \"/digest\" }",
         ];
         let cluster = Cluster::start_with_options(shape, ClusterOptions { pool_lines, ..ClusterOptions::default() });
-        cluster.wait_for_first_commit();
         cluster.network().limit_rate(cluster.node_host(0), MBIT);
         cluster.network().limit_rate(cluster.peer_host(0), MBIT);
         let result = post(&cluster.api(0), "/api/speed-test/node/web-1", json!({}));
@@ -60,9 +59,10 @@ fn a_speed_test_measures_the_rate_within_10_percent_and_latency_within_2_ms() {
         for key in ["download_mbps", "upload_mbps"] {
             let mbps = number(&result, key);
             report::figure(&format!("{key} of a node at {MBIT} Mbit/s"), mbps);
-            assert!((mbps / f64::from(MBIT) - 1.0).abs() <= 0.1, "{key}: {result}");
+            assert!(mbps <= 1.1 * f64::from(MBIT), "{key}: {result}");
+            assert_in_time!(mbps >= 0.9 * f64::from(MBIT), "{key}: {result}");
         }
-        assert!(number(&result, "latency_ms") <= 2.0, "{result}");
+        assert_in_time!(number(&result, "latency_ms") <= 2.0, "{result}");
         assert_eq!(result["bytes"], 20_000_000, "{result}");
         // Every peer shows the result with the node.
         assert_eq!(cluster.json(0, "/api/v1/nodes/web-1")["speed"]["download_mbps"], result["download_mbps"]);
@@ -82,7 +82,8 @@ fn the_latency_through_a_proxy_includes_the_whole_path() {
         let result = post(&api_of(&peer), "/api/speed-test/node/exits-1", json!({}));
         let latency_ms = number(&result, "latency_ms");
         report::figure(&format!("latency of a path with a delay of {DELAY_MS} ms"), format!("{latency_ms} ms"));
-        assert!((latency_ms - DELAY_MS as f64).abs() <= 2.0, "{result}");
+        assert!(latency_ms >= DELAY_MS as f64 - 2.0, "{result}");
+        assert_in_time!(latency_ms <= DELAY_MS as f64 + 2.0, "{result}");
         assert_eq!(result["reaches_endpoints"], true);
         // It becomes the latency of the node, which is otherwise the time to connect to the proxy.
         let node = || peer.json("/api/v1/nodes/exits-1");
@@ -114,7 +115,8 @@ fn a_speed_test_stops_at_its_size_and_at_its_timeout() {
             "duration of a test with a timeout of 1 s at a server that sends endlessly",
             format!("{took_ms} ms"),
         );
-        assert!((900..1_300).contains(&took_ms), "{slow}");
+        assert!(took_ms >= 900, "{slow}");
+        assert_in_time!(took_ms < 1_300, "{slow}");
         assert!(slow["failure"].as_str().is_some_and(|why| why.contains("stopped at the timeout")), "{slow}");
         assert!(number(&slow, "download_mbps") > 1.0, "the bytes before the timeout count: {slow}");
         wait_until("the speed tests to close their connections", || node.inspect(|seen| seen.connections_open) == 0);
@@ -231,7 +233,7 @@ fn a_speed_test_in_a_container_uses_the_network_of_the_container() {
         let peer = peer(pool, &format!("{LOOPBACK}{driver}"));
         let result = post(&api_of(&peer), &format!("/api/speed-test/node/{}", ids[0]), json!({}));
         assert_eq!((&result["failure"], &result["reaches_endpoints"]), (&Value::Null, &json!(true)), "{result}");
-        assert!(number(&result, "latency_ms") < 50.0, "{result}");
+        assert_in_time!(number(&result, "latency_ms") < 50.0, "{result}");
         let bytes = result["bytes"].as_u64().expect("bytes");
         assert!((2 * SIZE..2 * SIZE + 200_000).contains(&bytes), "a test stops reading at its size: {result}");
         report::figure(
@@ -395,10 +397,9 @@ fn a_speed_test_follows_redirects_only_to_allowed_hosts() {
 
 /// Starts three peers and a node.
 fn start_three_peers(special: ClusterOptions) -> Cluster {
-    let shape = Shape { peers: 3, nodes: 1, preset: "lan", health: Some("{ type = \"none\" }") };
+    let shape = Shape { peers: 3, nodes: 1, preset: "wan", health: Some("{ type = \"none\" }") };
     let cluster = Cluster::start_with_options(shape, special);
     cluster.wait_for_leader(&[0, 1, 2]);
-    cluster.wait_for_first_commit();
     cluster
 }
 
@@ -554,7 +555,8 @@ fn every_peer_shows_the_speed_between_regions_as_a_matrix() {
                     format!("{round_trip_ms} ms, {mbps} Mbit/s"),
                 );
                 // Packet headers take 5 percent of the rate, and the peers share two cores with everything else.
-                assert!((16.0..21.0).contains(&mbps), "{matrix}");
+                assert_in_time!(mbps >= 16.0, "{matrix}");
+                assert!(mbps < 21.0, "{matrix}");
             }
         }
         assert_eq!(cluster.leader_at(0), leader_before, "the leader and its term stay the same");

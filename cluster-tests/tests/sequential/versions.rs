@@ -67,7 +67,7 @@ impl LaterVersion {
                     listen: seed,
                     advertise: None,
                     seeds: vec![Seed::Address(seed)],
-                    preset: evenkeel::model::Preset::Lan,
+                    preset: evenkeel::model::Preset::Wan,
                     protocols: Protocols::new(1, 2).expect("two versions"),
                     cookie_keys: None,
                     founders: Founders::Expect(NonZeroU8::MIN),
@@ -103,8 +103,8 @@ impl LaterVersion {
 fn settings(id: &str, seed: SocketAddr) -> String {
     format!(
         "[peer]\nid = \"{id}\"\n[api]\nlisten = \"127.0.0.1:0\"\n[cluster]\nlisten = \"127.0.0.1:0\"\nseeds = \
-            [\"{seed}\"]\nelectors = [\"later\"]\n[[pool]]\nname = \"own\"\nnode = [{{ id = \"own-1\", address = \
-            \"127.0.0.1:9\" }}]\n"
+            [\"{seed}\"]\npreset = \"wan\"\nelectors = [\"later\"]\n[[pool]]\nname = \"own\"\n\
+            node = [{{ id = \"own-1\", address = \"127.0.0.1:9\" }}]\n"
     )
 }
 

@@ -4,16 +4,16 @@
 use std::net::SocketAddr;
 
 use cluster_tests::peer::Peer;
+use cluster_tests::ports;
 use cluster_tests::wait::wait_until;
-use cluster_tests::{ports, report};
 use serde_json::json;
 
 /// Number of new clusters. If the file of the witness counted as much as others, one in three would start with it.
-const ROUNDS: usize = 6;
+const CLUSTERS: usize = 3;
 
 fn settings(id: &str, listen: SocketAddr, seed: SocketAddr, serves: &str) -> String {
     format!(
-        "[peer]\nid = \"{id}\"\n[api]\nlisten = \"127.0.0.1:0\"\n[cluster]\nlisten = \"{listen}\"\npreset = \"local\"\n\
+        "[peer]\nid = \"{id}\"\n[api]\nlisten = \"127.0.0.1:0\"\n[cluster]\nlisten = \"{listen}\"\npreset = \"wan\"\n\
          seeds = [\"{seed}\"]\nelectors = [\"a\", \"b\", \"w\"]\n{serves}"
     )
 }
@@ -24,33 +24,31 @@ const POOL: &str = "[[pool]]\nname = \"web\"\nhealth = { type = \"none\" }\n\
 
 #[test]
 fn a_new_cluster_takes_its_catalog_from_a_serving_peer_and_the_witness_votes() {
-    let mut handovers = 0;
-    let listener_and_pool = format!("{LISTENS}{POOL}");
-    for _ in 0..ROUNDS {
-        let seed = ports::free();
-        let witness = Peer::start_file(&settings("w", ports::free(), seed, ""), &[]);
-        let mut others = vec![
-            Peer::start_file(&settings("a", seed, seed, &listener_and_pool), &[]),
-            Peer::start_file(&settings("b", ports::free(), seed, &listener_and_pool), &[]),
-        ];
-        let catalog = |peer: &Peer| peer.json("/api/v1/catalog");
-        wait_until("the first catalog at all peers", || {
-            others.iter().chain([&witness]).all(|peer| catalog(peer)["source"] == "cluster")
-        });
-        assert_eq!(catalog(&witness)["desired"]["pool"][0]["name"], "web");
-        let new_peer = Peer::start_file(&settings("n", ports::free(), seed, LISTENS), &[]);
-        wait_until("a new peer without pools to have those of the cluster", || {
-            catalog(&new_peer)["source"] == "cluster"
-                && new_peer.json("/api/v1/pools/web")["listeners"] == json!(["web"])
-        });
-        handovers += witness.log().matches("another peer should become the leader").count();
+    std::thread::scope(|scope| (0..CLUSTERS).for_each(|_| drop(scope.spawn(run_cluster))));
+}
 
-        others.remove(0).process().kill();
-        wait_until("the witness and the remaining peer to agree on a leader", || {
-            let leader = |peer: &Peer| peer.json("/api/v1/leader")["leader"]["id"].clone();
-            let leader_id = leader(&witness);
-            leader_id == leader(&others[0]) && (leader_id == json!("b") || leader_id == json!("w"))
-        });
-    }
-    report::figure("elections that the witness won and then handed over", handovers);
+fn run_cluster() {
+    let listener_and_pool = format!("{LISTENS}{POOL}");
+    let seed = ports::free();
+    let witness = Peer::start_file(&settings("w", ports::free(), seed, ""), &[]);
+    let mut others = vec![
+        Peer::start_file(&settings("a", seed, seed, &listener_and_pool), &[]),
+        Peer::start_file(&settings("b", ports::free(), seed, &listener_and_pool), &[]),
+    ];
+    let catalog = |peer: &Peer| peer.json("/api/v1/catalog");
+    wait_until("the first catalog at all peers", || {
+        others.iter().chain([&witness]).all(|peer| catalog(peer)["source"] == "cluster")
+    });
+    assert_eq!(catalog(&witness)["desired"]["pool"][0]["name"], "web");
+    let new_peer = Peer::start_file(&settings("n", ports::free(), seed, LISTENS), &[]);
+    wait_until("a new peer without pools to have those of the cluster", || {
+        catalog(&new_peer)["source"] == "cluster" && new_peer.json("/api/v1/pools/web")["listeners"] == json!(["web"])
+    });
+
+    others.remove(0).process().kill();
+    wait_until("the witness and the remaining peer to agree on a leader", || {
+        let leader = |peer: &Peer| peer.json("/api/v1/leader")["leader"]["id"].clone();
+        let leader_id = leader(&witness);
+        leader_id == leader(&others[0]) && (leader_id == json!("b") || leader_id == json!("w"))
+    });
 }

@@ -12,7 +12,7 @@ use cluster_tests::api::{Api, ApiResponse, Request};
 use cluster_tests::cluster::{Cluster, Shape};
 use cluster_tests::environment::is_soak;
 use cluster_tests::report;
-use cluster_tests::turns::run_once;
+use cluster_tests::turns::run_alone;
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_for};
 use evenkeel::sys;
 use serde_json::json;
@@ -127,9 +127,8 @@ fn disturb_peers(cluster: &mut Cluster, apis: &Apis, is_over: impl Fn() -> bool)
 #[test]
 #[ignore = "system: needs root"]
 fn no_conditional_write_is_lost_or_repeated_while_peers_are_killed_and_cut_off() {
-    run_once(|| {
+    run_alone(|| {
         let mut cluster = Cluster::start(Shape { peers: PEERS, nodes: 1, preset: "lan", health: None });
-        cluster.wait_for_first_commit();
         let response = cluster.send(0, &Request::write("PUT", COUNTER, json!({ "capacity": "1/s" })));
         assert_eq!(response.status, 201, "{}", response.json);
         let apis: Apis = RwLock::new((0..usize::from(PEERS)).map(|peer| Some(cluster.api(peer))).collect());

@@ -25,9 +25,8 @@ fn run(engine: &HostEngine, name: &str, host: &str, options: &[&str]) {
     let labels = [format!("host={host}"), format!("service={service}"), "port=8000".to_owned()];
     let labels = labels.map(|label| format!("--label=evenkeel.{label}"));
     let start = ["run", "--detach", "--restart=unless-stopped", "--name", name];
-    // Podman has no event for the beginning of a stop, so a peer needs up to a second to notice it.
-    let finish_ms = if matches!(engine.kind, EngineKind::Podman) { "2000" } else { "500" };
-    let node = [IMAGE, "--name", name, "--listen", "0.0.0.0:8000", "--finish-ms", finish_ms];
+    // All peers must learn of a stop in this time. Podman has no event for it, which takes up to a second.
+    let node = [IMAGE, "--name", name, "--listen", "0.0.0.0:8000", "--finish-ms", "4000"];
     engine.run(&[&start, &labels.each_ref().map(String::as_str)[..], options, &node].concat());
 }
 

@@ -10,7 +10,7 @@ use cluster_tests::peer::{Peer, evenkeel};
 use cluster_tests::process::Process;
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_until};
-use cluster_tests::{binary, report};
+use cluster_tests::{assert_in_time, binary, report};
 use evenkeel::sys;
 use rustix::process::Signal;
 use serde_json::json;
@@ -58,7 +58,8 @@ fn instances_count_while_they_renew_their_leases() {
         });
         let took = sys::now() - last_renewal;
         report::figure("from the last renewal until no peer has an instance, with a ttl of 3 s", format!("{took:.2?}"));
-        assert!(took > TTL.mul_f32(0.9) && took < TTL * 2, "{took:?}");
+        assert!(took > TTL.mul_f32(0.9), "{took:?}");
+        assert_in_time!(took < TTL * 2, "{took:?}");
         let saved = |peer| std::fs::read_to_string(cluster.memory(peer).join("discovered.json")).unwrap_or_default();
         wait_until("the files", || {
             renew(&cluster, 0, 9_000..9_040);

@@ -8,7 +8,7 @@ use cluster_tests::load::{Load, Plan, failures};
 use cluster_tests::process::Process;
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_for, wait_until};
-use cluster_tests::{need, procfs, report};
+use cluster_tests::{assert_in_time, need, procfs, report};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::{IPV4, IPV6, Site, listener_at};
@@ -81,10 +81,10 @@ fn measure_failures(peers: u8, address: IpAddr) {
             times.push(fault.measure(&mut site, failed, address, |_| ()));
             fault.repair(&mut site, failed);
             assert_ne!(site.wait_for_holder(address), failed, "the address does not return after {fault:?}");
-            assert!(site.wait_for_response(address) < CONFLICT_MAX, "clients reach the holder after {fault:?}");
+            assert_in_time!(site.wait_for_response(address) < CONFLICT_MAX, "clients reach the holder after {fault:?}");
         }
         let (median, worst) = report_times(&format!("{address} at {peers} peers, {fault:?}"), times);
-        assert!(median <= median_max && worst <= FAULTS[2].1, "{fault:?}: {median:?}, {worst:?}");
+        assert_in_time!(median <= median_max && worst <= FAULTS[2].1, "{fault:?}: {median:?}, {worst:?}");
     }
     site.end(address);
 }
@@ -138,7 +138,7 @@ fn peers_that_do_not_hear_each_other_agree_by_their_announcements() {
             let conflict = wait_until("one holder", || site.hosts_with(address) == [1 - first]);
             let conflict = conflict + site.wait_for_response(address);
             report::figure(&format!("two holders of {address} after a partition"), format_args!("{conflict:.2?}"));
-            assert!(conflict <= CONFLICT_MAX, "{conflict:?}");
+            assert_in_time!(conflict <= CONFLICT_MAX, "{conflict:?}");
             site.end(address);
         }
     });

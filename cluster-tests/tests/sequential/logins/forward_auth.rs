@@ -8,7 +8,7 @@ use cluster_tests::process::Spawn;
 use cluster_tests::raw::RawClient;
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::WAIT_TIMEOUT;
-use cluster_tests::{need, ports};
+use cluster_tests::{need, network, ports};
 use rustix::process::Signal;
 
 use super::openid::{log_in, start_provider};
@@ -29,6 +29,7 @@ fn open_websocket(site: &Site, host: &str, fields: &str) -> u16 {
 #[ignore = "system: needs oauth2-proxy"]
 fn oauth2_proxy_logs_a_browser_in_as_the_manual_says() {
     run_beside_others(|| {
+        let _isolation = network::isolate();
         let program = need::installed("conda/bin/oauth2-proxy");
         let browser = Chromium::start();
         let (auth, port) = (ports::free(), ports::free().port());

@@ -7,7 +7,7 @@ use cluster_tests::process::Process;
 use cluster_tests::raw::RawClient;
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{pause, wait_until};
-use cluster_tests::{ports, python};
+use cluster_tests::{network, ports, python};
 
 use super::{PAGE, PASSWORD, Site};
 
@@ -34,6 +34,7 @@ fn fetch_status(tab: &Tab<'_>, path: &str) -> serde_json::Value {
 #[ignore = "system: needs chromium"]
 fn a_browser_logs_in_at_a_provider_that_fails_and_changes_its_keys() {
     run_beside_others(|| {
+        let _isolation = network::isolate();
         let browser = Chromium::start();
         let address = ports::free();
         let sections = format!(

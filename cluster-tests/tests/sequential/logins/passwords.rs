@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use cluster_tests::chromium::{Chromium, Key};
 use cluster_tests::raw::RawClient;
-use cluster_tests::report;
 use cluster_tests::turns::{run_alone, run_beside_others};
 use cluster_tests::wait::{pause, pause_until, wait_until};
+use cluster_tests::{assert_in_time, network, report};
 use evenkeel::sys;
 
 use super::{PAGE, PASSWORD, Site, basic, send};
@@ -20,6 +20,7 @@ const ROUTE: &str = "[[route]]\nname = 'wiki'\nwhen.path = '/private/*'\nthen.lo
 #[ignore = "system: needs chromium"]
 fn a_browser_stays_logged_in_at_all_peers_over_a_restart_and_without_a_leader() {
     run_beside_others(|| {
+        let _isolation = network::isolate();
         let browser = Chromium::start();
         let mut site = Site::start(3, ROUTE);
         site.set_password("ada", PASSWORD);
@@ -147,7 +148,7 @@ fn guessing_is_blocked_at_all_peers_and_delays_nobody_else() {
         };
         let statuses = [(); 7].map(|()| site.get(0, "/private/a", &from("203.0.113.1", "ada", "guess")).status);
         assert_eq!(statuses, [401, 401, 401, 401, 401, 429, 429]);
-        pause(Duration::from_millis(500));
+        pause(Duration::from_secs(3));
         // The first failure of a client is not reported.
         let statuses =
             ["guess", PASSWORD].map(|guess| site.get(1, "/private/a", &from("203.0.113.1", "ada", guess)).status);
@@ -178,7 +179,7 @@ fn guessing_is_blocked_at_all_peers_and_delays_nobody_else() {
             flooded
         });
         report::line(&format!("median and 99th percentile: {quiet:?}, with 200 wrong passwords a second {flooded:?}"));
-        assert!(
+        assert_in_time!(
             flooded[1] < quiet[1] + Duration::from_millis(15),
             "no request waits for a hash: {quiet:?} {flooded:?}"
         );
