@@ -93,6 +93,8 @@ pub(super) struct OtherPeerStates {
     peers: BTreeMap<PeerId, KnownPeer>,
     /// End of the time in which missing heartbeats are probably the fault of this peer itself.
     stalled_until: Option<Instant>,
+    /// Time after which the next timer of this peer is late.
+    timer_late_after: Option<Instant>,
     /// Number of times that a new peer was ignored because there are too many.
     refused_total: u64,
     /// True if anything but heartbeats changed.
@@ -132,6 +134,7 @@ impl OtherPeerStates {
             detection: detection_time,
             peers: BTreeMap::new(),
             stalled_until: None,
+            timer_late_after: None,
             refused_total: 0,
             changed: false,
         }
@@ -156,6 +159,11 @@ impl OtherPeerStates {
     /// declared silent until the detection time has passed.
     pub(super) fn record_late_timer(&mut self, now: Instant) {
         self.stalled_until = Some(now + self.detection);
+    }
+
+    /// Records when the next timer is late. After a pause of this peer, link events may arrive before that timer.
+    pub(super) fn expect_timer_by(&mut self, late_after: Instant) {
+        self.timer_late_after = Some(late_after);
     }
 
     /// Updates all peers from gossip, with one sighting for each peer that it names. It has forgotten all others.
@@ -252,7 +260,8 @@ impl OtherPeerStates {
     }
 
     fn update_states(&mut self, now: Instant) -> Vec<PeerStateChange> {
-        let is_stalled = self.stalled_until.is_some_and(|until| now < until);
+        let is_stalled =
+            self.stalled_until.is_some_and(|until| now < until) || self.timer_late_after.is_some_and(|late| now > late);
         let mut changes = Vec::new();
         for (id, peer) in &mut self.peers {
             let (state, why) = peer.evaluate_state(is_stalled, self.detection, now);
@@ -441,6 +450,17 @@ mod tests {
         assert_eq!(fixture.receive_sighting(3_000, 1, false), ALIVE);
         assert_eq!(fixture.receive_sighting(3_900, 1, false), ALIVE);
         assert_eq!(fixture.receive_sighting(4_100, 1, false), DEAD);
+    }
+
+    #[test]
+    fn a_link_event_before_a_late_timer_marks_no_peer_dead() {
+        for (late_after_ms, expected) in [(400, Some(PeerState::Suspect)), (3_100, DEAD)] {
+            let mut fixture = Fixture::new();
+            fixture.receive_sighting(0, 1, true);
+            assert_eq!(fixture.receive_sighting(100, 1, false), ALIVE);
+            fixture.membership.expect_timer_by(fixture.start + Duration::from_millis(late_after_ms));
+            assert_eq!(fixture.update_link(3_000, LinkStatus::Lost), expected);
+        }
     }
 
     #[test]

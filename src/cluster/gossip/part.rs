@@ -227,6 +227,7 @@ impl Gossip {
             self.memory.membership.record_late_timer(now);
         }
         self.tick_at = now + interval;
+        self.memory.membership.expect_timer_by(self.tick_at + interval * LATE_INTERVALS);
         self.is_list_due = true;
         let links = self.setup.link.known();
         let GossipMemory { membership, reader, .. } = &mut *self.memory;
