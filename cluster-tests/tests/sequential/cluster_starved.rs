@@ -13,7 +13,7 @@ use cluster_tests::environment::is_soak;
 use cluster_tests::stability::StabilityCheck;
 use cluster_tests::turns::{run_alone, run_beside_others};
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_for};
-use cluster_tests::{need, procfs, report};
+use cluster_tests::{assert_in_time, need, procfs, report};
 use evenkeel::sys;
 use rustix::process::Signal;
 
@@ -256,6 +256,7 @@ fn peers_beside_busy_processes_keep_their_leader() {
         let busy = [(); 4].map(|()| BusyProcess::start());
         pause(Duration::from_secs(if is_soak() { 1_800 } else { 15 }));
         drop(busy);
-        assert_eq!(cluster.wait_for_leader(&[0, 1, 2]).0, leader, "the same peer leads in the same term");
+        let (last, _) = cluster.wait_for_leader(&[0, 1, 2]);
+        assert_in_time!(last == leader, "heartbeats missed the election timeout: {leader:?} led, then {last:?}");
     });
 }

@@ -19,8 +19,8 @@ step = \"1s\"
 ";
 
 /// Starts a cluster with two peers and a node in `us`, and one of each in `eu`.
-fn start_cluster() -> Cluster {
-    let shape = Shape { peers: 3, nodes: 2, preset: "lan", health: Some(HEALTH) };
+fn start_cluster(preset: &'static str) -> Cluster {
+    let shape = Shape { peers: 3, nodes: 2, preset, health: Some(HEALTH) };
     let special = ClusterOptions {
         peer_regions: vec!["us", "us", "eu"],
         node_regions: vec!["us", "eu"],
@@ -61,7 +61,7 @@ fn shift_events(cluster: &Cluster, peer: usize) -> Vec<(String, u64)> {
 #[ignore = "system: needs root"]
 fn a_recovered_region_gets_its_traffic_back_in_steps_despite_a_new_leader() {
     run_beside_others(|| {
-        let mut cluster = start_cluster();
+        let mut cluster = start_cluster("lan");
         let ((leader, _), _) = cluster.wait_for_leader(&[0, 1, 2]);
         // A peer in `us` that is not the leader, and keeps running when the leader is killed.
         let peer = usize::from(leader == 0);
@@ -100,7 +100,7 @@ fn a_recovered_region_gets_its_traffic_back_in_steps_despite_a_new_leader() {
 #[ignore = "system: needs root"]
 fn errors_while_traffic_returns_to_a_region_shift_it_away_again() {
     run_beside_others(|| {
-        let mut cluster = start_cluster();
+        let mut cluster = start_cluster("lan");
         let loads = [start_load(&cluster, 0, "/"), start_load(&cluster, 1, "/sometimes")];
         cluster.kill_node(0);
         wait_until("the shift", || !shifts(&cluster, 2).is_empty());
@@ -127,7 +127,8 @@ fn drills(cluster: &Cluster, peer: usize) -> Vec<Value> {
 #[ignore = "system: needs root"]
 fn a_drill_shifts_some_traffic_ends_by_itself_and_reports_at_every_peer() {
     run_beside_others(|| {
-        let mut cluster = start_cluster();
+        // A new leader would count the responses from zero.
+        let mut cluster = start_cluster("wan");
         let load = start_load(&cluster, 0, "/");
         wait_until("traffic in the peer's own region", || served_by(&cluster, 0, "web-1") > 50);
         assert_eq!(served_by(&cluster, 0, "web-2"), 0);
@@ -185,7 +186,7 @@ fn a_drill_shifts_some_traffic_ends_by_itself_and_reports_at_every_peer() {
 #[ignore = "system: needs root"]
 fn an_operator_shifts_traffic_to_another_region_and_back() {
     run_beside_others(|| {
-        let cluster = start_cluster();
+        let cluster = start_cluster("lan");
         let load = start_load(&cluster, 0, "/");
         let served = |node| served_by(&cluster, 0, node);
         wait_until("traffic in the peer's own region", || served("web-1") > 50);
