@@ -18,8 +18,7 @@ use evenkeel_cluster::election::{Ballot, Vote};
 use serde_json::{Value, json};
 
 fn start_cluster() -> Cluster {
-    let cluster = Cluster::start(Shape { peers: 3, nodes: 1, preset: "lan", health: None });
-    cluster
+    Cluster::start(Shape { peers: 3, nodes: 1, preset: "lan", health: None })
 }
 
 fn election_folder(cluster: &Cluster, peer: usize) -> PathBuf {
