@@ -22,7 +22,7 @@ pub(super) async fn list(State(problems): State<Problems>, uri: Uri) -> Result<R
     let params = QueryParams::from_uri(&uri, &[&["pool", "region"], &PageRequest::PARAMS[..]].concat())?;
     let (pool, region) = (params.parse_name::<PoolName>("pool")?, params.parse_name::<RegionName>("region")?);
     let handles = problems.handles();
-    let (mut raised, problems) = (handles.agreed.alerts.raised(), problems.current());
+    let (problems, mut raised) = problems.current_with_alerts();
     raised.retain(|raised| {
         let subject = &raised.alert.alert.subject;
         (pool.is_none() || subject.pool == pool) && (region.is_none() || subject.region == region)

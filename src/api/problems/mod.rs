@@ -20,6 +20,7 @@ pub(super) use response::ProblemResponse;
 
 use super::error::ApiError;
 use super::list::{PageRequest, QueryParams};
+use crate::alert::ActiveAlert;
 use crate::catalog::ManagedState;
 use crate::model::{AlertCondition, NodeId, PoolName, RegionName};
 use crate::peer::Handles;
@@ -51,13 +52,18 @@ impl Problems {
 
     /// Returns all current problems, the most important first.
     pub(super) fn current(&self) -> Vec<Problem> {
+        self.current_with_alerts().0
+    }
+
+    /// Also returns the alerts that the problems are made from. A second reading might have other values.
+    pub(super) fn current_with_alerts(&self) -> (Vec<Problem>, Vec<ActiveAlert>) {
         // With the lock, a search that began earlier cannot end problems that a later one has found.
         let mut times = self.times();
-        let now = Now::read();
-        let mut problems = find_problems(&self.handles, now);
+        let (now, alerts) = (Now::read(), self.handles.agreed.alerts.raised());
+        let mut problems = find_problems(&self.handles, &alerts, now);
         times.update(&mut problems, now.ms);
         problems.sort_by_key(|problem| problem.severity);
-        problems
+        (problems, alerts)
     }
 
     /// Returns the time since which a node is down.
@@ -91,7 +97,7 @@ impl Problems {
     }
 }
 
-fn find_problems(handles: &Handles, now: Now) -> Vec<Problem> {
+fn find_problems(handles: &Handles, alerts: &[ActiveAlert], now: Now) -> Vec<Problem> {
     let (view, state, nothing) = (handles.view.load(), handles.state(), ManagedState::default());
     let managed = state.applied.managed().unwrap_or(&nothing);
     let mut found = Vec::from_iter(own::not_ready(handles));
@@ -117,7 +123,7 @@ fn find_problems(handles: &Handles, now: Now) -> Vec<Problem> {
     found.extend(handles.agreed.limits.problems());
     found.extend(setup::setup_problems(handles, &view));
     found.extend(problems::region_problems(&view, managed, now.at));
-    for alert in handles.agreed.alerts.raised() {
+    for alert in alerts {
         let subject = &alert.alert.alert.subject;
         // This peer knows these conditions itself, and sees their end before the alert does.
         let is_known_here = match subject.condition {
