@@ -8,7 +8,9 @@ use cluster_tests::wait::wait_until;
 #[test]
 fn a_new_cluster_reports_the_missing_elector() {
     let cluster = Loopback::new(3);
-    let sections = "electors = [\"p1\", \"p2\", \"p3\"]\n[api]\nlisten = \"127.0.0.1:0\"\n[[pool]]\nname = 'web'\n";
+    // Peers without pools would leave the first election to others for a while.
+    let sections = "electors = [\"p1\", \"p2\", \"p3\"]\n[api]\nlisten = \"127.0.0.1:0\"\n\
+        [[pool]]\nname = 'web'\nnodes = ['127.0.0.1:9']\nhealth.type = 'none'\n";
     let start = |peer| Peer::await_ready_of(cluster.spawn(peer, &binary::evenkeel(), sections));
     let running = [0, 1].map(start);
     for peer in &running {

@@ -250,10 +250,10 @@ impl World {
         self.wall_ms += u64::try_from(TICK_INTERVAL.as_millis()).expect("milliseconds");
     }
 
-    /// Runs ticks for this time. While nothing happens, only the soak tier runs every one of them.
+    /// Runs ticks for this time. In long runs, most ticks are left out while nothing happens, except in the soak tier.
     pub(super) fn run(&mut self, time: Duration) {
         const QUIET: Duration = Duration::from_secs(15);
-        let (end, may_skip) = (self.now + time, !evenkeel_testing::is_soak());
+        let (end, may_skip) = (self.now + time, time.as_secs() >= 1_800 && !evenkeel_testing::is_soak());
         let mut changed = (self.now, self.revision);
         while self.now < end {
             self.look();
