@@ -36,8 +36,9 @@ pub(super) trait TestNetwork {
     /// Kills a peer without closing its links.
     fn kill(&self, peer: Peer) -> SocketAddr;
 
-    /// Returns the maximum time until a killed peer is lost: the idle timeout and one keep-alive.
-    fn loss_limit(&self) -> Duration;
+    /// Returns the maximum time until a killed peer is lost: the idle timeout and one keep-alive. It is `None`
+    /// if the test runs in real time on a machine that may be busy.
+    fn loss_limit(&self) -> Option<Duration>;
 }
 
 impl Peer {
@@ -163,7 +164,8 @@ pub(super) async fn a_closed_link_is_reported_at_once(network: &impl TestNetwork
     let before = sys::now();
     waw.link.close().await;
     assert_eq!(ams.expect_lost("waw").await, (1, true));
-    assert!(sys::now() - before < network.loss_limit() / 2, "{:?}", sys::now() - before);
+    let elapsed = sys::now() - before;
+    assert!(network.loss_limit().is_none_or(|limit| elapsed < limit / 2), "{elapsed:?}");
     assert_eq!(ams.link.known().peers[0].state, LinkState::Lost);
     assert_eq!(ams.link.known().counts.losses, 0);
     waw.send_greeting(&ams);
@@ -177,7 +179,7 @@ pub(super) async fn a_killed_peer_is_lost_within_the_idle_timeout(network: &impl
     network.kill(waw);
     assert_eq!(ams.expect_lost("waw").await, (1, false));
     let elapsed = sys::now() - before;
-    assert!(elapsed < network.loss_limit() + Duration::from_millis(500), "{elapsed:?}");
+    assert!(network.loss_limit().is_none_or(|limit| elapsed < limit + Duration::from_millis(500)), "{elapsed:?}");
     assert_eq!(ams.next().await, LinkEvent::RedialFailed { peer: "waw".parse().unwrap(), incarnation: 1 });
     assert_eq!(ams.link.known().counts.losses, 1);
 }

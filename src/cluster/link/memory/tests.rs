@@ -29,8 +29,8 @@ impl TestNetwork for Simulation {
         peer.address
     }
 
-    fn loss_limit(&self) -> Duration {
-        LinkTiming::LAN.idle + LinkTiming::LAN.keep_alive
+    fn loss_limit(&self) -> Option<Duration> {
+        Some(LinkTiming::LAN.idle + LinkTiming::LAN.keep_alive)
     }
 }
 
@@ -148,7 +148,7 @@ async fn only_an_outage_beyond_the_idle_timeout_loses_the_link() {
     let before = sys::now();
     assert_eq!(ams.expect_lost("waw").await, (1, false));
     assert_eq!(waw.expect_lost("ams").await, (1, false));
-    assert!(sys::now() - before <= simulation.loss_limit());
+    assert!(sys::now() - before <= simulation.loss_limit().unwrap());
     // The dial fails because the network is still cut.
     assert!(matches!(ams.next().await, LinkEvent::RedialFailed { .. }));
     for (from, to) in [(ams.address, waw.address), (waw.address, ams.address)] {

@@ -20,6 +20,7 @@ struct Machine {
     cluster: &'static str,
     trust: TrustSource,
     timing: LinkTiming,
+    measures_time: bool,
     running: Mutex<BTreeMap<SocketAddr, Process>>,
 }
 
@@ -36,7 +37,13 @@ impl Machine {
     }
 
     fn with_ring(cluster: &'static str, ring: KeyRing) -> Self {
-        Self { cluster, trust: TrustSource::Keys(ring), timing: TIMING, running: Mutex::default() }
+        Self {
+            cluster,
+            trust: TrustSource::Keys(ring),
+            timing: TIMING,
+            measures_time: false,
+            running: Mutex::default(),
+        }
     }
 
     fn start_link(&self, id: &str, incarnation: u64, address: Option<SocketAddr>) -> (Arc<QuicLink>, Inboxes) {
@@ -83,26 +90,31 @@ impl TestNetwork for Machine {
         peer.address
     }
 
-    fn loss_limit(&self) -> Duration {
-        TIMING.idle + TIMING.keep_alive
+    fn loss_limit(&self) -> Option<Duration> {
+        self.measures_time.then(|| self.timing.idle + self.timing.keep_alive)
     }
 }
 
 tests_of! { tokio::test, Machine::new() }
 
 #[tokio::test]
+#[ignore = "system: measures time"]
+async fn closed_links_and_killed_peers_are_noticed_in_time() {
+    let machine = Machine { measures_time: true, ..Machine::new() };
+    test_suite::a_closed_link_is_reported_at_once(&machine).await;
+    test_suite::a_killed_peer_is_lost_within_the_idle_timeout(&machine).await;
+}
+
+#[tokio::test]
 async fn a_restart_is_detected_before_the_idle_timeout() {
-    let machine = Machine::new();
+    // The test would have failed long before this timeout ends.
+    let machine = Machine { timing: LinkTiming { idle: Duration::from_secs(120), ..TIMING }, ..Machine::new() };
     let (mut ams, waw) = pair(&machine).await;
     let address = machine.kill(waw);
     let _waw = machine.start("waw", 2, Some(address));
-    let before = sys::now();
     // The restarted peer responds to packets of the old connection with a reset.
     ams.link.send(MessageTarget::Peer("waw".parse().unwrap()), Channel::Hint, Bytes::from_static(b"still there?"));
     assert_eq!(ams.expect_lost("waw").await, (1, false));
-    let elapsed = sys::now() - before;
-    println!("the restart of a peer was detected after {elapsed:?}");
-    assert!(elapsed < TIMING.idle / 2, "{elapsed:?}");
 }
 
 #[tokio::test]
