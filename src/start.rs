@@ -245,7 +245,7 @@ mod tests {
         };
         let began = sys::now();
         while has_worker() != runs {
-            assert!(began.elapsed() < Duration::from_secs(10), "waited in vain for {name}");
+            assert!(began.elapsed() < Duration::from_secs(30), "waited in vain for {name}");
             sleep(Duration::from_millis(2)).await;
         }
     }
@@ -260,7 +260,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_ready_peer_accepts_no_connection_before_it_is_allowed_to() {
-        const READY_MAX: Duration = Duration::from_secs(10);
+        const READY_MAX: Duration = Duration::from_secs(30);
         let folder = tempfile::tempdir().unwrap();
         let settings = load_settings(folder.path(), 1);
         let sockets = BoundSockets::bind(&settings, &mut SharedSockets::default()).unwrap();

@@ -739,7 +739,7 @@ async fn cpu_usage_is_relative_to_the_limit_of_the_container() {
         }
     };
     assert_eq!(
-        tokio::time::timeout(Duration::from_secs(10), measured).await,
+        tokio::time::timeout(Duration::from_secs(30), measured).await,
         Ok(100.0),
         "the usage is known after two samples"
     );

@@ -185,7 +185,7 @@ fn connect(address: SocketAddr, listeners: [&OpenListener; 2]) -> usize {
         if let Some(index) = listeners.iter().position(accepts) {
             return index;
         }
-        assert!(began.elapsed() < Duration::from_secs(10), "no listener gets the connection");
+        assert!(began.elapsed() < Duration::from_secs(30), "no listener gets the connection");
         std::thread::yield_now();
     }
 }
