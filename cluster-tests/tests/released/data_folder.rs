@@ -95,8 +95,9 @@ fn settings(at: usize, addresses: &[SocketAddr; 3], data: &Path) -> String {
     let servers = servers.concat();
     let driver = "[[driver]]\nname = \"hand\"\ntype = \"exec\"\ncommand = [\"/bin/sh\", \"-c\", \"cat > /dev/null\"]\n";
     format!(
-        "[peer]\nid = \"{}\"\ndata_dir = {data:?}\n[api]\nlisten = \"127.0.0.1:0\"\n[cluster]\nlisten = \"{}\"\nseeds \
-            = [{seeds}]\nelectors = [\"p1\", \"p2\", \"p3\"]\n[history]\ninterval = \"1s\"\n{}[[listener]]\nname = \
+        "[peer]\nid = \"{}\"\ndata_dir = {data:?}\nworkers = 2\n[api]\nlisten = \"127.0.0.1:0\"\n\
+            [cluster]\nlisten = \"{}\"\npreset = \"wan\"\nseeds = [{seeds}]\n\
+            electors = [\"p1\", \"p2\", \"p3\"]\n[history]\ninterval = \"1s\"\n{}[[listener]]\nname = \
             \"web\"\nlisten = \"127.0.0.1:0\"\nprotocol = \"http\"\npool = \"web\"\n{servers}[[pool]]\nname = \
             \"web\"\nhealth = {{ type = \"none\" }}\nfailover = {{ driver = \"hand\", enabled = false }}\nnode = [{{ \
             id = \"web-1\", address = \"{one}\", server = \"rack-1\" }}, {{ id = \"web-2\", address = \"{two}\" \
