@@ -404,11 +404,8 @@ fn an_invalid_response_to_an_idempotent_request_is_retried_on_another_node() {
         Behavior::raw("HTTP/1.1 200 OK\r\nContent-Length: 5\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n", Close),
     );
     let pool = Pool::new("web").unchecked().line("strategy = \"round_robin\"").nodes([good.address(), bad.address()]);
-    let front = Front::start(&Settings::default().serve("http", pool));
-    if !front.is_peer() {
-        return;
-    }
-    let mut client = RawClient::connect(front.listener("web"));
+    let peer = Peer::start(&Settings::default().serve("http", pool));
+    let mut client = RawClient::connect(peer.listener("web"));
     for _ in 0..20 {
         assert_eq!(client.get("/").text(), "good\n");
     }

@@ -197,13 +197,10 @@ fn hop_by_hop_fields_are_not_forwarded() {
     let response = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: X-Hop, Keep-Alive\r\nX-Hop: 1\r\nKeep-Alive: \
         timeout=9\r\nProxy-Connection: keep-alive\r\nX-End: 2\r\n\r\n";
     node.set_behavior("*", Behavior::raw(response, Then::Keep));
-    let front = Front::start(&settings(&[&node]));
+    let peer = Peer::start(&settings(&[&node]));
     let request = "GET / HTTP/1.1\r\nHost: test\r\nConnection: X-Hop, keep-alive, TE\r\nX-Hop: 1\r\nKeep-Alive: \
         timeout=9\r\nProxy-Connection: keep-alive\r\nTE: trailers\r\nUpgrade: h2c\r\nX-End: 2\r\nx-END: 3\r\n\r\n";
-    let response = RawClient::connect(front.listener("web")).request(request).unwrap();
-    if !front.is_peer() {
-        return;
-    }
+    let response = RawClient::connect(peer.listener("web")).request(request).unwrap();
     for name in ["x-hop", "keep-alive", "proxy-connection"] {
         assert_eq!(response.field(name), None, "{name} in the response");
     }
@@ -232,11 +229,8 @@ fn forwarding_headers_are_believed_only_from_trusted_proxies() {
         https\r\nX-Forwarded-Host: evil.example\r\nForwarded: for=203.0.113.9\r\nX-Forwarded-Ssl: \
         on\r\nX-Forwarded-Client-Cert: root\r\nX-Real-IP: 203.0.113.9\r\nX_Forwarded_For: \
         203.0.113.9\r\nContent_Length: 5\r\nX_Request_Id: 7\r\n\r\n";
-    let front = Front::start(&settings(&[&node]));
-    if !front.is_peer() {
-        return;
-    }
-    assert_eq!(RawClient::connect(front.listener("web")).request(forged).unwrap().status, 200);
+    let peer = Peer::start(&settings(&[&node]));
+    assert_eq!(RawClient::connect(peer.listener("web")).request(forged).unwrap().status, 200);
     let seen = node.seen();
     let request = &seen.requests[0];
     for name in ["x-forwarded-ssl", "x-forwarded-client-cert", "x-real-ip", "x_forwarded_for", "content_length"] {
@@ -253,8 +247,8 @@ fn forwarding_headers_are_believed_only_from_trusted_proxies() {
 
     node.forget();
     let trusting_settings = settings(&[&node]).listener_line("trusted_proxies = [\"127.0.0.0/8\"]");
-    let front = Front::start(&trusting_settings);
-    assert_eq!(RawClient::connect(front.listener("web")).request(forged).unwrap().status, 200);
+    let peer = Peer::start(&trusting_settings);
+    assert_eq!(RawClient::connect(peer.listener("web")).request(forged).unwrap().status, 200);
     let seen = node.seen();
     let request = &seen.requests[0];
     assert_eq!(request.field("x-forwarded-for"), Some("203.0.113.9, 127.0.0.1"));
@@ -266,7 +260,7 @@ fn forwarding_headers_are_believed_only_from_trusted_proxies() {
 
     node.forget();
     let empty_fields = "GET / HTTP/1.1\r\nHost: test\r\nX-Forwarded-For:\r\nForwarded: \r\n\r\n";
-    assert_eq!(RawClient::connect(front.listener("web")).request(empty_fields).unwrap().status, 200);
+    assert_eq!(RawClient::connect(peer.listener("web")).request(empty_fields).unwrap().status, 200);
     let seen = node.seen();
     assert_eq!(seen.requests[0].field("x-forwarded-for"), Some("127.0.0.1"));
     assert_eq!(seen.requests[0].field("forwarded"), Some("for=127.0.0.1;host=\"test\";proto=http"));
@@ -280,12 +274,9 @@ fn ip_hash_uses_forwarded_addresses_only_from_trusted_proxies() {
         pool.nodes(nodes.iter().map(TestNode::address))
     };
     let settings = Settings::default().serve("http", pool("open")).serve("http", pool("behind"));
-    let front = Front::start(&settings.listener_line("trusted_proxies = [\"127.0.0.0/8\"]"));
-    if !front.is_peer() {
-        return;
-    }
+    let peer = Peer::start(&settings.listener_line("trusted_proxies = [\"127.0.0.0/8\"]"));
     let count_nodes = |listener: &str| {
-        let mut client = RawClient::connect(front.listener(listener));
+        let mut client = RawClient::connect(peer.listener(listener));
         let mut send_request = |number: u8| {
             let chain = format!("X-Forwarded-For: 192.0.2.{number}, 127.0.0.9");
             client.request(format!("GET / HTTP/1.1\r\nHost: test\r\n{chain}\r\n\r\n")).unwrap().text()
@@ -301,11 +292,8 @@ fn ip_hash_uses_forwarded_addresses_only_from_trusted_proxies() {
 #[test]
 fn an_upgraded_connection_relays_any_bytes() {
     let node = TestNode::start("a");
-    let front = Front::start(&settings(&[&node]));
-    if front.kind() == cluster_tests::front::Kind::Nginx {
-        return;
-    }
-    let mut client = RawClient::connect(front.listener("web"));
+    let peer = Peer::start(&settings(&[&node]));
+    let mut client = RawClient::connect(peer.listener("web"));
     // Bytes after the head of the request belong to the tunnel.
     client.send("GET /upgrade HTTP/1.1\r\nHost: test\r\nConnection: Upgrade\r\nUpgrade: echo\r\n\r\nfirst").unwrap();
     let head = client.head().unwrap();
@@ -327,12 +315,9 @@ fn an_upgraded_connection_relays_any_bytes() {
 #[test]
 fn a_request_with_a_body_can_change_the_protocol() {
     let node = TestNode::start("a");
-    let front = Front::start(&settings(&[&node]));
-    if !front.is_peer() {
-        return;
-    }
+    let peer = Peer::start(&settings(&[&node]));
     for (framing, body) in [("Content-Length: 5", "hello"), ("Transfer-Encoding: chunked", "5\r\nhello\r\n0\r\n\r\n")] {
-        let mut client = RawClient::connect(front.listener("web"));
+        let mut client = RawClient::connect(peer.listener("web"));
         let head =
             format!("POST /upgrade HTTP/1.1\r\nHost: test\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n{framing}\r\n\r\n");
         client.send(head).unwrap();
@@ -386,11 +371,8 @@ fn expect_100_continue_gets_a_100_response() {
 fn interim_responses_reach_http_1_1_clients_only() {
     let node = TestNode::start("a");
     node.set_behavior("/hints", Behavior { interim: vec![103, 103], ..Behavior::default() });
-    let front = Front::start(&settings(&[&node]));
-    if !front.is_peer() {
-        return;
-    }
-    let mut client = RawClient::connect(front.listener("web"));
+    let peer = Peer::start(&settings(&[&node]));
+    let mut client = RawClient::connect(peer.listener("web"));
     let response = client.get("/hints");
     assert_eq!((response.interim.as_slice(), response.status), (&[103, 103][..], 200));
     client.send("GET /hints HTTP/1.0\r\nHost: test\r\n\r\n").unwrap();
@@ -430,12 +412,9 @@ fn only_idempotent_requests_are_retried() {
         "http",
         Pool::new("web").unchecked().line("strategy = \"round_robin\"").nodes([good.address(), bad.address()]),
     );
-    let front = Front::start(&settings);
-    if !front.is_peer() {
-        return;
-    }
+    let peer = Peer::start(&settings);
     for _ in 0..20 {
-        let response = RawClient::connect(front.listener("web")).get("/");
+        let response = RawClient::connect(peer.listener("web")).get("/");
         assert_eq!((response.status, response.text().as_str()), (200, "good\n"), "GET is retried at another node");
     }
     assert!(bad.seen().requests_total >= 1, "the bad node was tried");
@@ -443,7 +422,7 @@ fn only_idempotent_requests_are_retried() {
     good.forget();
     let post = "POST /order HTTP/1.1\r\nHost: test\r\nContent-Length: 2\r\n\r\nhi";
     let statuses: Vec<u16> =
-        (0..20).map(|_| RawClient::connect(front.listener("web")).request(post).unwrap().status).collect();
+        (0..20).map(|_| RawClient::connect(peer.listener("web")).request(post).unwrap().status).collect();
     let (failed, delivered) = (bad.seen().requests.len(), good.seen().requests.len());
     assert_eq!(failed + delivered, 20, "each POST reaches exactly one node");
     assert_eq!(statuses.iter().filter(|&&status| status == 502).count(), failed, "{statuses:?}");
@@ -454,17 +433,14 @@ fn a_retry_resends_the_whole_chunked_body_and_no_pipelined_request() {
     let (good, bad) = (TestNode::start("good"), TestNode::start_many(2));
     let pool = Pool::new("web").unchecked().line("retries = 2").nodes(bad.iter().map(TestNode::address));
     let pool = pool.node(&good.address().to_string(), &["backup = true"]);
-    let front = Front::start(&Settings::default().serve("http", pool));
-    if !front.is_peer() {
-        return;
-    }
+    let peer = Peer::start(&Settings::default().serve("http", pool));
     const PUT: &str = "PUT /digest HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\n\r\n";
     const NEXT: &str = "GET /next HTTP/1.1\r\nHost: test\r\n\r\n";
     bad.iter().for_each(|node| node.set_behavior("/digest", Behavior::raw("", Then::Close)));
     bad.iter().for_each(|node| node.set_behavior("/next", Behavior::status(200)));
     for (body, bytes) in [("0\r\n\r\n", 0), ("5\r\nhello\r\n0\r\n\r\n", 5)] {
         good.forget();
-        let mut client = RawClient::connect(front.listener("web"));
+        let mut client = RawClient::connect(peer.listener("web"));
         client.send(format!("{PUT}{body}{NEXT}")).unwrap();
         let response = client.read_response("PUT").unwrap();
         assert_eq!(
@@ -484,7 +460,7 @@ fn a_retry_resends_the_whole_chunked_body_and_no_pipelined_request() {
     let close_early = Behavior { body_read: BodyRead::Never, ..Behavior::raw("", Then::Close) };
     bad.iter().for_each(|node| node.set_behavior("/digest", close_early.clone()));
     good.forget();
-    let mut client = RawClient::connect(front.listener("web"));
+    let mut client = RawClient::connect(peer.listener("web"));
     client.send(format!("{PUT}5\r\nhel")).unwrap();
     wait_until("the request at the last node", || good.inspect(|seen| seen.in_flight) == 1);
     client.send("lo\r\n6\r\n world\r\n0\r\n\r\n").unwrap();
@@ -502,12 +478,9 @@ fn gateway_errors_reveal_no_addresses_or_node_names() {
     let settings = Settings::one("gone", "http", [closed_port])
         .serve("http", Pool::new("slow").unchecked().line("response_timeout = \"300ms\"").nodes([slow.address()]))
         .serve("http", Pool::new("broken").unchecked().nodes([broken.address()]));
-    let front = Front::start(&settings);
-    if !front.is_peer() {
-        return;
-    }
+    let peer = Peer::start(&settings);
     for (listener, statuses) in [("gone", &[502, 503][..]), ("slow", &[504]), ("broken", &[502])] {
-        let mut client = RawClient::connect(front.listener(listener));
+        let mut client = RawClient::connect(peer.listener(listener));
         for _ in 0..2 {
             let response = client.request("GET / HTTP/1.1\r\nHost: test\r\n\r\n").unwrap();
             assert!(statuses.contains(&response.status), "{listener}: {}", response.head.start);

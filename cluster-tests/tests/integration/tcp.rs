@@ -14,7 +14,6 @@ use cluster_tests::peer::Peer;
 use cluster_tests::postgres::Postgres;
 use cluster_tests::raw::{End, RawClient, ResponseError, SILENCE_MAX};
 use cluster_tests::settings::{Pool, Settings};
-use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_until};
 use cluster_tests::{ports, procfs, report};
 use evenkeel::sys;
@@ -337,30 +336,25 @@ fn a_client_is_disconnected_when_all_nodes_refuse_connections() {
 #[test]
 #[ignore = "system: measures time"]
 fn only_idle_connections_time_out() {
-    run_beside_others(|| {
-        let (address, serving) = start_server(2, |mut stream| {
-            let mut bytes = [0; 16];
-            while let Ok(count @ 1..) = stream.read(&mut bytes) {
-                stream.write_all(&bytes[..count]).unwrap();
-            }
-        });
-        let settings = Settings::one("relay", "tcp", [address]).listener_line("idle_timeout = \"1500ms\"");
-        let front = Front::start(&settings);
-        if !front.is_peer() {
-            return;
+    let (address, serving) = start_server(2, |mut stream| {
+        let mut bytes = [0; 16];
+        while let Ok(count @ 1..) = stream.read(&mut bytes) {
+            stream.write_all(&bytes[..count]).unwrap();
         }
-        let mut idle = RawClient::connect(front.listener("relay"));
-        let mut busy = RawClient::connect(front.listener("relay"));
-        for _ in 0..8 {
-            busy.send("x").unwrap();
-            assert_eq!(busy.bytes(1).unwrap(), b"x");
-            pause(Duration::from_millis(250));
-        }
-        assert_eq!(idle.end(WAIT_TIMEOUT), End::Reset, "neither side closed the connection");
-        drop(busy);
-        drop(idle);
-        serving.join().unwrap();
     });
+    let settings = Settings::one("relay", "tcp", [address]).listener_line("idle_timeout = \"1500ms\"");
+    let peer = Peer::start(&settings);
+    let mut idle = RawClient::connect(peer.listener("relay"));
+    let mut busy = RawClient::connect(peer.listener("relay"));
+    for _ in 0..8 {
+        busy.send("x").unwrap();
+        assert_eq!(busy.bytes(1).unwrap(), b"x");
+        pause(Duration::from_millis(250));
+    }
+    assert_eq!(idle.end(WAIT_TIMEOUT), End::Reset, "neither side closed the connection");
+    drop(busy);
+    drop(idle);
+    serving.join().unwrap();
 }
 
 #[test]
