@@ -8,7 +8,6 @@ use cluster_tests::node::{Behavior, TestNode};
 use cluster_tests::peer::Peer;
 use cluster_tests::raw::RawClient;
 use cluster_tests::settings::{Pool, Settings};
-use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{pause, wait_until};
 use cluster_tests::{procfs, report};
 use evenkeel::sys;
@@ -79,22 +78,20 @@ fn random_strategies_follow_weights_on_average() {
 #[test]
 #[ignore = "system: measures time"]
 fn load_aware_strategies_avoid_a_slow_node() {
-    run_beside_others(|| {
-        for strategy in ["least_connections", "least_conn", "p2c", "health_score", "least_response_time", "ewma"] {
-            let nodes = TestNode::start_many(3);
-            nodes[0].set_behavior("*", Behavior::delayed(500));
-            let peer = start_peer(strategy, &nodes, &[]);
-            send_requests(&peer, 12, 1_000);
-            let shares = request_counts(&nodes);
-            report::line(&format!("{strategy} with a slow first node: {shares:?}"));
-            let total: u64 = shares.iter().sum();
-            assert!(shares[0] * 5 < total, "{strategy}: {shares:?}");
-            // With least_response_time (ewma), one node may be the fastest every time and get all requests.
-            let may_prefer_one = matches!(strategy, "least_response_time" | "ewma");
-            let is_balanced = may_prefer_one || (shares[1] * 8 > total && shares[2] * 8 > total);
-            assert!(is_balanced, "{strategy}: {shares:?}");
-        }
-    });
+    for strategy in ["least_connections", "least_conn", "p2c", "health_score", "least_response_time", "ewma"] {
+        let nodes = TestNode::start_many(3);
+        nodes[0].set_behavior("*", Behavior::delayed(500));
+        let peer = start_peer(strategy, &nodes, &[]);
+        send_requests(&peer, 12, 1_000);
+        let shares = request_counts(&nodes);
+        report::line(&format!("{strategy} with a slow first node: {shares:?}"));
+        let total: u64 = shares.iter().sum();
+        assert!(shares[0] * 5 < total, "{strategy}: {shares:?}");
+        // With least_response_time (ewma), one node may be the fastest every time and get all requests.
+        let may_prefer_one = matches!(strategy, "least_response_time" | "ewma");
+        let is_balanced = may_prefer_one || (shares[1] * 8 > total && shares[2] * 8 > total);
+        assert!(is_balanced, "{strategy}: {shares:?}");
+    }
 }
 
 #[test]

@@ -5,15 +5,11 @@ use std::net::TcpListener;
 use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
 
-use cluster_tests::load::{Load, Plan, failures};
 use cluster_tests::node::{NodeResponse, TestNode};
-use cluster_tests::pattern::Pattern;
 use cluster_tests::peer::Peer;
 use cluster_tests::raw::{End, RawClient, ResponseError};
 use cluster_tests::settings::{Pool, Settings};
-use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_until};
-use cluster_tests::{assert_in_time, report};
 use evenkeel::sys;
 use rustix::process::Signal;
 
@@ -24,94 +20,37 @@ fn start_peer(node: &TestNode, lines: &[&str]) -> Peer {
 
 #[test]
 #[ignore = "system: measures time"]
-fn no_request_fails_when_a_peer_stops_under_load() {
-    run_beside_others(|| {
-        let node = TestNode::start("a");
-        let mut peer = start_peer(&node, &["announce = \"6s\""]);
-        let address = peer.listener("web");
-        let mut download = RawClient::connect(address);
-        download.send("GET /slow/6000000 HTTP/1.1\r\nHost: test\r\n\r\n").unwrap();
-        let (_, head) = download.read_final_head().unwrap();
-        let load = Load::start(&Plan::get(address, 500));
-        let slow_plan = Plan {
-            request: "GET /delay/1500 HTTP/1.1\r\nHost: test\r\n\r\n".into(),
-            clients: 8,
-            ..Plan::get(address, 50)
-        };
-        let slow = Load::start(&slow_plan);
-        wait_until("200 responses", || load.count() > 200);
-
-        let signaled = sys::now();
-        peer.process().signal(Signal::TERM);
-        wait_until("/health to return 503", || peer.is_shutting_down());
-        // A load balancer in front of the peer keeps sending requests until it notices the 503.
-        let count = load.count();
-        wait_until("300 responses while /health returns 503", || load.count() > count + 300);
-        let outcomes = [load.stop(), slow.stop()].concat();
-        assert_in_time!(signaled.elapsed() < Duration::from_secs(6), "{:?}", signaled.elapsed());
-        assert_eq!(failures(&outcomes, 10), [""; 0]);
-        let after_signal = outcomes
-            .iter()
-            .filter(|outcome| outcome.sent > signaled)
-            .filter_map(|outcome| outcome.response.as_ref().ok());
-        let (closing, after) = after_signal
-            .fold((0, 0), |(closing, all), response| (closing + usize::from(!response.head.keeps_alive()), all + 1));
-        assert!(
-            after >= 300 && closing >= 300,
-            "{after} responses after the signal, {closing} of them with `Connection: close`"
-        );
-        report::line(&format!(
-            "{} requests, {after} of them after the signal, {closing} of those with `Connection: close`",
-            outcomes.len()
-        ));
-
-        let (mut received, mut difference) = (0, None);
-        let body = download.body(head.response_framing("GET").unwrap(), &mut |part| {
-            difference = difference.or_else(|| Pattern::shared().difference(received, part));
-            received += part.len() as u64;
-        });
-        assert_eq!((body, difference, received), (Ok(Vec::new()), None, 6_000_000), "the download completes");
-        assert!(peer.process().wait(WAIT_TIMEOUT).success());
-        report::figure("signal to exit", format!("{:?}", signaled.elapsed()));
-        assert!(RawClient::try_connect(address).is_err(), "the listener is closed");
-    });
-}
-
-#[test]
-#[ignore = "system: measures time"]
 fn a_service_that_restarts_accepts_connections_until_all_of_them_are_short() {
-    run_beside_others(|| {
-        let node = TestNode::start("a");
-        let folder = tempfile::tempdir().unwrap();
-        // As systemd does for a service, this keeps the listening sockets open.
-        let socket = folder.path().join("notify");
-        let _systemd = UnixDatagram::bind(&socket).unwrap();
-        let settings = Settings::one("web", "http", [node.address()]).peer_line("announce = \"0s\"");
-        let mut peer = Peer::start_file(&settings.evenkeel_toml(), &[("NOTIFY_SOCKET", socket.to_str().unwrap())]);
-        let address = peer.listener("web");
-        let begin_upload = || {
-            let before = node.inspect(|seen| seen.requests_total);
-            let mut client = RawClient::connect(address);
-            client.send("POST /digest HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhell").unwrap();
-            wait_until("the upload to reach the node", || node.inspect(|seen| seen.requests_total) > before);
-            client
-        };
-        let finish_upload = |mut client: RawClient| {
-            client.send("o\r\n0\r\n\r\n").unwrap();
-            assert_eq!(client.read_response("POST").unwrap().status, 200);
-        };
-        let first = begin_upload();
-        peer.process().signal(Signal::TERM);
-        wait_until("/health to return 503", || peer.is_shutting_down());
-        // It begins while the first one lasts, which is not short, and ends after it.
-        let second = begin_upload();
-        pause(Duration::from_secs(3));
-        finish_upload(first);
-        pause(Duration::from_millis(500));
-        assert_eq!(RawClient::connect(address).get("/").status, 200);
-        finish_upload(second);
-        assert!(peer.process().wait(WAIT_TIMEOUT).success());
-    });
+    let node = TestNode::start("a");
+    let folder = tempfile::tempdir().unwrap();
+    // As systemd does for a service, this keeps the listening sockets open.
+    let socket = folder.path().join("notify");
+    let _systemd = UnixDatagram::bind(&socket).unwrap();
+    let settings = Settings::one("web", "http", [node.address()]).peer_line("announce = \"0s\"");
+    let mut peer = Peer::start_file(&settings.evenkeel_toml(), &[("NOTIFY_SOCKET", socket.to_str().unwrap())]);
+    let address = peer.listener("web");
+    let begin_upload = || {
+        let before = node.inspect(|seen| seen.requests_total);
+        let mut client = RawClient::connect(address);
+        client.send("POST /digest HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhell").unwrap();
+        wait_until("the upload to reach the node", || node.inspect(|seen| seen.requests_total) > before);
+        client
+    };
+    let finish_upload = |mut client: RawClient| {
+        client.send("o\r\n0\r\n\r\n").unwrap();
+        assert_eq!(client.read_response("POST").unwrap().status, 200);
+    };
+    let first = begin_upload();
+    peer.process().signal(Signal::TERM);
+    wait_until("/health to return 503", || peer.is_shutting_down());
+    // It begins while the first one lasts, which is not short, and ends after it.
+    let second = begin_upload();
+    pause(Duration::from_secs(3));
+    finish_upload(first);
+    pause(Duration::from_millis(500));
+    assert_eq!(RawClient::connect(address).get("/").status, 200);
+    finish_upload(second);
+    assert!(peer.process().wait(WAIT_TIMEOUT).success());
 }
 
 #[test]
@@ -207,20 +146,18 @@ fn a_stopping_peer_serves_one_more_request_on_a_keep_alive_connection() {
 #[test]
 #[ignore = "system: measures time"]
 fn a_second_signal_stops_a_peer_immediately() {
-    run_beside_others(|| {
-        let node = TestNode::start("a");
-        let mut peer = start_peer(&node, &["drain = \"60s\""]);
-        let mut client = RawClient::connect(peer.listener("web"));
-        client.send("GET /freeze HTTP/1.1\r\nHost: test\r\n\r\n").unwrap();
-        wait_until("the node to get the request", || node.inspect(|seen| seen.requests_total) == 1);
-        peer.process().signal(Signal::TERM);
-        wait_until("the peer to handle the first signal", || peer.is_shutting_down());
-        // A signal within a second of the first one counts as a duplicate.
-        peer.process().signal(Signal::TERM);
-        let duplicate_sent = sys::now();
-        wait_until("the time for duplicates to pass", || duplicate_sent.elapsed() > Duration::from_millis(1_500));
-        assert!(peer.process().exited().is_none() && peer.is_shutting_down(), "a duplicate signal aborts no request");
-        peer.process().signal(Signal::TERM);
-        assert!(!peer.process().wait(WAIT_TIMEOUT).success(), "the exit status reports the aborted requests");
-    });
+    let node = TestNode::start("a");
+    let mut peer = start_peer(&node, &["drain = \"60s\""]);
+    let mut client = RawClient::connect(peer.listener("web"));
+    client.send("GET /freeze HTTP/1.1\r\nHost: test\r\n\r\n").unwrap();
+    wait_until("the node to get the request", || node.inspect(|seen| seen.requests_total) == 1);
+    peer.process().signal(Signal::TERM);
+    wait_until("the peer to handle the first signal", || peer.is_shutting_down());
+    // A signal within a second of the first one counts as a duplicate.
+    peer.process().signal(Signal::TERM);
+    let duplicate_sent = sys::now();
+    wait_until("the time for duplicates to pass", || duplicate_sent.elapsed() > Duration::from_millis(1_500));
+    assert!(peer.process().exited().is_none() && peer.is_shutting_down(), "a duplicate signal aborts no request");
+    peer.process().signal(Signal::TERM);
+    assert!(!peer.process().wait(WAIT_TIMEOUT).success(), "the exit status reports the aborted requests");
 }

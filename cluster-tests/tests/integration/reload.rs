@@ -14,7 +14,6 @@ use cluster_tests::peer::{Peer, evenkeel, write_settings};
 use cluster_tests::process::Spawn;
 use cluster_tests::raw::RawClient;
 use cluster_tests::settings::{Pool, Settings};
-use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_until};
 use evenkeel::sys;
 use evenkeel_core::keys::ClusterKey;
@@ -232,55 +231,51 @@ fn a_listener_keeps_its_old_pool_until_the_catalog_has_the_new_one() {
 #[test]
 #[ignore = "system: measures time"]
 fn rotating_the_cluster_key_keeps_links_open() {
-    run_beside_others(|| {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("cluster.key");
-        let (old, new) = (ClusterKey::generate().unwrap(), ClusterKey::generate().unwrap());
-        write_keys(&file, &[&old]);
-        let mut first = start_peer("a", &file, &[]);
-        let seed = cluster_address(&first);
-        let mut second = start_peer("b", &file, &[seed]);
-        wait_until("a link between the two peers", || is_linked(&first, "b") && is_linked(&second, "a"));
-        let up = sys::now();
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("cluster.key");
+    let (old, new) = (ClusterKey::generate().unwrap(), ClusterKey::generate().unwrap());
+    write_keys(&file, &[&old]);
+    let mut first = start_peer("a", &file, &[]);
+    let seed = cluster_address(&first);
+    let mut second = start_peer("b", &file, &[seed]);
+    wait_until("a link between the two peers", || is_linked(&first, "b") && is_linked(&second, "a"));
+    let up = sys::now();
 
-        for keys in [&[&old, &new][..], &[&new, &old], &[&new]] {
-            // For a moment the peers use different keys, because each one reads the file by itself.
-            let count_updates = |peer: &Peer| peer.log().matches(KEYS_UPDATED).count();
-            let before = [count_updates(&first), count_updates(&second)];
-            write_keys(&file, keys);
-            for (peer, before) in [&mut first, &mut second].into_iter().zip(before) {
-                peer.process().signal(Signal::HUP);
-                peer.process().wait_log(KEYS_UPDATED, WAIT_TIMEOUT, |log| {
-                    (log.matches(KEYS_UPDATED).count() > before).then_some(())
-                });
-            }
-            assert_link_open_since(&first, "b", up);
-            assert_link_open_since(&second, "a", up);
+    for keys in [&[&old, &new][..], &[&new, &old], &[&new]] {
+        // For a moment the peers use different keys, because each one reads the file by itself.
+        let count_updates = |peer: &Peer| peer.log().matches(KEYS_UPDATED).count();
+        let before = [count_updates(&first), count_updates(&second)];
+        write_keys(&file, keys);
+        for (peer, before) in [&mut first, &mut second].into_iter().zip(before) {
+            peer.process().signal(Signal::HUP);
+            peer.process()
+                .wait_log(KEYS_UPDATED, WAIT_TIMEOUT, |log| (log.matches(KEYS_UPDATED).count() > before).then_some(()));
         }
-
-        // Now peers with the new key can join, and peers with the old key cannot.
-        let third = start_peer("c", &file, &[seed]);
-        wait_until("links to the peer with the new key", || is_linked(&first, "c") && is_linked(&second, "c"));
-        let old_file = folder.path().join("old.key");
-        write_keys(&old_file, &[&old]);
-        let outdated = start_peer("d", &old_file, &[seed]);
-        let sees_wrong_key =
-            |peer: &Peer| list_peers(peer).iter().any(|listed| listed["refused"]["reason"] == "wrong_key");
-        wait_until("the peer with the old key to be rejected", || sees_wrong_key(&first) && sees_wrong_key(&outdated));
-        assert!(list_peers(&first).iter().all(|listed| listed["id"] != "d"));
-
-        // An invalid key file changes nothing.
-        std::fs::write(&file, "no key\n").unwrap();
-        first.process().wait_log(RELOAD_FAILED, WAIT_TIMEOUT, |log| log.contains(RELOAD_FAILED).then_some(()));
-        assert!(first.process().log().contains("Error in cluster.key_file"), "{}", first.process().log());
-        let new_file = folder.path().join("new.key");
-        write_keys(&new_file, &[&new]);
-        let fifth = start_peer("e", &new_file, &[seed]);
-        wait_until("a link to a peer with the current key", || is_linked(&first, "e") && is_linked(&fifth, "a"));
         assert_link_open_since(&first, "b", up);
         assert_link_open_since(&second, "a", up);
-        drop((third, outdated));
-    });
+    }
+
+    // Now peers with the new key can join, and peers with the old key cannot.
+    let third = start_peer("c", &file, &[seed]);
+    wait_until("links to the peer with the new key", || is_linked(&first, "c") && is_linked(&second, "c"));
+    let old_file = folder.path().join("old.key");
+    write_keys(&old_file, &[&old]);
+    let outdated = start_peer("d", &old_file, &[seed]);
+    let sees_wrong_key = |peer: &Peer| list_peers(peer).iter().any(|listed| listed["refused"]["reason"] == "wrong_key");
+    wait_until("the peer with the old key to be rejected", || sees_wrong_key(&first) && sees_wrong_key(&outdated));
+    assert!(list_peers(&first).iter().all(|listed| listed["id"] != "d"));
+
+    // An invalid key file changes nothing.
+    std::fs::write(&file, "no key\n").unwrap();
+    first.process().wait_log(RELOAD_FAILED, WAIT_TIMEOUT, |log| log.contains(RELOAD_FAILED).then_some(()));
+    assert!(first.process().log().contains("Error in cluster.key_file"), "{}", first.process().log());
+    let new_file = folder.path().join("new.key");
+    write_keys(&new_file, &[&new]);
+    let fifth = start_peer("e", &new_file, &[seed]);
+    wait_until("a link to a peer with the current key", || is_linked(&first, "e") && is_linked(&fifth, "a"));
+    assert_link_open_since(&first, "b", up);
+    assert_link_open_since(&second, "a", up);
+    drop((third, outdated));
 }
 
 #[test]

@@ -1,20 +1,17 @@
 //! Starts of a peer: its first requests go only to nodes that may get them.
 
 use std::net::{SocketAddr, TcpListener, UdpSocket};
-use std::time::Duration;
 
 use cluster_tests::api::Request;
+use cluster_tests::binary;
 use cluster_tests::cluster::{Cluster, Shape};
 use cluster_tests::load::{Load, Plan, failures};
 use cluster_tests::node::TestNode;
-use cluster_tests::peer::{Peer, write_settings};
+use cluster_tests::peer::write_settings;
 use cluster_tests::process::Spawn;
 use cluster_tests::raw::RawClient;
 use cluster_tests::settings::{Pool, Settings};
-use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_until};
-use cluster_tests::{assert_in_time, binary};
-use evenkeel_core::keys::ClusterKey;
 use rustix::process::Signal;
 use serde_json::json;
 
@@ -52,36 +49,6 @@ fn the_first_requests_of_a_peer_avoid_nodes_that_are_down_or_drained() {
         let totals = &cluster.json(2, &format!("/api/v1/nodes/{node}"))["totals"];
         assert_eq!((&totals["requests"], &totals["connect_failures"]), (&json!(0), &json!(0)), "{node}");
     }
-}
-
-#[test]
-#[ignore = "system: measures time"]
-fn a_peer_serves_soon_although_no_seed_and_not_every_node_responds() {
-    run_beside_others(|| {
-        let node = TestNode::start("a");
-        // The kernel accepts connections to it, and nothing responds.
-        let silent_node = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let silent_seed = UdpSocket::bind("127.0.0.1:0").expect("a free port");
-        let [silent_node, seed] = [silent_node.local_addr(), silent_seed.local_addr()].map(|address| address.unwrap());
-        let folder = tempfile::tempdir().unwrap();
-        let key_file = folder.path().join("cluster.key");
-        std::fs::write(&key_file, ClusterKey::generate().expect("a key").to_text().as_bytes()).unwrap();
-        let pool = Pool::new("web").nodes([node.address(), silent_node]);
-        let cluster = format!(
-            "[cluster]\nlisten = \"127.0.0.1:0\"\npreset = \"local\"\nseeds = [\"{seed}\"]\nkey_file = {key_file:?}\n"
-        );
-        let settings = Settings::default().serve("http", pool);
-        let usual = Peer::start(&Settings::one("web", "http", [node.address()])).ready_after();
-        let peer = Peer::start_file(&format!("{}{cluster}", settings.evenkeel_toml()), &[]);
-        assert_in_time!(
-            peer.ready_after() < usual + Duration::from_secs(2),
-            "{:?} instead of {usual:?}",
-            peer.ready_after()
-        );
-        let load = Load::start(&Plan::busy(peer.listener("web"), 4));
-        wait_until("100 responses", || load.count() >= 100);
-        assert_eq!(failures(&load.stop(), 5), [""; 0]);
-    });
 }
 
 #[test]

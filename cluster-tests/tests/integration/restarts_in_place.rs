@@ -17,7 +17,6 @@ use cluster_tests::peer::{CommandOutput, Peer, evenkeel, write_settings};
 use cluster_tests::process::Spawn;
 use cluster_tests::raw::RawClient;
 use cluster_tests::settings::{Pool, Settings};
-use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, pause_until, wait_for, wait_until};
 use cluster_tests::websocket::WebSocket;
 use cluster_tests::{binary, ports, procfs, report};
@@ -242,7 +241,7 @@ fn clients_do_not_notice_that_a_peer_restarts() {
     let second = Duration::from_secs(1);
     match is_soak() {
         true => restart_under_load(21, 5 * second, 1_000, 60 * second),
-        false => run_beside_others(|| restart_under_load(3, second, 200, 4 * second)),
+        false => restart_under_load(3, second, 200, 4 * second),
     }
 }
 

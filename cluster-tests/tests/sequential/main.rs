@@ -50,6 +50,7 @@ mod region_shifts;
 mod regions;
 mod shared_limits;
 mod speed_tests;
+mod start_and_stop;
 mod versions;
 mod witness;
 mod writes;
