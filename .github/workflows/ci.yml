@@ -40,7 +40,7 @@ jobs:
           persist-credentials: false
           # The soak tests build earlier releases.
           fetch-depth: 0
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@add3a49764cedee8ee24e82dfde87f5bc2914462 # v2.0.7
       - run: rustup component add clippy
       - run: git config --global --add safe.directory "$PWD"
       - run: .ci/install
