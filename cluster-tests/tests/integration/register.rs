@@ -16,7 +16,9 @@ fn register(api: &str, script: &str, text: &str) -> (Process, SocketAddr) {
     let options =
         format!("register --drain-timeout 5s --pool web --api {api} --address {} --port {} --", app.ip(), app.port());
     let spawn = Spawn::new("register", &binary::evenkeel(), Signal::TERM).args(options.split(' '));
-    let spawn = spawn.args(["sh", "-c", script, "sh"]).arg(binary::test_node()).args(["--listen", &app.to_string()]);
+    // Under `nohup` the script would begin with SIGHUP ignored, and a shell cannot trap such a signal.
+    let shell = ["env", "--default-signal=HUP", "sh", "-c", script, "sh"];
+    let spawn = spawn.args(shell).arg(binary::test_node()).args(["--listen", &app.to_string()]);
     let mut process = spawn.start(tempfile::tempdir().expect("a temporary folder"));
     process.wait_log(text, WAIT_TIMEOUT, |log| TcpStream::connect(app).ok().filter(|_| log.contains(text)));
     (process, app)
