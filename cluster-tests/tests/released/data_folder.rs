@@ -70,6 +70,16 @@ impl Cluster {
         wait_for("one leader", WAIT_TIMEOUT, find_leader).0
     }
 
+    /// Waits until each peer sees all peers as alive. It asks only peers that it knows for their history, and an
+    /// election can be faster than gossip.
+    fn wait_for_members(&self) {
+        let sees_all = |peer: &Peer| {
+            let list = peer.json("/api/v1/peers");
+            list["items"].as_array().into_iter().flatten().filter(|row| row["state"] == "alive").count() == PEERS.len()
+        };
+        wait_until("all peers to see each other", || self.peers.iter().all(sees_all));
+    }
+
     /// Sends a write to the first peer.
     fn write(&self, method: &str, path: &str, body: Value) {
         let api = Api { address: self.peers[0].api(), namespace: None };
@@ -210,6 +220,7 @@ fn expect_cluster_continues(folders: &Path, recorded: &Value) {
     let shared = recorded.get("shared");
     let cluster = Cluster::start(folders, shared.map_or("", |_| shared_state::LISTENER), &[]);
     cluster.wait_for_leader();
+    cluster.wait_for_members();
     for peer in &cluster.peers {
         shared.into_iter().for_each(|shared| shared_state::expect_kept(peer, shared));
         wait_until("the committed catalog", || {
