@@ -52,19 +52,24 @@ fn a_node_that_fails_a_third_of_its_requests_gets_fewer_within_five_seconds() {
     run_beside_others(|| {
         let nodes = ["a", "b"].map(TestNode::start);
         let peer = start_peer(&nodes);
-        let loads = [start_load(&peer, "/", 70), start_load(&peer, FAILING, 30)];
+        // Picks are random. At a fifth of this rate, the share is beyond its limit by chance in one of twenty runs.
+        let loads = [start_load(&peer, "/", 350), start_load(&peer, FAILING, 150)];
         let count = || loads.iter().map(Load::count).sum::<usize>();
-        wait_until("traffic", || count() > 200);
+        let wait_for_traffic = |seconds: usize| {
+            let end = count() + seconds * 500;
+            wait_until(&format!("{seconds} seconds of traffic"), || count() > end);
+        };
+        wait_for_traffic(2);
         let share = share_of_first_node(&nodes, &[0, 0]);
         assert!((0.4..0.6).contains(&share), "the share was {share} before the failures");
         nodes[0].set_behavior(FAILING, Behavior::status(500));
-        let five_seconds_later = count() + 500;
-        wait_until("five seconds of traffic", || count() > five_seconds_later);
-        let (before, two_seconds_later) = (request_counts(&nodes), count() + 200);
-        wait_until("two more seconds of traffic", || count() > two_seconds_later);
+        wait_for_traffic(5);
+        let before = request_counts(&nodes);
+        wait_for_traffic(4);
         let share = share_of_first_node(&nodes, &before);
+        report::figure("share of the node that fails a third of its requests", format!("{share:.2}"));
         assert!(share < 0.33, "the share is still {share} although the node fails a third of its requests");
-        assert!(!is_ejected(&peer, "web-2"));
+        assert!(!["web-1", "web-2"].iter().any(|node| is_ejected(&peer, node)));
         loads.into_iter().for_each(|load| drop(load.stop()));
     });
 }
