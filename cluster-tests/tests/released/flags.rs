@@ -1,5 +1,6 @@
 //! Tests that commands still accept their released arguments and flags, because scripts depend on them.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs;
 
@@ -17,7 +18,10 @@ const SAMPLES: [&str; 8] = ["1", "5s", "web", "127.0.0.1:1", "127.0.0.1", "/nowh
 fn released_commands_and_flags_are_accepted() {
     let mut commands = Map::new();
     add_commands(&[], &mut commands);
-    released::compare("flags.json", &commands.into(), differences);
+    let samples = RefCell::new(Samples::default());
+    released::compare("flags.json", &commands.into(), |released, now| {
+        differences(released, now, &mut samples.borrow_mut())
+    });
 }
 
 /// Adds the arguments and flags of a command and of all its subcommands, as the help lists them.
@@ -134,8 +138,8 @@ fn values(text: &str) -> Vec<String> {
     words.filter_map(|word| Some(word.split([':', ' ']).next()?.trim().to_owned())).collect()
 }
 
-fn differences(released: &Value, now: &Value) -> Vec<String> {
-    let (mut differences, mut samples) = (Vec::new(), Samples::default());
+fn differences(released: &Value, now: &Value, samples: &mut Samples) -> Vec<String> {
+    let mut differences = Vec::new();
     for (command, recorded) in released.as_object().expect("commands by their names") {
         let words: Vec<&str> = command.split_whitespace().collect();
         let command = format!("evenkeel {command}");

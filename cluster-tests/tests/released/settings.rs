@@ -3,6 +3,7 @@
 //! `settings.json` has every key of the settings file with valid values, its default, and the variables that set it.
 //! Words in braces are replaced by files that the test creates.
 
+use std::collections::HashSet;
 use std::fs;
 use std::path::Path;
 use std::sync::Mutex;
@@ -74,7 +75,14 @@ fn released_settings_keep_their_values_defaults_and_variables() {
             &json!(own.iter().map(|table| fixture.with_current_defaults(table)).collect::<Vec<_>>()),
         );
     }
-    let broken = all.iter().map(|Recorded { release, data }| (release.clone(), fixture.differences(&tables(data))));
+    // Most settings are the same in several releases.
+    let mut checked = HashSet::new();
+    let broken = all.iter().map(|Recorded { release, data }| {
+        let tables = tables(data);
+        let mut unchecked: Vec<Setting<'_>> = tables.iter().flat_map(settings).collect();
+        unchecked.retain(|of| checked.insert(json!([of.table.before, of.table.table, of.name, of.key]).to_string()));
+        (release.clone(), fixture.differences(&unchecked))
+    });
     released::assert_kept(FILE, broken);
 }
 
@@ -211,8 +219,7 @@ impl Fixture {
     }
 
     /// Returns the differences from a release. Uses one thread per core.
-    fn differences(&self, tables: &[Table]) -> Vec<String> {
-        let settings: Vec<Setting<'_>> = tables.iter().flat_map(settings).collect();
+    fn differences(&self, settings: &[Setting<'_>]) -> Vec<String> {
         let (next, broken) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
         std::thread::scope(|scope| {
             for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
