@@ -83,8 +83,10 @@ fn a_pick_allocates_nothing() {
                 pool.nodes[0].live.suspect();
             }
             let mut dice = Rng::from_seed(5);
+            // Some strategies compare all nodes in each pick.
+            let picks: u32 = if size == NODES_MAX { 20 } else { 300 };
             let counted = allocations(|| {
-                for i in 0..300_u32 {
+                for i in 0..picks {
                     let ask = PickContext {
                         hash: Some(u64::from(i)),
                         ..PickContext::of(IpAddr::V4(Ipv4Addr::from_bits(i)), now())

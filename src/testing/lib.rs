@@ -16,5 +16,5 @@ pub use name_server::{
 };
 pub use privileges::without_privileges;
 pub use released::{Rewrite, Sample, check, rewrite};
-pub use soak::is_soak;
+pub use soak::{is_soak, size};
 pub use text_forms::{damaged_forms, saved_forms};

@@ -5,3 +5,8 @@
 pub fn is_soak() -> bool {
     std::env::var_os("EVENKEEL_SOAK").is_some_and(|value| !value.is_empty())
 }
+
+/// Returns the size of a test: `soak` in the soak tier, otherwise `usual`.
+pub fn size<T>(usual: T, soak: T) -> T {
+    if is_soak() { soak } else { usual }
+}

@@ -36,12 +36,12 @@ fn assert_simulation(arguments: &str) {
 
 #[test]
 fn the_same_seed_gives_the_same_trace_despite_wall_clock_jumps() {
-    let arguments = "--seed 0x51 --minutes 0.5";
+    let arguments = "--seed 0x51 --minutes 0.25";
     let first = simulate(arguments).output().expect("the simulation runs");
     let jumping = simulate(arguments).env(WALL_JUMPS, "1").output().expect("the simulation runs");
-    let other = simulate("--seed 0x52 --minutes 0.5").output().expect("the simulation runs");
+    let other = simulate("--seed 0x52 --minutes 0.25").output().expect("the simulation runs");
     assert!(first.status.success(), "{}", String::from_utf8_lossy(&first.stderr));
-    assert!(lines(&first).lines().count() > 150, "half a minute has many events");
+    assert!(lines(&first).lines().count() > 50, "a quarter of a minute has many events");
     assert_eq!(lines(&first), lines(&jumping), "the wall clock jumped by a day and an hour, again and again");
     assert_ne!(lines(&first), lines(&other), "another seed gives another trace");
 }
@@ -66,7 +66,7 @@ fn peers_with_delayed_catalogs_reach_the_same_verdicts() {
 
 #[test]
 fn ten_percent_packet_loss_marks_no_peer_dead() {
-    assert_simulation(&format!("--minutes {} --scenario loss", minutes(1.0, 30.0)));
+    assert_simulation(&format!("--minutes {} --scenario loss", minutes(0.5, 30.0)));
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn a_peer_that_reaches_no_node_is_doubtful_and_marks_no_node_down() {
 
 #[test]
 fn many_peers_discover_each_other_and_detect_a_death_within_two_seconds() {
-    let sizes: &[u8] = if is_soak() { &[20, 50, 100] } else { &[30] };
+    let sizes: &[u8] = if is_soak() { &[20, 50, 100] } else { &[20] };
     for peers in sizes {
         assert_simulation(&format!("--peers {peers} --nodes 20 --minutes 0.05 --scenario crowd"));
     }

@@ -9,12 +9,13 @@ use std::collections::BTreeSet;
 use std::slice::from_ref;
 use std::time::Duration;
 
+use evenkeel_testing::size;
+
 use crate::election::event::{ElectorsChange, Event, Leadership};
 use crate::election::test_cluster::{Faults, TestCluster, id};
 use crate::model::{Electors, PeerId, Term};
 use crate::wire::BallotMemory;
 
-const RUNS: u64 = 60;
 const STEPS: usize = 150;
 
 #[expect(clippy::disallowed_methods, reason = "the environment selects the seeds")]
@@ -155,7 +156,7 @@ impl Simulation {
 #[test]
 fn random_faults_neither_lose_commits_nor_allow_two_active_leaders() {
     let first = env_number("ELECTION_SEED");
-    let count = if first.is_some() { 1 } else { env_number("ELECTION_STORIES").unwrap_or(RUNS) };
+    let count = if first.is_some() { 1 } else { env_number("ELECTION_STORIES").unwrap_or(size(40, 1_000)) };
     let first = first.unwrap_or(1);
     let mut writes = 0;
     for seed in first..first + count {
@@ -238,7 +239,7 @@ fn a_new_cluster_that_loses_an_elector_has_no_leader_until_it_is_forgotten() {
 fn a_dead_leader_is_replaced_in_a_third_of_a_second() {
     for peers in [3, 5] {
         let mut times_ms = Vec::new();
-        for seed in 0..200 {
+        for seed in 0..size(80, 200) {
             let mut cluster = working_cluster(seed, peers);
             // A real network, and disks that are used by others.
             cluster.faults = Faults { delay_ms: (0, 2), disk_ms: (1, 20), ..Faults::NONE };
@@ -300,7 +301,7 @@ fn a_new_cluster_elects_one_leader_and_prefers_those_with_a_catalog() {
 
 #[test]
 fn electors_that_wait_for_each_other_vote_again_after_one_was_removed_and_added() {
-    for seed in 0..60 {
+    for seed in 0..size(24, 60) {
         let mut cluster = working_cluster(seed, 5);
         let leader = id(&cluster.leader().unwrap());
         let others: Vec<PeerId> = cluster.running().into_iter().filter(|peer| *peer != leader).collect();
@@ -370,7 +371,7 @@ fn a_peer_without_a_path_to_the_leader_gets_changes_from_the_others() {
 
 #[test]
 fn a_leader_stays_although_all_peers_pause_again_and_again() {
-    for seed in 0..5 {
+    for seed in 0..size(2, 5) {
         let mut cluster = working_cluster(seed, 3);
         cluster.faults = Faults { delay_ms: (0, 20), disk_ms: (0, 100), ..Faults::NONE };
         let before = known_leaders(&cluster);

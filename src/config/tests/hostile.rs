@@ -18,21 +18,22 @@ fn ten_thousand_nodes_are_accepted_and_one_more_is_rejected() {
 
 #[test]
 fn error_output_is_bounded_for_files_with_many_errors() {
-    let unknown: String = (0..50_000).map(|n| format!("k{n} = 1\n")).collect();
+    let count: usize = evenkeel_testing::size(2_000, 10_000);
+    let unknown: String = (0..5 * count).map(|n| format!("k{n} = 1\n")).collect();
     let found = faults(of_text(&format!("[peer]\n{unknown}")));
-    assert_eq!(found.count(), 50_001, "one error per key, and one for the missing listeners and pools");
+    assert_eq!(found.count(), 5 * count + 1, "one error per key, and one for the missing listeners and pools");
     let found = faults(of_text(&format!("[[pool]]\nname = \"{}\"\n", "x y".repeat(1_000_000))));
     assert!(found.to_string().len() < 2_000, "{}", found.to_string().len());
-    let broken: String = (0..20_000).map(|n| format!("k{n} = [1 2]\n")).collect();
+    let broken: String = (0..count).map(|n| format!("k{n} = [1 2]\n")).collect();
     assert_eq!(faults(of_text(&broken)).count(), 1, "only the first syntax error is certain");
     let listener_and_pool = |n| {
         format!("[[listener]]\nname = \"l{n}\"\nlisten = \"[::1]:0\"\npool = \"p{n}\"\n[[pool]]\nname = \"q{n}\"\n")
     };
-    let many_sections: String = (0..10_000).map(listener_and_pool).collect();
+    let many_sections: String = (0..count).map(listener_and_pool).collect();
     let messages: Vec<String> = faults(of_text(&many_sections)).faults.into_iter().map(|fault| fault.wrong).collect();
-    assert_eq!(messages[..1], ["there are 10000, but at most 256 are allowed"]);
-    let [listeners, routes] = ["{},", "{then.region='a'},"].map(|element| element.repeat(20_000));
-    assert!(faults(of_text(&format!("listener = [{listeners}]\nroute = [{routes}]"))).unlisted > 20_000);
+    assert_eq!(messages[..1], [format!("there are {count}, but at most 256 are allowed")]);
+    let [listeners, routes] = ["{},", "{then.region='a'},"].map(|element| element.repeat(count));
+    assert!(faults(of_text(&format!("listener = [{listeners}]\nroute = [{routes}]"))).unlisted > count);
     let found = faults(of_text(&"[[".repeat(100_000)));
     assert!(found.to_string().len() < 2_000);
     let deep = format!("a = {}{}", "[".repeat(100_000), "]".repeat(100_000));

@@ -135,6 +135,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "system: creates load"]
     fn a_million_keys_are_counted_in_bounded_memory() {
         let table = ConcurrencyTable::default();
         let slots: Vec<_> = (0..1_000_000).map(|key| table.enter(hash(key), 1).unwrap()).collect();

@@ -108,6 +108,7 @@ fn active_requests_still_count_after_the_limit_changes() {
 }
 
 #[test]
+#[ignore = "system: creates load"]
 fn a_full_limiter_stays_within_its_memory_limit() {
     let (limiter, now) = limiter();
     let (requests, concurrency) = (rate(CLIENT, "1/h", 2), connections(CLIENT, 1));

@@ -66,12 +66,10 @@ fn with_clock() -> Scenario {
     }
 }
 
-/// Maximum number of states of one scenario; the nearest come first. `EVENKEEL_SOAK=1` removes the limit, which takes
-/// minutes.
-const STATES: usize = 150_000;
-
+/// Returns the maximum number of states of one scenario; the nearest come first. `EVENKEEL_SOAK=1` removes the limit,
+/// which takes minutes.
 fn max_states() -> usize {
-    if evenkeel_testing::is_soak() { usize::MAX } else { STATES }
+    evenkeel_testing::size(75_000, usize::MAX)
 }
 
 fn check(scenario: Scenario) -> impl Checker<Space> {

@@ -211,8 +211,8 @@ fn run_pool(
 fn assert_settles(scaling: &Value, remedy: Option<AlertCondition>) {
     let requests = [80.0, 90.0, 97.0, 120.0, 190.0, 250.0].map(Load::Requests);
     let clients = [13.0, 16.0, 18.0, 27.0, 55.0, 130.0].map(Load::Clients);
-    let loads = requests.into_iter().chain(clients);
-    let lasts = Duration::from_secs(if evenkeel_testing::is_soak() { 7_200 } else { 3_600 });
+    let loads = requests.into_iter().chain(clients).rev().step_by(evenkeel_testing::size(2, 1));
+    let lasts = Duration::from_secs(evenkeel_testing::size(3_600, 7_200));
     let runs: Vec<(Load, PlanCounts)> = loads.map(|load| (load, run_pool(scaling, remedy, lasts, |_| load))).collect();
     assert!(runs.iter().all(|(_, counts)| counts.stops == 0), "{scaling}, {remedy:?}: {runs:#?}");
     assert!(runs.iter().any(|(_, counts)| counts.starts > 0), "{scaling}, {remedy:?}: no load was too high");

@@ -283,7 +283,7 @@ fn most_of_the_peers_cut_off_take_the_node_down_for_all_and_only_that_node() {
 
 #[test]
 fn a_peer_that_reaches_no_node_is_doubted_by_all_and_takes_no_node_down() {
-    for peers in [3, 5, 20] {
+    for peers in [3, 5, evenkeel_testing::size(10, 20)] {
         let mut cluster = Cluster::new(peers, 12, tcp());
         cluster.cut.extend((0..12).map(|node| (0, node)));
         let doubted: PeerId = cluster.peers[0].id.clone();
@@ -314,7 +314,7 @@ fn when_an_observer_dies_no_node_is_without_votes_and_another_looks_within_two_i
 fn every_peer_comes_to_the_same_verdicts() {
     let mut cluster = Cluster::new(7, 20, tcp());
     let mut rng = Rng::from_seed(0x51);
-    for _ in 0..10 {
+    for _ in 0..evenkeel_testing::size(5, 20) {
         match rng.below(3) {
             0 => drop(cluster.dead.insert(rng.below(20))),
             1 => drop(cluster.dead.pop_first()),

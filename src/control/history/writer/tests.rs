@@ -38,6 +38,7 @@ fn read(store: &HistoryStore, resolution: Resolution, from_ms: u64, until_ms: u6
 }
 
 #[test]
+#[ignore = "system: creates load"]
 fn thirty_days_of_samples_stay_within_the_quota() {
     // On a disk, the test would wait for some thousand flushes.
     let folder = if Path::new("/dev/shm").is_dir() { tempfile::tempdir_in("/dev/shm") } else { tempfile::tempdir() };

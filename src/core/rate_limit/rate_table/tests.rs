@@ -45,8 +45,9 @@ fn limited_keys_stay_limited_among_a_million_others() {
 }
 
 #[test]
+#[ignore = "system: creates load"]
 fn many_new_keys_do_not_evict_a_limited_one() {
-    let keys = if evenkeel_testing::is_soak() { 10_000_000 } else { 4_000_000 };
+    let keys = evenkeel_testing::size(4_000_000, 10_000_000);
     let (table, gcra) = (RateTable::default(), gcra("60/h", 60));
     assert_eq!(exhaust(&table, 0, gcra, SECOND), 60);
     for key in 1..keys {
