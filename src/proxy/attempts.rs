@@ -287,6 +287,16 @@ mod tests {
     }
 
     #[test]
+    fn a_sent_request_is_retried_only_within_the_retry_budget() {
+        let view = view(2, "UUU");
+        let pool = &view.pools().next().unwrap().live;
+        let mut permits: Vec<_> = (0..3).map(|_| pool.try_retry().unwrap()).collect();
+        assert_eq!(count_attempts(&view, AttemptError::Broken, Duration::ZERO), 1);
+        permits.pop();
+        assert_eq!(count_attempts(&view, AttemptError::Broken, Duration::ZERO), 3);
+    }
+
+    #[test]
     fn free_attempts_end_after_a_time_limit() {
         let nodes = "U".repeat(60);
         for (timeout_s, retries, expected) in [(3, 2, 7), (3, 0, 5), (11, 2, 4), (1, 1, 12)] {

@@ -195,19 +195,20 @@ fn http_1_0_clients_get_no_chunked_encoding() {
 fn hop_by_hop_fields_are_not_forwarded() {
     let node = TestNode::start("a");
     let response = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: X-Hop, Keep-Alive\r\nX-Hop: 1\r\nKeep-Alive: \
-        timeout=9\r\nProxy-Connection: keep-alive\r\nX-End: 2\r\n\r\n";
+        timeout=9\r\nProxy-Connection: keep-alive\r\nProxy-Authenticate: Basic\r\nX-End: 2\r\n\r\n";
     node.set_behavior("*", Behavior::raw(response, Then::Keep));
     let peer = Peer::start(&settings(&[&node]));
     let request = "GET / HTTP/1.1\r\nHost: test\r\nConnection: X-Hop, keep-alive, TE\r\nX-Hop: 1\r\nKeep-Alive: \
-        timeout=9\r\nProxy-Connection: keep-alive\r\nTE: trailers\r\nUpgrade: h2c\r\nX-End: 2\r\nx-END: 3\r\n\r\n";
+        timeout=9\r\nProxy-Connection: keep-alive\r\nTE: trailers\r\nUpgrade: h2c\r\nX-End: 2\r\nx-END: 3\r\n\
+        Proxy-Authorization: Basic YTpi\r\nHTTP2-Settings: AAMAAABk\r\n\r\n";
     let response = RawClient::connect(peer.listener("web")).request(request).unwrap();
-    for name in ["x-hop", "keep-alive", "proxy-connection"] {
+    for name in ["x-hop", "keep-alive", "proxy-connection", "proxy-authenticate"] {
         assert_eq!(response.field(name), None, "{name} in the response");
     }
     assert_eq!(response.field("x-end"), Some("2"));
     let seen = node.seen();
     let request = &seen.requests[0];
-    for name in ["x-hop", "keep-alive", "proxy-connection", "upgrade"] {
+    for name in ["x-hop", "keep-alive", "proxy-connection", "upgrade", "proxy-authorization", "http2-settings"] {
         assert_eq!(request.field(name), None, "{name} in the request");
     }
     // The peer accepts trailers, so it sends its own TE field.
