@@ -44,7 +44,7 @@ fn missing_hint(path: &Path, creation: &str) -> String {
     names.sort_unstable();
     let file_name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     match find_nearest(file_name, names.iter().map(String::as_str)) {
-        Some(meant) => format!("did you mean {}?", shorten(&path.with_file_name(meant).display().to_string())),
+        Some(meant) => format!("did you mean {}?", shorten(meant)),
         None => format!("check the path, or create the file; {creation}"),
     }
 }

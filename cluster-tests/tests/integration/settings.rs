@@ -267,7 +267,8 @@ fn errors_about_missing_files_and_bad_addresses_suggest_a_fix() {
     );
     let similar = write_settings(folder.path(), "");
     let with_suggestion = evenkeel(&["check", missing], &[]);
-    assert!(with_suggestion.err.contains(&format!("did you mean {}?", similar.display())), "{}", with_suggestion.err);
+    let name = similar.file_name().unwrap().to_string_lossy();
+    assert!(with_suggestion.err.contains(&format!("did you mean {name}?")), "{}", with_suggestion.err);
 
     let status = evenkeel(&["status", "--api", "foo"], &[]);
     assert_eq!(status.status.code(), Some(64));

@@ -181,7 +181,7 @@ fn errors_about_unreadable_files_name_the_cause() {
     std::fs::write(folder.join("evenkel.toml"), GOOD).unwrap();
     assert_eq!(
         errors(&sources),
-        "DIR/evenkeel.toml\n    wrong:   there is no such file\n    hint:    did you mean DIR/evenkel.toml?\n\n1 error"
+        "DIR/evenkeel.toml\n    wrong:   there is no such file\n    hint:    did you mean evenkel.toml?\n\n1 error"
     );
     let nowhere = SettingsSources { file: Some(folder.join("none/evenkeel.toml")), ..SettingsSources::default() };
     assert!(errors(&nowhere).contains("hint:    the folder DIR/none does not exist either"), "{}", errors(&nowhere));
@@ -258,6 +258,7 @@ fn errors_about_forbidden_files_name_what_is_closed() {
     let closed = format!("the folder {} is closed; open it for the user", secret.display());
     hint_for(&secret, &closed);
     let warnings = without_privileges(|| of_text(&site).unwrap().warnings);
+    set_mode(&secret, 0o700);
     let warning = format!("this user may not open files in {}, so", secret.display());
     assert!(warnings.iter().any(|found| found.to_string().contains(&warning)), "{warnings:?}");
 }
