@@ -1,4 +1,4 @@
-//! A pick allocates nothing, with any strategy and as many nodes as there may be.
+//! A pick allocates nothing, with any strategy, in small and large pools.
 //!
 //! Only an allocator can count allocations, and an allocator is `unsafe`: this is the one file that has any.
 
@@ -76,17 +76,15 @@ fn the_count_sees_an_allocation() {
 fn a_pick_allocates_nothing() {
     let modes = Strategy::ALL.into_iter().map(|(name, strategy)| (name, strategy, false));
     for (name, strategy, exact) in modes.chain([("exact", Strategy::HealthScore, true)]) {
-        for size in [1, 3, 64, 65, NODES_MAX] {
+        for size in [1, 3, 64, 65, evenkeel_testing::size(1_000, NODES_MAX)] {
             let pool = pool(strategy, exact, size);
             // One suspect, so that passing over is in it; retries, so that the tried are.
             if size > 1 {
                 pool.nodes[0].live.suspect();
             }
             let mut dice = Rng::from_seed(5);
-            // Some strategies compare all nodes in each pick.
-            let picks: u32 = if size == NODES_MAX { 20 } else { 300 };
             let counted = allocations(|| {
-                for i in 0..picks {
+                for i in 0..300_u32 {
                     let ask = PickContext {
                         hash: Some(u64::from(i)),
                         ..PickContext::of(IpAddr::V4(Ipv4Addr::from_bits(i)), now())
