@@ -16,9 +16,12 @@ const DIST_FEATURES: &str = "docker,mimalloc,otlp,top";
 /// Returns the path of `evenkeel`, which is built at the first call.
 pub fn evenkeel() -> PathBuf {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
-    BINARY
-        .get_or_init(|| crate::environment::variable(OVERRIDE).map_or_else(|| build(Build::LikeTests), PathBuf::from))
-        .clone()
+    let prepare = || {
+        // All tests of a program share the limit of open files, and every test with a peer comes here.
+        evenkeel::sys::raise_descriptor_limit();
+        crate::environment::variable(OVERRIDE).map_or_else(|| build(Build::LikeTests), PathBuf::from)
+    };
+    BINARY.get_or_init(prepare).clone()
 }
 
 /// Returns the path of `test-node`, which cargo built together with the tests.

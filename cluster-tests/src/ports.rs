@@ -1,6 +1,7 @@
 //! Finds free ports for servers that cannot use port 0.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::sync::{Mutex, PoisonError};
 
@@ -18,8 +19,12 @@ pub fn free() -> SocketAddr {
     loop {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, rng.u16(RANGE)));
         let is_new = TRIED.lock().unwrap_or_else(PoisonError::into_inner).insert(address.port());
-        if is_new && TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok() {
-            return address;
+        if !is_new {
+            continue;
+        }
+        match TcpListener::bind(address).map(drop).and_then(|()| UdpSocket::bind(address)) {
+            Ok(_) => return address,
+            Err(error) => assert_eq!(error.kind(), io::ErrorKind::AddrInUse, "cannot bind {address}: {error}"),
         }
     }
 }

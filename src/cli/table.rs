@@ -164,6 +164,8 @@ a-longer-name  down           123
 
     #[test]
     fn states_are_colored_on_a_terminal() {
+        // crossterm reads `NO_COLOR` itself.
+        crossterm::style::force_color_output(true);
         let shown = sample(true);
         assert!(shown.contains("\u{1b}[38;5;10mup"), "{shown:?}");
         assert!(shown.contains("\u{1b}[38;5;9mdown"), "{shown:?}");

@@ -17,7 +17,10 @@ pub const WALL_JUMPS: &str = "EVENKEEL_SIMULATION_WALL_JUMPS";
 
 /// Returns whether random numbers and clocks of this process are deterministic.
 pub fn is_fixed() -> bool {
-    variable(SEED_VARIABLE).is_some()
+    let is_second_run = variable(SEED_VARIABLE).is_some();
+    let is_loaded = || std::fs::read_to_string("/proc/self/maps").is_ok_and(|maps| maps.contains("/system.so"));
+    assert!(!is_second_run || is_loaded(), "cannot load system.so; set TMPDIR to a folder that allows programs");
+    is_second_run
 }
 
 /// Runs this program again with the same arguments and a deterministic system, and returns its exit status.
@@ -37,5 +40,7 @@ pub fn run_again_fixed(seed: u64) -> io::Result<ExitStatus> {
     }
     let arguments = std::env::args_os().skip(1);
     let mut command = Command::new(std::env::current_exe()?);
-    command.args(arguments).env("LD_PRELOAD", &library).env(SEED_VARIABLE, seed.to_string()).status()
+    // The loader splits a path at spaces and colons, which the path of the folder may have.
+    command.current_dir(folder.path()).env("LD_PRELOAD", "./system.so");
+    command.args(arguments).env(SEED_VARIABLE, seed.to_string()).status()
 }

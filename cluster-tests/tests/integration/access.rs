@@ -28,6 +28,7 @@ const PASSWORD: &str = "correct horse battery";
 fn run_with_input(arguments: &[&str], input: &str) -> String {
     let mut child = Command::new(binary::evenkeel())
         .args(arguments)
+        .env_clear()
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
@@ -304,7 +305,7 @@ fn relative_paths_in_a_context_work_from_every_folder() {
     let peer = Peer::start_file(&format!("{toml}\n{token}"), &[]);
     let run = |current_folder: &Path, arguments: &[&str]| {
         let mut command = Command::new(binary::evenkeel());
-        command.args(arguments).current_dir(current_folder).env("XDG_CONFIG_HOME", folder.path());
+        command.args(arguments).current_dir(current_folder).env_clear().env("XDG_CONFIG_HOME", folder.path());
         command.output().expect("evenkeel runs")
     };
     let api = peer.api().to_string();

@@ -119,6 +119,7 @@ pub(super) fn users() -> String {
         let mut command = Command::new(binary::evenkeel());
         let mut process = command
             .args(["passwd", name, "--role", role])
+            .env_clear()
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
