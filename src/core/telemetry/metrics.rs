@@ -362,7 +362,7 @@ mod tests {
         let page = std::fs::read_to_string(path).unwrap_or_default();
         assert!(
             page == render_reference(),
-            "{path} is outdated; run EVENKEEL_TEST_WRITE_DOCS=1 cargo test -p evenkeel-core metrics"
+            "{path} is outdated; run EVENKEEL_TEST_WRITE_DOCS=1 cargo test --workspace --lib metrics"
         );
     }
 
