@@ -41,7 +41,7 @@ fn the_same_seed_gives_the_same_trace_despite_wall_clock_jumps() {
     let jumping = simulate(arguments).env(WALL_JUMPS, "1").output().expect("the simulation runs");
     let other = simulate("--seed 0x52 --minutes 0.25").output().expect("the simulation runs");
     assert!(first.status.success(), "{}", String::from_utf8_lossy(&first.stderr));
-    assert!(lines(&first).lines().count() > 50, "a quarter of a minute has many events");
+    assert!(lines(&first).lines().count() > 150, "a quarter of a minute has many events");
     assert_eq!(lines(&first), lines(&jumping), "the wall clock jumped by a day and an hour, again and again");
     assert_ne!(lines(&first), lines(&other), "another seed gives another trace");
 }
