@@ -90,7 +90,11 @@ impl Secrets {
     }
 
     /// Handles a request of another peer.
-    pub fn handle_request(&self, request: SecretsRequest) -> SecretsResponse {
+    pub fn handle_request(&self, from: &PeerId, request: SecretsRequest) -> SecretsResponse {
+        // A peer may restart with or without listeners so fast that it never leaves the members.
+        if self.met.borrow().contains_key(from) {
+            self.record_peer(from, request.keeps_secrets);
+        }
         self.merge(request.entries);
         let (table, keeps_secrets) = (self.table(), self.is_kept_here());
         let ranks = request.summary.map(|summary| (summary, table.ranks(!request.keeps_secrets)));
@@ -133,11 +137,15 @@ impl Secrets {
     /// Exchanges the newer entries with a peer, and returns whether it keeps secrets; `None`: it did not respond.
     async fn exchange_with(&self, peer: &PeerId) -> Option<bool> {
         let response = self.try_exchange_with(peer).await;
-        let keeps_secrets = response.unwrap_or(false);
+        self.record_peer(peer, response.unwrap_or(false));
+        response
+    }
+
+    /// Records whether a peer keeps secrets.
+    fn record_peer(&self, peer: &PeerId, keeps_secrets: bool) {
         if self.met.send_if_modified(|met| met.insert(peer.clone(), keeps_secrets) != Some(keeps_secrets)) {
             self.context.state.wake_parts();
         }
-        response
     }
 
     async fn try_exchange_with(&self, peer: &PeerId) -> Option<bool> {
@@ -182,4 +190,31 @@ fn select(table: &SecretTable, names: &[String], keeps_secrets: bool) -> Vec<(St
     let entries =
         names.iter().take(ENTRIES_PER_MESSAGE).filter_map(|name| Some((name.clone(), table.get(name)?.clone())));
     entries.filter(|(_, secret)| keeps_secrets || secret.scope == SecretScope::Public).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::catalog::AppliedCatalog;
+    use crate::context::PeerContext;
+    use crate::model::{Member, RegionName};
+    use crate::secrets::SavedSecrets;
+
+    #[test]
+    fn a_request_shows_that_a_peer_has_lost_or_gained_its_listeners() {
+        let own = Member { id: "own".parse().unwrap(), region: RegionName::default() };
+        let (context, _) = PeerContext::new(own, AppliedCatalog::default());
+        let secrets = Secrets::new(&context, SavedSecrets::default(), Arc::new(|| true));
+        let other: PeerId = "other".parse().unwrap();
+        let request = |keeps_secrets: bool| SecretsRequest { keeps_secrets, ..SecretsRequest::default() };
+        secrets.handle_request(&other, request(true));
+        assert_eq!(secrets.is_kept_by(&other), None, "the first exchange is still due");
+        secrets.record_peer(&other, true);
+        for keeps_secrets in [false, true] {
+            secrets.handle_request(&other, request(keeps_secrets));
+            assert_eq!(secrets.is_kept_by(&other), Some(keeps_secrets));
+        }
+    }
 }
