@@ -3,7 +3,7 @@
 use cluster_tests::node::TestNode;
 use cluster_tests::peer::Peer;
 use cluster_tests::settings::{Pool, Settings};
-use cluster_tests::wait::wait_until;
+use cluster_tests::wait::{WAIT_TIMEOUT, wait_for};
 use serde_json::{Value, json};
 
 /// Both alerts begin at the same time, but only one plan at a time can be in progress in a region.
@@ -21,10 +21,11 @@ fn each_pool_of_a_country_gets_its_remedy() {
     let driver = format!("[[driver]]\nname = \"vpn\"\ntype = \"exec\"\ncommand = [\"/bin/sh\", \"-c\", {script:?}]\n");
     let peer = Peer::start_file(&format!("{}\n{driver}", settings.evenkeel_toml()), &[]);
 
-    wait_until("a second node in each pool", || {
+    // The alerts and the two plans follow each other. On busy cores, alerts are evaluated only every 5 s.
+    wait_for("a second node in each pool", 3 * WAIT_TIMEOUT, || {
         let nodes = peer.json("/api/v1/nodes")["items"].clone();
         let count = |pool: &str| nodes.as_array().into_iter().flatten().filter(|node| node["pool"] == pool).count();
-        ["cph", "aar"].map(count) == [2, 2]
+        (["cph", "aar"].map(count) == [2, 2]).then_some(())
     });
     let plans = peer.json("/api/v1/events")["items"].clone();
     let is_refusal = |event: &&Value| event["kind"] == "plan_refused";
