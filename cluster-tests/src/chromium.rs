@@ -132,7 +132,10 @@ impl Chromium {
             let received = self.messages.recv_timeout(RESPONSE_TIMEOUT);
             let message = received.unwrap_or_else(|error| panic!("{method}: no response from the browser: {error}"));
             if message["id"] == id {
-                assert!(message["error"].is_null(), "{method}: {}", message["error"]);
+                // A navigation cancels a poll of `wait_for_script`, which then asks the next page.
+                let is_poll = method == "Runtime.evaluate" && parameters["awaitPromise"].is_null();
+                let is_canceled = is_poll && message["error"]["message"] == "Inspected target navigated or closed";
+                assert!(message["error"].is_null() || is_canceled, "{method}: {}", message["error"]);
                 return message["result"].clone();
             }
         }

@@ -1,5 +1,6 @@
 //! Waits for conditions with a deadline. The panic message names the condition.
 
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 use evenkeel::sys;
@@ -39,6 +40,16 @@ pub async fn wait_until_async(what: &str, mut holds: impl FnMut() -> bool) {
     while !holds() {
         assert!(began.elapsed() < WAIT_TIMEOUT, "waited {WAIT_TIMEOUT:?} in vain for {what}");
         pause_async(poll_interval(began.elapsed())).await;
+    }
+}
+
+/// Sets the flag that stops the threads of a scope when it is dropped. So the scope also ends if the test panics.
+#[derive(Debug)]
+pub struct StopOnDrop<'a>(pub &'a AtomicBool);
+
+impl Drop for StopOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, SeqCst);
     }
 }
 

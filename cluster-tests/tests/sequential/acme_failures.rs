@@ -34,9 +34,10 @@ fn a_failed_order_has_its_likely_cause_and_an_alert() {
                 "{list}"
             );
             for (path, text) in [
+                // After 10 s, the next attempt replaces this cause. The alert can take as long.
+                ("/ui/certificates", "Port 80 is closed"),
                 ("/api/v1/alerts", "certificate_late"),
                 ("/api/v1/problems", "There is no valid certificate for closed.example.com"),
-                ("/ui/certificates", "Port 80 is closed"),
                 ("/metrics", "evenkeel_certificate_order_failures{certificate=\"blocked.example.com\"} "),
             ] {
                 wait_until(text, || world.peer(1).get(path).text().contains(text));
@@ -93,6 +94,9 @@ fn the_cluster_waits_for_an_authority_that_is_down_limited_or_slow() {
             world.proxy.interfere(Some((NEW_ORDER, Interference::RateLimit(3_600))));
             assert!(world.command(&["certificates", "add", limited]).0);
             wait_for_error(&world, limited, "too many orders. A rate limit");
+            let has_error =
+                |peer: usize| world.peer(peer).get("/api/v1/certificates").text().contains("too many orders");
+            wait_until("the error at all peers", || (0..3).all(has_error));
             // Neither a user nor a new leader asks earlier.
             world.kill_peer(world.leader());
             world.leader();

@@ -232,6 +232,8 @@ fn ten_percent_packet_loss_marks_no_peer_dead() {
     run_beside_others(|| {
         let cluster = start_five_peers(2);
         let seconds = if cluster_tests::environment::is_soak() { 60 } else { 15 };
+        // Peers that start at the same time may miss each other for a moment.
+        let log_lengths: Vec<usize> = (0..5).map(|peer| cluster.log(peer).len()).collect();
         for one in 0..5 {
             for other in one + 1..5 {
                 cluster.network().lose(one, other, 10);
@@ -255,9 +257,9 @@ fn ten_percent_packet_loss_marks_no_peer_dead() {
             pause(Duration::from_millis(500));
         }
         report::figure("checks in which all peers were alive", checks);
-        for peer in 0..5 {
+        for (peer, log_length) in log_lengths.into_iter().enumerate() {
             let log = cluster.log(peer);
-            assert!(!log.contains("peer is dead"), "{log}");
+            assert!(!log[log_length..].contains("peer is dead"), "{log}");
         }
     });
 }

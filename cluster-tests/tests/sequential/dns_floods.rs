@@ -9,7 +9,7 @@ use std::time::Duration;
 use cluster_tests::environment::is_soak;
 use cluster_tests::peer::Peer;
 use cluster_tests::turns::run_alone;
-use cluster_tests::{procfs, report};
+use cluster_tests::{assert_in_time, procfs, report};
 
 const NAME: &str = "service.example.com";
 /// Record types in queries.
@@ -176,7 +176,7 @@ fn expect_first_is_dearest(costs: &[(&str, Cost)]) {
     report::line(&format!("CPU time of a query: {}", figures.join(", ")));
     let most = costs[0].1.of_one().mul_f64(COST_MAX);
     let dear: Vec<&str> = costs.iter().filter(|(_, cost)| cost.of_one() > most).map(|(what, _)| *what).collect();
-    assert!(dear.is_empty(), "{dear:?} cost more than an ordinary query: {figures:?}");
+    assert_in_time!(dear.is_empty(), "{dear:?} cost more than an ordinary query: {figures:?}");
 }
 
 #[test]

@@ -18,7 +18,7 @@ use cluster_tests::node::NodeProcess;
 use cluster_tests::peer::Peer;
 use cluster_tests::raw::RawClient;
 use cluster_tests::turns::run_beside_others;
-use cluster_tests::wait::{pause, wait_for};
+use cluster_tests::wait::{StopOnDrop, pause, wait_for};
 use cluster_tests::{binary, ports, report};
 use evenkeel::sys::{self, Rng};
 use serde_json::Value;
@@ -58,11 +58,8 @@ struct Deployment<'e> {
     rng: Rng,
 }
 
-/// Number of runs of the test: each run has its own nodes and containers.
-static RUNS: AtomicUsize = AtomicUsize::new(0);
-
 fn node_id(country: &str) -> String {
-    format!("{country}-{}-{}", std::process::id(), RUNS.load(Relaxed))
+    format!("{country}-{}", std::process::id())
 }
 
 impl<'e> Deployment<'e> {
@@ -234,8 +231,6 @@ fn find_exit(address: SocketAddr, country: &str) -> Option<String> {
 #[ignore = "system: needs docker"]
 fn clients_use_only_exits_in_their_country_despite_faults() {
     run_beside_others(|| {
-        // The harness may repeat the test, because a delayed engine or peer notices the end of a container too late.
-        RUNS.fetch_add(1, Relaxed);
         let engine = Engine::here();
         let seed = variable("FAULTS_SEED").and_then(|seed| seed.to_str()?.parse().ok()).unwrap_or(sys::wall_now_ms());
         report::figure("FAULTS_SEED", seed);
@@ -314,13 +309,4 @@ fn next_fault(faults: &mut impl Iterator<Item = Fault>, began: Instant, rng: &mu
         [Fault::Restart, Fault::Server, Fault::Leader][rng.below(3)]
     };
     faults.next().or_else(|| (!is_over).then(random))
-}
-
-/// Stops the clients when it is dropped, also if the test panics.
-struct StopOnDrop<'a>(&'a AtomicBool);
-
-impl Drop for StopOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Relaxed);
-    }
 }

@@ -171,8 +171,9 @@ fn a_stream_without_events_shows_that_a_node_no_longer_hangs() {
         let load = start_load(&peer, FAILING, 20);
         wait_until("traffic", || load.count() > 120);
         nodes[0].set_behavior(FAILING, Behavior::freeze());
+        // Before that, a brief suspicion also shows the node as ejected.
         pause_until(sys::now() + Duration::from_secs(2));
-        assert!(is_ejected(&peer, "web-1"));
+        wait_until("the node to be ejected", || is_ejected(&peer, "web-1"));
         let head = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n";
         nodes[0].set_behavior(FAILING, Behavior::raw(head, Then::Hang));
         // Only new requests of clients follow each other that soon: there is one copy every two seconds.

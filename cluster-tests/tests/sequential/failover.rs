@@ -341,6 +341,10 @@ fn a_new_leader_finishes_each_plan_of_a_failed_leader_once() {
                 let others: Vec<usize> = (0..3).filter(|&peer| peer != leader).collect();
                 // The driver waits until the leader is gone, so that the leader fails during the effect.
                 set_driver_file("hold", step == "act", "");
+                let count_ended_switches = || {
+                    read_journals(3).iter().filter(|(phase, action, ..)| phase == "end" && action == "switch").count()
+                };
+                let ended_before = count_ended_switches();
                 let response = request_move(&cluster, others[0], json!({ "ignore_limits": true }));
                 assert_eq!(response.0, 202, "{}", response.1);
                 if step == "act" {
@@ -351,9 +355,7 @@ fn a_new_leader_finishes_each_plan_of_a_failed_leader_once() {
                     });
                 }
                 if step == "verify" {
-                    wait_until("the switch to end", || {
-                        read_journals(3).last().is_some_and(|(phase, ..)| phase == "end")
-                    });
+                    wait_until("the switch to end", || count_ended_switches() > ended_before);
                 }
                 match failure {
                     LeaderFailure::Killed => cluster.kill_peer(leader),

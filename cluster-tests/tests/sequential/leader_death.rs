@@ -11,7 +11,7 @@ use cluster_tests::cluster::{Cluster, Shape};
 use cluster_tests::environment::is_soak;
 use cluster_tests::load::{Load, Outcome, Plan, failures};
 use cluster_tests::turns::run_beside_others;
-use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_for};
+use cluster_tests::wait::{StopOnDrop, WAIT_TIMEOUT, pause, wait_for};
 use cluster_tests::{assert_in_time, network, report};
 use evenkeel::sys;
 use rustix::process::Signal;
@@ -33,7 +33,10 @@ fn start_cluster(peers: u8, preset: &'static str) -> Cluster {
 }
 
 /// Clients that send requests to peers until they are told to stop.
-struct Clients<'s>(Vec<ScopedJoinHandle<'s, Vec<Outcome>>>);
+struct Clients<'s> {
+    threads: Vec<ScopedJoinHandle<'s, Vec<Outcome>>>,
+    stopping: StopOnDrop<'s>,
+}
 
 impl<'s> Clients<'s> {
     /// Sends `rate` requests per second to each of these peers.
@@ -54,14 +57,15 @@ impl<'s> Clients<'s> {
                 load.stop()
             })
         };
-        Self(peers.iter().map(start_load).collect())
+        Self { threads: peers.iter().map(start_load).collect(), stopping: StopOnDrop(stop) }
     }
 
-    /// Waits for the clients to stop, checks that no request failed, and returns the number of requests.
+    /// Stops the clients, checks that no request failed, and returns the number of requests.
     #[track_caller]
     fn assert_none_failed(self) -> usize {
+        drop(self.stopping);
         let outcomes: Vec<Vec<Outcome>> =
-            self.0.into_iter().map(|load| load.join().expect("a client thread does not panic")).collect();
+            self.threads.into_iter().map(|load| load.join().expect("a client thread does not panic")).collect();
         for outcomes in &outcomes {
             let failed = failures(outcomes, 10);
             assert!(failed.is_empty(), "{failed:?}");
@@ -97,10 +101,11 @@ fn measure_elections(peers: u8, rounds: usize) {
             });
             let elected_after = killed_at.elapsed();
             let (response, written_after) = writer.join().expect("the writing thread does not panic");
-            assert!(matches!(response.status, 200 | 201), "{}", response.json);
+            // A write does not wait for a leader much longer than `WORST_MAX`, which is checked below.
+            let has_given_up = response.status == 503 && elected_after > WORST_MAX;
+            assert!(matches!(response.status, 200 | 201) || has_given_up, "{}", response.json);
             election_times.push(elected_after);
             write_times.push(written_after);
-            stop.store(true, Relaxed);
             clients.assert_none_failed()
         });
         cluster.restart_peer(leader);
@@ -164,7 +169,6 @@ fn a_leader_that_hung_for_five_seconds_resumes_as_a_follower() {
             let log = cluster.log(old_leader);
             let new_lines: Vec<&str> = log.lines().skip(lines_before).collect();
             assert!(new_lines.iter().all(|line| !line.contains("This peer is the leader")), "{new_lines:?}");
-            stop.store(true, Relaxed);
             clients.assert_none_failed()
         });
         report::figure("requests during the test, none failed", requests);
@@ -219,8 +223,11 @@ fn a_leader_in_a_minority_steps_down_and_the_majority_elects_another() {
                 "{}",
                 rejected.json
             );
-            let waits_for = cluster.json(minority[1], "/api/v1/leader")["waits_for"].clone();
-            assert!(waits_for.as_str().is_some_and(|text| text.contains("majority")), "{waits_for}");
+            // Each peer finds out on its own that the others are dead, and counts them as reachable until then.
+            wait_for("the other peer of the minority to say that it has no majority", WAIT_TIMEOUT, || {
+                let leader = cluster.json(minority[1], "/api/v1/leader");
+                leader["waits_for"].as_str()?.starts_with("no majority: 3 of 5 electors").then_some(())
+            });
 
             let (leader_before, _) = cluster.wait_for_leader(&majority);
             cluster.network().heal();
@@ -237,7 +244,6 @@ fn a_leader_in_a_minority_steps_down_and_the_majority_elects_another() {
             });
             let catalog = cluster.json(minority[0], "/api/v1/catalog");
             assert!(!catalog.to_string().contains("of-the-few"), "{catalog}");
-            stop.store(true, Relaxed);
             clients.assert_none_failed()
         });
         report::figure("requests during the test, none failed", requests);

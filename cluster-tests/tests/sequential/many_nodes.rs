@@ -8,6 +8,7 @@ use cluster_tests::peer::Peer;
 use cluster_tests::raw::RawClient;
 use cluster_tests::settings::{Pool, Settings};
 use cluster_tests::turns::run_alone;
+use cluster_tests::wait::wait_until;
 use cluster_tests::{assert_in_time, need, report};
 
 /// Numbers of nodes: with `EVENKEEL_SOAK=1`, which is for optimized builds, and without.
@@ -28,6 +29,10 @@ fn a_peer_checks_many_nodes_and_is_ready_within_a_second() {
             .nodes(nodes.iter().map(TestNode::address));
         let settings = Settings::default().serve("http", pool);
         let peer = Peer::start(&settings);
+        if peer.ready_after() > READY_MAX {
+            // After a second, a peer is ready without all checks. That is reported below as too slow.
+            wait_until("every node to be up", || peer.json("/api/v1/cluster")["nodes"]["up"] == count);
+        }
         let checked = nodes.iter().filter(|node| node.inspect(|seen| seen.checks) > 0).count();
         report::figure(&format!("time from start to ready, {count} nodes"), format!("{:?}", peer.ready_after()));
         assert_eq!(checked, count, "every node was checked before the peer was ready");

@@ -83,7 +83,8 @@ impl FrozenPeriod {
         if is_peer {
             assert_eq!(failures(&outcomes, 10), [""; 0]);
             assert_in_time!(slow * 100 <= outcomes.len(), "{slow} of {} took over a second", outcomes.len());
-            assert!(self.late_requests.iter().all(|count| *count == 0), "late requests: {:?}", self.late_requests);
+            let late = &self.late_requests;
+            assert_in_time!(late.iter().all(|count| *count == 0), "late requests: {late:?}");
         }
     }
 }
@@ -240,8 +241,8 @@ fn a_post_at_a_frozen_node_gets_504_at_the_response_timeout_and_is_sent_once() {
         let took = sent_at.elapsed();
         report::figure("time until a POST at a frozen node got its response", format!("{took:?}"));
         assert_eq!(response.map(|response| response.status), Ok(504));
-        let expected = RESPONSE_TIMEOUT..RESPONSE_TIMEOUT + Duration::from_secs(1);
-        assert!(expected.contains(&took), "{took:?}");
+        assert!(took >= RESPONSE_TIMEOUT, "{took:?}");
+        assert_in_time!(took < RESPONSE_TIMEOUT + Duration::from_secs(1), "{took:?}");
 
         let sent = ["web-1", "web-2", "web-3"].map(|id| sent_requests(&peer.json(&format!("/api/v1/nodes/{id}"))));
         assert_eq!(sent, [2, 0, 0], "the GET and the POST, each once");

@@ -20,8 +20,8 @@ use tempfile::TempDir;
 
 /// Limit of the time until the writer listener follows a promotion.
 const FOLLOWS_WITHIN: Duration = Duration::from_secs(2);
-/// Time for which a connection waits for a primary.
-const QUEUE_TIMEOUT: &str = "3s";
+/// Time for which a connection waits for a primary. A failure and a promotion fit in, also on busy cores.
+const QUEUE_TIMEOUT: &str = "8s";
 
 /// Peers with the same servers, each with a listener for writers and one for readers.
 struct Peers {
@@ -168,6 +168,7 @@ fn replace_frozen_primary(peers: &Peers, first: &mut Postgres, second: &Postgres
     let mut staying =
         spawn(first.client("pgbench", peers.reader(2)).args(["-S", "-n", "-c", "2", "-T", "5", "postgres"]));
     wait_until("pgbench to write", || peers.peers[1].json("/api/v1/nodes/db-1")["in_flight"].as_u64() >= Some(4));
+    wait_until("all its sessions to be open", || first.query(&["SELECT count(*) > 0 FROM pgbench_history"]) == "t");
 
     first.process().signal(Signal::STOP);
     second.promote();

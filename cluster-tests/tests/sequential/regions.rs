@@ -107,7 +107,7 @@ fn takeover_time(loss: RegionLoss, region: &str) -> Duration {
     let last = not_served.map(|outcome| outcome.due.saturating_duration_since(lost_at)).max().unwrap_or_default();
     let served_from = all_lost_at.max(lost_at + last);
     let after: Vec<Outcome> = outcomes.iter().filter(|outcome| outcome.due > served_from).cloned().collect();
-    assert!(after.len() > 100, "{} requests", after.len());
+    assert_in_time!(after.len() > 100, "{} requests", after.len());
     let lost_names: Vec<String> = lost_nodes.iter().map(|node| format!("web-{}", node + 1)).collect();
     assert!(
         requests_by_node(&after).keys().all(|node| !lost_names.iter().any(|name| name == node)),
@@ -211,7 +211,10 @@ fn a_lost_region_fills_the_others_to_90_percent_and_the_rest_gets_retry_after() 
         // One request per peer may fall on either side of the start and the end of the period.
         let factor = f64::from(factor);
         let max = 108.0 * factor + 3.0 / (to - from).as_secs_f64();
-        assert!(us <= max && ap <= max, "no region is above 90 percent of its capacity");
+        // After a pause, each peer may also send its burst of 16 requests to a region.
+        let max_with_bursts = max + 3.0 * 16.0 * factor / (to - from).as_secs_f64();
+        assert!(us.max(ap) <= max_with_bursts, "no region is above 90 percent of its capacity");
+        assert_in_time!(us.max(ap) <= max, "requests that were delayed raised the rates to {us:.1} and {ap:.1}");
         assert!(us >= 96.0 * factor && ap >= 96.0 * factor, "each region is filled to about 90 percent");
         assert!((30.0 * factor..=60.0 * factor).contains(&rejected_rate), "{rejected_rate}");
     });

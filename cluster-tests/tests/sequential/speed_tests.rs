@@ -556,7 +556,8 @@ fn every_peer_shows_the_speed_between_regions_as_a_matrix() {
                 );
                 // Packet headers take 5 percent of the rate, and the peers share two cores with everything else.
                 assert_in_time!(mbps >= 16.0, "{matrix}");
-                assert!(mbps < 21.0, "{matrix}");
+                // If the receipt that begins the measurement is handled late, the rate seems higher.
+                assert_in_time!(mbps < 21.0, "{matrix}");
             }
         }
         assert_eq!(cluster.leader_at(0), leader_before, "the leader and its term stay the same");

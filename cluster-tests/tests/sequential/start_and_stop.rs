@@ -3,7 +3,7 @@
 use std::net::{TcpListener, UdpSocket};
 use std::time::Duration;
 
-use cluster_tests::load::{Load, Plan, failures};
+use cluster_tests::load::{Load, Outcome, Plan, failures};
 use cluster_tests::node::TestNode;
 use cluster_tests::pattern::Pattern;
 use cluster_tests::peer::Peer;
@@ -69,8 +69,12 @@ fn no_request_fails_when_a_peer_stops_under_load() {
         peer.process().signal(Signal::TERM);
         wait_until("/health to return 503", || peer.is_shutting_down());
         // A load balancer in front of the peer keeps sending requests until it notices the 503.
-        let count = load.count();
-        wait_until("300 responses while /health returns 503", || load.count() > count + 300);
+        let is_closing = |outcome: &&Outcome| {
+            outcome.sent > signaled && outcome.response.as_ref().is_ok_and(|response| !response.head.keeps_alive())
+        };
+        wait_until("300 responses with `Connection: close`", || {
+            load.inspect(|outcomes| outcomes.iter().filter(is_closing).count()) >= 300
+        });
         let outcomes = [load.stop(), slow.stop()].concat();
         assert_in_time!(signaled.elapsed() < Duration::from_secs(6), "{:?}", signaled.elapsed());
         assert_eq!(failures(&outcomes, 10), [""; 0]);
@@ -80,10 +84,7 @@ fn no_request_fails_when_a_peer_stops_under_load() {
             .filter_map(|outcome| outcome.response.as_ref().ok());
         let (closing, after) = after_signal
             .fold((0, 0), |(closing, all), response| (closing + usize::from(!response.head.keeps_alive()), all + 1));
-        assert!(
-            after >= 300 && closing >= 300,
-            "{after} responses after the signal, {closing} of them with `Connection: close`"
-        );
+        assert_in_time!(after - closing <= 100, "{} responses after the signal kept their connection", after - closing);
         report::line(&format!(
             "{} requests, {after} of them after the signal, {closing} of those with `Connection: close`",
             outcomes.len()

@@ -3,7 +3,7 @@
 //! were told.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Mutex, RwLock};
 use std::thread::ScopedJoinHandle;
 use std::time::Duration;
@@ -13,13 +13,15 @@ use cluster_tests::cluster::{Cluster, Shape};
 use cluster_tests::environment::is_soak;
 use cluster_tests::report;
 use cluster_tests::turns::run_alone;
-use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_for};
+use cluster_tests::wait::{StopOnDrop, WAIT_TIMEOUT, pause, wait_for};
 use evenkeel::sys;
 use serde_json::json;
 
 const PEERS: u8 = 5;
 const CLIENTS: usize = 5;
-/// Number of acknowledged writes after which the test ends.
+/// Minimum number of kills and cuts.
+const FAULTS_MIN: usize = 4;
+/// Minimum number of acknowledged writes.
 const WRITES: usize = 100;
 const WRITES_SOAK: usize = 1_000;
 /// Resource that all clients increment: a region, of which each client reads the capacity and writes the next number.
@@ -93,11 +95,11 @@ impl Client<'_> {
     }
 }
 
-/// Kills and cuts off random peers until the clients are done. A majority always remains, or is back soon.
+/// Kills and cuts off random peers until the test is over. A majority always remains, or is back soon.
 fn disturb_peers(cluster: &mut Cluster, apis: &Apis, is_over: impl Fn() -> bool) -> (usize, usize) {
     let mut rng = fastrand::Rng::with_seed(4);
     let (mut kills, mut cuts) = (0, 0);
-    while !is_over() {
+    while kills + cuts < FAULTS_MIN || !is_over() {
         pause(Duration::from_millis(500));
         let victim = rng.usize(0..usize::from(PEERS));
         // Selects the leader half of the time.
@@ -133,16 +135,17 @@ fn no_conditional_write_is_lost_or_repeated_while_peers_are_killed_and_cut_off()
         assert_eq!(response.status, 201, "{}", response.json);
         let apis: Apis = RwLock::new((0..usize::from(PEERS)).map(|peer| Some(cluster.api(peer))).collect());
         let acknowledged = Mutex::new(Vec::new());
-        let count = AtomicUsize::new(0);
+        let (count, stop) = (AtomicUsize::new(0), AtomicBool::new(false));
         let writes = if is_soak() { WRITES_SOAK } else { WRITES };
         let began_at = sys::now();
         let (kills, cuts) = std::thread::scope(|scope| {
+            let stopping = StopOnDrop(&stop);
             let clients: Vec<_> = (0..CLIENTS)
                 .map(|number| {
-                    let (apis, acknowledged, count) = (&apis, &acknowledged, &count);
+                    let (apis, acknowledged, count, stop) = (&apis, &acknowledged, &count, &stop);
                     scope.spawn(move || {
                         let mut client = Client { number, apis, rng: fastrand::Rng::with_seed(number as u64) };
-                        while count.load(SeqCst) < writes {
+                        while !stop.load(SeqCst) {
                             if let Some(written) = client.increment() {
                                 count.fetch_add(1, SeqCst);
                                 acknowledged.lock().expect("no thread panics with the lock").push(written);
@@ -151,8 +154,11 @@ fn no_conditional_write_is_lost_or_repeated_while_peers_are_killed_and_cut_off()
                     })
                 })
                 .collect();
+            // Only a client that has panicked is finished.
+            let is_over = || count.load(SeqCst) >= writes || clients.iter().any(ScopedJoinHandle::is_finished);
             // Runs on this thread because a process ends with the thread that started it.
-            let counts = disturb_peers(&mut cluster, &apis, || clients.iter().all(ScopedJoinHandle::is_finished));
+            let counts = disturb_peers(&mut cluster, &apis, is_over);
+            drop(stopping);
             for client in clients {
                 client.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
             }
@@ -184,6 +190,5 @@ fn no_conditional_write_is_lost_or_repeated_while_peers_are_killed_and_cut_off()
             "peers killed, pairs of peers cut off; writes sent more than once",
             format!("{kills}, {cuts}; {repeated}"),
         );
-        assert!(kills + cuts > 3, "too few peers were killed or cut off");
     });
 }

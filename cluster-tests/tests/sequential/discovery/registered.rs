@@ -44,8 +44,10 @@ fn instances_count_while_they_renew_their_leases() {
         let mut cluster = start_cluster(3, ClusterOptions::default());
         let (_nodes, revision) = (start_nodes(&cluster, 50), cluster.json(0, "/api/v1/catalog")["revision"].clone());
         let has_nodes = |cluster: &Cluster, count| (0..3).all(|at| items(cluster, at, "/api/v1/nodes").len() == count);
-        renew(&cluster, 0, 9_000..9_050);
-        wait_until("50 nodes", || has_nodes(&cluster, 50));
+        wait_until("50 nodes", || {
+            renew(&cluster, 0, 9_000..9_050);
+            has_nodes(&cluster, 50)
+        });
         let text = nodes_text(&cluster, 2);
         assert!(text.contains("UNTIL") && text.contains("registered at p1"), "{text}");
 
@@ -69,7 +71,10 @@ fn instances_count_while_they_renew_their_leases() {
 
         let path = format!("{SELF}?port=9039&address={}", cluster.client().address());
         assert_eq!(cluster.send(1, &Request::write("DELETE", &path, json!({}))).json["removed"], true);
-        wait_until("39 nodes", || has_nodes(&cluster, 39));
+        wait_until("39 nodes", || {
+            renew(&cluster, 0, 9_000..9_039);
+            has_nodes(&cluster, 39)
+        });
         let drain = format!("/api/v1/nodes/web-{}-9000/drain", cluster.client().address());
         assert_eq!(cluster.send(2, &Request::write("POST", &drain, json!({}))).status, 200);
 
