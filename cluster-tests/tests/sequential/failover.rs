@@ -329,7 +329,7 @@ fn a_new_leader_finishes_each_plan_of_a_failed_leader_once() {
     run_beside_others(|| {
         remove_journals();
         let failover = "failover = { driver = \"vpn\", cooldown = \"0s\", moves_per_hour = 60 }";
-        let mut cluster = start_cluster("lan", failover, Some(exec_driver));
+        let mut cluster = start_cluster("wan", failover, Some(exec_driver));
         wait_for_driver(&cluster);
         let mut plan_count = 0;
         // Kills come last, because the commands that restarted peers repeat stay in the journal.
