@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 
 use tokio::sync::watch;
 
@@ -11,6 +12,7 @@ use super::instance::{ListedInstance, Listing, OwnPeer, Place, Site, Source, to_
 use super::reachable::AddressChooser;
 use crate::driver::{EngineAddress, LabeledContainer, watch_labeled};
 use crate::model::{HostPattern, PoolName, Weight};
+use crate::part::follow;
 use crate::route::matches_pattern;
 use crate::settings::{ListOf, SectionReader, SettingType, Text, section, shorten};
 use crate::sys;
@@ -47,6 +49,33 @@ section! {
     }
 }
 
+/// The latest list of an engine, and the error that has followed it. The error must not replace the list: an engine
+/// that shuts down reports the stops of its containers between failed requests.
+#[derive(Clone, Debug, Default)]
+struct EngineState {
+    containers: Arc<Option<Vec<LabeledContainer>>>,
+    error: Option<String>,
+}
+
+impl EngineState {
+    fn record(&mut self, result: Result<Vec<LabeledContainer>, String>) {
+        match result {
+            Ok(containers) => *self = Self { containers: Arc::new(Some(containers)), error: None },
+            Err(error) => self.error = Some(error),
+        }
+    }
+
+    /// Returns what to publish, in order. Before an error, that is the list only if it is not `published`.
+    fn results_since(
+        &self,
+        published: &mut Arc<Option<Vec<LabeledContainer>>>,
+    ) -> Vec<Result<&[LabeledContainer], String>> {
+        let is_due = follow(published, &self.containers) || self.error.is_none();
+        let containers = self.containers.as_deref().filter(|_| is_due);
+        containers.map(Ok).into_iter().chain(self.error.clone().map(Err)).collect()
+    }
+}
+
 impl DockerSource {
     pub(super) fn check(&self, s: &mut SectionReader<'_>) {
         if self.hosts.is_empty() && self.pools.is_empty() {
@@ -55,26 +84,30 @@ impl DockerSource {
     }
 
     pub(super) async fn run(self, source: Source, handle: DiscoveryHandle) {
-        let (sender, mut lists) = watch::channel(Err(String::new()));
+        let (sender, mut states) = watch::channel(EngineState::default());
+        let mut published = Arc::clone(&states.borrow().containers);
         let publish_changes = async {
             let mut chooser = AddressChooser::new(handle.listed_addresses(&source));
             loop {
                 tokio::select! {
-                    _ = lists.changed() => {}
+                    _ = states.changed() => {}
                     () = chooser.wait_for_change() => {}
                 }
-                let listing =
-                    lists.borrow().as_ref().map_err(String::clone).map(|containers: &Vec<LabeledContainer>| {
+                let state = states.borrow_and_update().clone();
+                for result in state.results_since(&mut published) {
+                    let listing = result.map(|containers| {
                         let instances =
                             containers.iter().filter_map(|of| self.to_instance(of, &handle.own, &mut chooser));
                         let listing = Listing::new(source.clone(), instances.collect(), sys::wall_now_ms());
                         chooser.forget_unused();
                         listing
                     });
-                handle.publish(&source, listing);
+                    handle.publish(&source, listing);
+                }
             }
         };
-        let watch_engine = watch_labeled(self.engine.clone(), &[HOST, POOL], |list| drop(sender.send_replace(list)));
+        let record = |result| sender.send_modify(|state| state.record(result));
+        let watch_engine = watch_labeled(self.engine.clone(), &[HOST, POOL], record);
         tokio::select! {
             () = watch_engine => {}
             () = publish_changes => {}
@@ -226,6 +259,19 @@ mod tests {
             let place = source.read_labels(&container, &own, |addresses| addresses.first().copied());
             assert_eq!(place.map_or_else(|error| error, describe), expected);
         }
+    }
+
+    #[test]
+    fn an_error_does_not_hide_the_list_before_it() {
+        let (mut state, mut published) = (EngineState::default(), Arc::default());
+        let (stopping, error) = (vec![LabeledContainer::default()], "no socket".to_owned());
+        assert_eq!(state.results_since(&mut published), []);
+        state.record(Ok(stopping.clone()));
+        state.record(Err(error.clone()));
+        assert_eq!(state.results_since(&mut published), [Ok(&stopping[..]), Err(error.clone())]);
+        assert_eq!(state.results_since(&mut published), [Err(error)]);
+        state.record(Ok(stopping.clone()));
+        assert_eq!(state.results_since(&mut published), [Ok(&stopping[..])]);
     }
 
     #[test]
