@@ -12,7 +12,7 @@ use crate::api::{self, BoundApi, ListenAddress};
 use crate::config::{Settings, find_catalog_warnings};
 use crate::peer::supervise::AddChildError;
 use crate::peer::{self, Handles, Peer, PeerSockets, ReleasedPeer};
-use crate::sys::SharedSockets;
+use crate::sys::{SharedSockets, spawn_blocking};
 use crate::telemetry::events::EventSubscription;
 
 /// Number of threads for the API.
@@ -62,7 +62,7 @@ impl ServiceRuntime {
     async fn shut_down(mut self) {
         if let Some(runtime) = self.0.take() {
             // An error means that the caller's own runtime ends.
-            let _ = tokio::task::spawn_blocking(move || runtime.shutdown_timeout(SERVICE_STOP_MAX)).await;
+            let _ = spawn_blocking(move || runtime.shutdown_timeout(SERVICE_STOP_MAX)).await;
         }
     }
 }

@@ -6,7 +6,6 @@ use axum::http::Uri;
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use serde_json::json;
-use tokio::task::spawn_blocking;
 
 use super::compat::region_names;
 use super::error::ApiError;
@@ -17,7 +16,7 @@ use crate::history::{HistoryFilter, HistoryKind, HistoryQuery, Resolution};
 use crate::model::{NodeSample, PeerId, RegionName};
 use crate::peer::Handles;
 use crate::report::{Forecast, ForecastError, SeriesMetric, TimeSeries, forecast, round_hundredths};
-use crate::sys;
+use crate::sys::{self, spawn_blocking};
 
 /// Maximum period of a forecast: a day.
 const AHEAD_HOURS_MAX: u64 = 24;

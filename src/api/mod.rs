@@ -63,6 +63,8 @@ mod serve;
 mod server_error_code;
 mod settings;
 mod silences;
+#[cfg(feature = "simulation")]
+mod simulation;
 mod speed_tests;
 mod state;
 mod streaming;
@@ -83,6 +85,9 @@ pub(crate) use serve::bind_inherited;
 #[doc(hidden)]
 pub use server_error_code::SERVER_ERROR_CODES;
 pub use settings::{InsecureSettingsError, ListenAddress, Settings};
+#[cfg(feature = "simulation")]
+#[doc(hidden)]
+pub use simulation::SimulatedApi;
 
 #[cfg(test)]
 mod tests;

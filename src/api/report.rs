@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::http::Uri;
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
-use tokio::task::{JoinError, spawn_blocking};
+use tokio::task::JoinError;
 
 use super::error::ApiError;
 use super::list::QueryParams;
@@ -21,7 +21,7 @@ use crate::report::{
     NodeReport, RegionReport, Report, ReportInputs, ReportSummary, ReportedNode, Trend, TrendDirection, create_report,
     nodes_lacking_values,
 };
-use crate::sys;
+use crate::sys::{self, spawn_blocking};
 
 pub(super) const HOUR_MS: u64 = 3_600_000;
 /// Default and maximum period of a report: a day, and a month.

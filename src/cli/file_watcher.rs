@@ -7,8 +7,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tokio::task::spawn_blocking;
 use tokio::time::{self, Interval, MissedTickBehavior};
+
+use crate::sys::spawn_blocking;
 
 /// Time between two looks at the files. A change is complete if the next look finds no other one, so that a program can
 /// write several files.

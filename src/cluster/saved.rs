@@ -6,11 +6,10 @@ use std::time::Duration;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use crate::supervise::{ChildSpec, next_change};
-use crate::sys::{DataFolder, DurableError, DurableFile};
+use crate::sys::{DataFolder, DurableError, DurableFile, spawn_blocking};
 
 /// Time until a failed write is repeated. The disk may be full for a while only.
 const WRITE_AGAIN_AFTER: Duration = Duration::from_secs(10);

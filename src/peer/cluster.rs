@@ -13,16 +13,19 @@ use crate::context::PeerContext;
 use crate::drains::drain_start_times_child;
 use crate::election::founding_child;
 use crate::gossip::{self, GossipSetup, GossipTiming, gossip_child};
-use crate::link::{self, Inboxes, LinkTiming, QuicLink, ReceivedMessage};
+use crate::link::memory::SimulatedNetwork;
+use crate::link::{self, Inboxes, Link, LinkTiming, QuicLink, ReceivedMessage};
 use crate::model::Preset;
 use crate::supervise::ChildSpec;
 use crate::sys::Incarnations;
+use crate::sys::simulation::simulated;
 use crate::wire::AdvertisedAddress;
 
 /// The running link of a peer to its cluster.
 #[derive(Debug)]
 pub(super) struct ClusterLink {
-    pub(super) link: Arc<QuicLink>,
+    /// The link in `handles`, unless it is simulated.
+    pub(super) quic: Option<Arc<QuicLink>>,
     pub(super) handles: ClusterHandles,
     incarnations: Incarnations,
 }
@@ -48,21 +51,22 @@ impl ClusterLink {
             Preset::Wan => LinkTiming::WAN,
         };
         let advertise = advertise.map(AdvertisedAddress::get);
-        let start =
-            async move { QuicLink::start(&link::Settings { own, listen, advertise, trust, timing, protocols }) };
-        let (link, inboxes) =
-            runtime.spawn(start).await.map_err(|error| PeerStartError::Thread(io::Error::other(error)))??;
-        let link = Arc::new(link);
-        let handles = ClusterHandles {
-            name,
-            preset,
-            advertise: link.advertised(),
-            api: api.to_owned(),
-            incarnation,
-            link: Arc::<QuicLink>::clone(&link),
-            gossip: Arc::default(),
+        let (link, quic, advertise, inboxes): (Arc<dyn Link>, _, _, _) = match simulated::<SimulatedNetwork>() {
+            Some(network) => {
+                let (link, inboxes) = network.start_peer(&own, timing, Some(listen));
+                (Arc::new(link), None, listen, inboxes)
+            }
+            None => {
+                let settings = link::Settings { own, listen, advertise, trust, timing, protocols };
+                let started = runtime.spawn(async move { QuicLink::start(&settings) }).await;
+                let (link, inboxes) = started.map_err(|error| PeerStartError::Thread(io::Error::other(error)))??;
+                let (advertise, link) = (link.advertised(), Arc::new(link));
+                (Arc::<QuicLink>::clone(&link), Some(link), advertise, inboxes)
+            }
         };
-        Ok((Some(Self { link, handles, incarnations }), inboxes))
+        let (api, gossip) = (api.to_owned(), Arc::default());
+        let handles = ClusterHandles { name, preset, advertise, api, incarnation, link, gossip };
+        Ok((Some(Self { quic, handles, incarnations }), inboxes))
     }
 
     /// Returns the children that find the other peers and exchange reports with them.

@@ -8,6 +8,7 @@ use tokio::sync::oneshot;
 use super::start_error::PeerStartError;
 use crate::supervise::{ChildStatusBoard, Supervisor};
 use crate::sys::Rng;
+use crate::sys::simulation::is_simulated;
 
 /// The running thread for health checks, the view and supervision.
 #[derive(Debug)]
@@ -15,13 +16,19 @@ pub(super) struct ClusterThread {
     /// Keeps the thread alive: it ends when this is dropped.
     pub(super) alive: oneshot::Sender<()>,
     pub(super) runtime: runtime::Handle,
-    pub(super) thread: thread::JoinHandle<()>,
+    /// `None`: a simulation runs the parts on its own thread.
+    pub(super) thread: Option<thread::JoinHandle<()>>,
 }
 
 impl ClusterThread {
     /// Starts the cluster thread, and on it a supervisor that writes the status of each child to `board`.
     pub(super) async fn start(board: ChildStatusBoard) -> Result<(Self, Supervisor), PeerStartError> {
         let (alive, is_alive) = oneshot::channel::<()>();
+        let supervisor = async { Supervisor::start(board, Rng::new()).await.map_err(|error| error.to_string()) };
+        if is_simulated() {
+            let supervisor = supervisor.await.map_err(PeerStartError::Supervisor)?;
+            return Ok((Self { alive, runtime: runtime::Handle::current(), thread: None }, supervisor));
+        }
         let (started, has_started) = oneshot::channel();
         let runtime = runtime::Builder::new_current_thread().enable_all().build().map_err(PeerStartError::Thread)?;
         let handle = runtime.handle().clone();
@@ -29,14 +36,13 @@ impl ClusterThread {
             .name("cluster".to_owned())
             .spawn(move || {
                 runtime.block_on(async {
-                    let supervisor = Supervisor::start(board, Rng::new()).await.map_err(|error| error.to_string());
                     // The caller may have stopped waiting for the start; then `is_alive` ends the thread.
-                    let _ = started.send(supervisor);
+                    let _ = started.send(supervisor.await);
                     let _ = is_alive.await;
                 });
             })
             .map_err(PeerStartError::Thread)?;
         let supervisor = has_started.await.unwrap_or_else(|_| Err("its thread ended".to_owned()));
-        Ok((Self { alive, runtime: handle, thread }, supervisor.map_err(PeerStartError::Supervisor)?))
+        Ok((Self { alive, runtime: handle, thread: Some(thread) }, supervisor.map_err(PeerStartError::Supervisor)?))
     }
 }

@@ -1,10 +1,10 @@
 //! The control plane of a peer: the list of the parts that decide where traffic goes.
 
 use std::sync::Arc;
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
-use tokio::task::spawn_blocking;
 use tokio::time::{Sleep, sleep};
 
 use super::cluster::ClusterLink;
@@ -21,9 +21,10 @@ use crate::context::PeerContext;
 use crate::gossip::GossipTiming;
 use crate::health::CheckBackend;
 use crate::history::{ClusterEventRecorder, History};
-use crate::link::{Inboxes, Link, QuicLink};
+use crate::link::Inboxes;
 use crate::model::TrafficFailure;
 use crate::supervise::{ChildStatusBoard, Supervisor};
+use crate::sys::spawn_blocking;
 use crate::view_part::view_child;
 use crate::{sys, view};
 
@@ -57,7 +58,7 @@ impl ControlPlane {
         let (thread, supervisor) = ClusterThread::start(board.clone()).await?;
         let (cluster, inboxes) = ClusterLink::start(&thread.runtime, settings, api).await?;
         let Inboxes { gossip, hint, query, election, speed, .. } = inboxes;
-        resources.context.link = cluster.as_ref().map(|cluster| Arc::<QuicLink>::clone(&cluster.link) as Arc<dyn Link>);
+        resources.context.link = cluster.as_ref().map(|cluster| Arc::clone(&cluster.handles.link));
         let (context, history) = (resources.context.clone(), resources.history.clone());
         let incarnation = cluster.as_ref().map_or_else(sys::wall_now_ms, |cluster| cluster.handles.incarnation);
         let recorder = ClusterEventRecorder::new(&context, incarnation);
@@ -93,12 +94,12 @@ impl ControlPlane {
         self.history.end().await;
         self.supervisor.stop().await;
         let ClusterThread { alive, runtime, thread } = self.thread;
-        if let Some(ClusterLink { link, .. }) = self.cluster {
+        if let Some(ClusterLink { handles, .. }) = self.cluster {
             // The other peers notice this at once, and need not wait for missing heartbeats.
-            let _ = runtime.spawn(async move { link.close().await }).await;
+            let _ = runtime.spawn(async move { handles.link.close().await }).await;
         }
         drop(alive);
         // The thread has nothing left to do, and if it panicked, that was logged.
-        let _ = spawn_blocking(move || thread.join()).await;
+        let _ = spawn_blocking(move || thread.map(JoinHandle::join)).await;
     }
 }

@@ -116,7 +116,7 @@ impl DataPlane {
             running: Arc::clone(&plane.running),
             relieved: Arc::clone(&plane.relieved),
         };
-        for index in 0..plane.settings.workers.get() {
+        for index in (0..plane.settings.workers.get()).filter(|_| !sys::simulation::is_simulated()) {
             supervisor.add(worker_child(index, shared.clone())).await?;
         }
         Ok(plane)

@@ -37,6 +37,8 @@ mod services;
 mod session_cookie_keys;
 mod settings;
 mod settings_status;
+#[cfg(feature = "simulation")]
+mod simulation;
 mod sockets;
 mod start;
 mod start_error;
@@ -56,6 +58,9 @@ pub use handles::{ClusterHandles, Handles};
 pub use old_names::*;
 pub(crate) use released_peer::ReleasedPeer;
 pub use settings::{ClusterSettings, Settings};
+#[cfg(feature = "simulation")]
+#[doc(hidden)]
+pub use simulation::SimulatedParts;
 pub(crate) use sockets::PeerSockets;
 pub use start::Peer;
 pub use start_error::PeerStartError;

@@ -4,7 +4,6 @@ use std::io;
 use std::sync::Arc;
 
 use tokio::sync::{mpsc, watch};
-use tokio::task::spawn_blocking;
 
 use super::listener_list::PeerListeners;
 use super::saved_state::SavedState;
@@ -16,6 +15,7 @@ use crate::dns::DnsSockets;
 use crate::history::History;
 use crate::model::Member;
 use crate::proxy::traces::Tracer;
+use crate::sys::spawn_blocking;
 use crate::tls::{self, NodeTls, NodeTlsCell};
 use crate::{speed_test, view};
 

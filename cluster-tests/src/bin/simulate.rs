@@ -7,7 +7,7 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use cluster_tests::report;
 use cluster_tests::simulation::scenario::{Plan, Scenario, simulate};
 use cluster_tests::simulation::system;
@@ -74,7 +74,8 @@ fn main() -> ExitCode {
         }
         Err(violation) => {
             let Arguments { seed, peers, nodes, minutes, .. } = arguments;
-            let scenario = format!("{:?}", arguments.scenario).to_lowercase();
+            let scenario = arguments.scenario.to_possible_value().expect("no scenario is hidden");
+            let scenario = scenario.get_name();
             report::print_error(&format!("violated: {}", violation.0));
             report::print_error(&format!(
                 "replay: cargo run -p cluster-tests --bin simulate -- \

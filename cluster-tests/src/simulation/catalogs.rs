@@ -8,9 +8,10 @@ use evenkeel::model::{AdminState, Catalog, Node, NodeId, Pool, Revision, Verdict
 use evenkeel::sys::Rng;
 
 use super::Violation;
-use super::nodes::{self, NodeCondition, Nodes};
+use super::nodes::{self, NodeCondition};
 use super::peers::{Peers, STEP};
 use super::scenario::Plan;
+use super::setup::Setup;
 use super::trace::Trace;
 
 /// Time within which a new catalog reaches all peers.
@@ -31,10 +32,11 @@ struct Run<'t> {
 }
 
 /// Runs a simulation, records it in the trace, and returns the hash of the trace.
-pub fn simulate(plan: &Plan, trace: &mut Trace) -> Result<u64, Violation> {
+pub(super) fn simulate(plan: &Plan, trace: &mut Trace) -> Result<u64, Violation> {
     let mut rng = Rng::from_seed(plan.seed);
-    let nodes = Nodes::new(plan.nodes, Rng::from_seed(rng.bits()));
-    let mut peers = Peers::new(plan.peers, nodes, Rng::from_seed(rng.bits()));
+    // Without a leader, no catalog is committed that would replace those of the scenario.
+    let setup = Setup { cluster: r#"electors = ["absent"]"#.to_owned(), ..Setup::with_nodes(plan.peers, plan.nodes) };
+    let mut peers = Peers::new(setup, plan.nodes, &mut rng);
     (0..plan.peers).for_each(|peer| peers.start(peer));
     peers.set_loss(LOSS);
     let mut run = Run { peers, rng, trace, agreed_max: Duration::ZERO, right_max: Duration::ZERO };
@@ -43,10 +45,8 @@ pub fn simulate(plan: &Plan, trace: &mut Trace) -> Result<u64, Violation> {
         changes += 1;
         run.change(changes)?;
     }
-    for peer in run.peers.running().collect::<Vec<_>>() {
-        if run.peers.restarts(peer) > 0 {
-            return Err(Violation(format!("p{peer:02} restarted failed components")));
-        }
+    if let Some(restarted) = run.peers.restarted_part() {
+        return Err(Violation(restarted));
     }
     run.trace.figure("catalogs", &changes);
     run.trace
@@ -74,7 +74,6 @@ impl Run<'_> {
         let restarts = (self.rng.below(5) == 0).then(|| self.rng.below(count));
         if let Some(peer) = restarts {
             self.trace.event(began, &format_args!("-- p{peer:02} killed and started"));
-            self.peers.kill(peer);
             self.peers.start(peer);
         }
         let mut update_times: Vec<(Duration, usize)> = (0..count)

@@ -9,6 +9,7 @@ use evenkeel::view::observers::ObservedNode;
 use super::Violation;
 use super::nodes::{self, NodeCondition};
 use super::peers::{PeerView, Peers};
+use super::setup::{peer_id, peer_number};
 use super::trace::Trace;
 
 /// Longest time for which a peer may call a node down that is up and that most of its observers reach. The node needs
@@ -20,33 +21,33 @@ const GRACE_AFTER_STARVATION: Duration = Duration::from_secs(3);
 
 /// Rules that apply in addition to the permanent ones.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct Rules {
+pub(super) struct Rules {
     /// No running peer may be called dead.
-    pub no_death: bool,
+    pub(super) no_death: bool,
     /// No node that is up may be called down, not even briefly.
-    pub no_down: bool,
+    pub(super) no_down: bool,
     /// A running peer may be called dead only if it was starved.
-    pub no_accusation: bool,
+    pub(super) no_accusation: bool,
 }
 
 /// Compares the state of every peer with the truth, records changes in the trace, and returns violations.
 #[derive(Debug, Default)]
-pub struct InvariantChecker {
+pub(super) struct InvariantChecker {
     /// The rules that apply now.
-    pub rules: Rules,
+    pub(super) rules: Rules,
     seen: BTreeMap<usize, PeerView>,
     wrong_since: BTreeMap<(usize, usize), Duration>,
     starved_at: BTreeMap<usize, Duration>,
     observed: Vec<ObservedNode>,
     /// Longest time for which a node was wrongly called down.
-    pub down_wrongly_max: Duration,
+    pub(super) down_wrongly_max: Duration,
     /// Number of times a running peer was called dead.
-    pub deaths_wrongly: u64,
+    pub(super) deaths_wrongly: u64,
 }
 
 impl InvariantChecker {
     /// Checks every peer.
-    pub fn check(&mut self, peers: &Peers, trace: &mut Trace) -> Result<(), Violation> {
+    pub(super) fn check(&mut self, peers: &Peers, trace: &mut Trace) -> Result<(), Violation> {
         let now = peers.elapsed();
         for peer in 0..peers.count() {
             if peers.is_starved(peer) {
@@ -72,7 +73,7 @@ impl InvariantChecker {
 
     /// Returns a peer whose view of another peer is wrong; `None` if all are right. Call it when peers have had time to
     /// converge.
-    pub fn disagree_on_peers(&self, peers: &Peers) -> Option<String> {
+    pub(super) fn disagree_on_peers(&self, peers: &Peers) -> Option<String> {
         for peer in peers.running() {
             let view = self.seen.get(&peer)?;
             for other in (0..peers.count()).filter(|other| *other != peer) {
@@ -93,7 +94,7 @@ impl InvariantChecker {
     }
 
     /// Returns a node on which two peers disagree.
-    pub fn disagree_on_verdicts(&self, peers: &Peers) -> Option<String> {
+    pub(super) fn disagree_on_verdicts(&self, peers: &Peers) -> Option<String> {
         let mut running = peers.running();
         let first = running.next()?;
         let expected = &self.seen.get(&first)?.verdicts;
@@ -110,7 +111,7 @@ impl InvariantChecker {
     }
 
     /// Returns a peer whose verdict on a node is wrong.
-    pub fn wrong_on_nodes(&self, peers: &Peers) -> Option<String> {
+    pub(super) fn wrong_on_nodes(&self, peers: &Peers) -> Option<String> {
         for peer in peers.running() {
             let verdicts = &self.seen.get(&peer)?.verdicts;
             for (node, verdict) in verdicts.iter().enumerate() {
@@ -124,7 +125,7 @@ impl InvariantChecker {
     }
 
     /// Returns the peers that this peer considered unreliable at the last check.
-    pub fn doubtful(&self, peer: usize) -> &[usize] {
+    pub(super) fn doubtful(&self, peer: usize) -> &[usize] {
         self.seen.get(&peer).map_or(&[], |view| &view.doubtful)
     }
 
@@ -196,10 +197,7 @@ impl InvariantChecker {
 
     /// Returns whether more than half of a node's observers, as `peer` assigns them, run and reach the node.
     fn most_reach(&mut self, peer: usize, view: &PeerView, node: usize, peers: &Peers) -> bool {
-        let member = |number: usize| Member {
-            id: format!("p{number:02}").parse().expect("the name is valid"),
-            region: RegionName::default(),
-        };
+        let member = |number: usize| Member { id: peer_id(number), region: RegionName::default() };
         let living = view.peers.iter().filter(|(_, state, _)| *state != PeerState::Dead);
         let members = Members::new(member(peer), living.map(|(number, ..)| member(*number)));
         while self.observed.len() <= node {
@@ -212,7 +210,7 @@ impl InvariantChecker {
         let reaches = |number: usize| {
             peers.is_running(number) && !peers.is_starved(number) && !peers.nodes().is_cut(number, node)
         };
-        let numbers = observers.iter().filter_map(|observer| observer.id.as_str()[1..].parse().ok());
+        let numbers = observers.iter().filter_map(|observer| peer_number(&observer.id));
         numbers.filter(|number| reaches(*number)).count() * 2 > observers.len()
     }
 }

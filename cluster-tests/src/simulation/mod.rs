@@ -1,22 +1,50 @@
-//! Simulates a cluster from a seed. Many peers run the product's own view, health checks, gossip and hints in virtual
-//! time, over in-memory links and with simulated nodes. The same seed produces the same trace, so a failure can be
-//! replayed.
+//! Simulates a cluster from a seed. Each peer runs all parts of a real one and its API, in virtual time. The same seed
+//! produces the same trace, so a failure can be replayed. `src/bin/simulate.rs` is the command.
 //!
-//! [`peers`] runs the peers in lockstep, [`nodes`] simulates the nodes, [`faults`] injects random faults,
-//! [`invariants`] checks invariants, and [`scenario`] combines them. [`catalogs`] is the only scenario that adds and
-//! removes nodes. [`system`] makes random numbers and clocks of the process deterministic. `src/bin/simulate.rs` is the
-//! command.
+//! | files | job |
+//! | --- | --- |
+//! | `peers.rs`, `process.rs`, `setup.rs` | run the peers in lockstep; one running peer; their settings |
+//! | `machine.rs`, `nodes.rs`, `segment.rs`, `authority.rs`, `driver.rs` | the fakes around a peer |
+//! | `system.rs` | makes random numbers and clocks of the process deterministic |
+//! | `faults.rs` | injects random faults |
+//! | `scenario.rs`, `invariants.rs`, `catalogs.rs` | scenarios and invariants for gossip and health checks |
+//! | `shared_state/` | clients and invariants for everything else that peers share |
 
-mod bare_peer;
-pub mod catalogs;
-pub mod faults;
-pub mod invariants;
-pub mod nodes;
-pub mod peers;
+mod authority;
+mod catalogs;
+mod driver;
+mod faults;
+mod invariants;
+mod machine;
+mod nodes;
+mod peers;
+mod process;
 pub mod scenario;
+mod segment;
+mod setup;
+mod shared_state;
 pub mod system;
 pub mod trace;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use evenkeel::sys::Rng;
 
 /// Describes a violated invariant.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Violation(pub String);
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Returns a random time from `least` to `most` milliseconds.
+fn random_time(rng: &mut Rng, (least, most): (usize, usize)) -> Duration {
+    Duration::from_millis((least + rng.below(most - least)) as u64)
+}
+
+/// Returns a random one of `items`; `None` if there are none.
+fn choose<T: Copy>(rng: &mut Rng, items: &[T]) -> Option<T> {
+    items.get(rng.below(items.len().max(1))).copied()
+}

@@ -2,13 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use evenkeel::model::{Catalog, Check, CheckTarget, Node, NodeId, Pool};
+use evenkeel::model::{Check, CheckTarget, NodeId};
 use evenkeel::sys::{self, Rng};
-use evenkeel_control::health::{CheckFuture, SimulatedNodes};
-use evenkeel_core::probe::{ProbeError, ProbePhase, ProbeReport, ProbeSuccess};
+use evenkeel_core::probe::{CheckFuture, ProbeError, ProbePhase, ProbeReport, ProbeSuccess, SimulatedNodes};
 use tokio::time::sleep;
 
 /// Shortest response time, and the range of the random time added to it.
@@ -16,7 +15,7 @@ const RESPONSE_MS: (usize, usize) = (1, 8);
 
 /// How a simulated node behaves.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum NodeCondition {
+pub(super) enum NodeCondition {
     /// The node responds.
     Up,
     /// The node refuses connections.
@@ -27,7 +26,7 @@ pub enum NodeCondition {
 
 /// All simulated nodes. Clones share their state.
 #[derive(Clone, Debug)]
-pub struct Nodes(Arc<Mutex<State>>);
+pub(super) struct Nodes(Arc<Mutex<State>>);
 
 #[derive(Debug)]
 struct State {
@@ -40,46 +39,38 @@ struct State {
 
 impl Nodes {
     /// Creates `count` nodes, all up.
-    pub fn new(count: usize, rng: Rng) -> Self {
+    pub(super) fn new(count: usize, rng: Rng) -> Self {
         let state = State { conditions: vec![NodeCondition::Up; count], cuts: BTreeSet::new(), rng, check_count: 0 };
         Self(Arc::new(Mutex::new(state)))
     }
 
-    /// Returns a catalog with all nodes in one pool with default health checks.
-    pub fn catalog(&self) -> Catalog {
-        let mut pool = Pool::new("web".parse().expect("the name is valid"));
-        let count = self.state().conditions.len();
-        pool.nodes = (0..count).map(|number| Node::new(id(number), address(number).into())).collect();
-        Catalog::new(vec![pool]).expect("IDs and addresses are unique")
-    }
-
     /// Returns the nodes as this peer can reach them.
-    pub fn seen_by(&self, peer: usize) -> Arc<dyn SimulatedNodes> {
+    pub(super) fn seen_by(&self, peer: usize) -> Arc<dyn SimulatedNodes> {
         Arc::new(PeerToNodes { peer, nodes: self.clone() })
     }
 
     /// Changes how a node behaves.
-    pub fn set(&self, node: usize, condition: NodeCondition) {
+    pub(super) fn set(&self, node: usize, condition: NodeCondition) {
         self.state().conditions[node] = condition;
     }
 
     /// Returns the number of nodes.
-    pub fn count(&self) -> usize {
+    pub(super) fn count(&self) -> usize {
         self.state().conditions.len()
     }
 
     /// Returns how a node behaves.
-    pub fn condition(&self, node: usize) -> NodeCondition {
+    pub(super) fn condition(&self, node: usize) -> NodeCondition {
         self.state().conditions[node]
     }
 
     /// Returns whether the node at this address responds.
-    pub fn is_up_at(&self, address: SocketAddr) -> bool {
+    pub(super) fn is_up_at(&self, address: SocketAddr) -> bool {
         self.condition(number(address)) == NodeCondition::Up
     }
 
     /// Cuts or restores the path from a peer to a node.
-    pub fn set_cut(&self, peer: usize, node: usize, is_cut: bool) {
+    pub(super) fn set_cut(&self, peer: usize, node: usize, is_cut: bool) {
         let mut state = self.state();
         if is_cut {
             state.cuts.insert((peer, node));
@@ -89,17 +80,17 @@ impl Nodes {
     }
 
     /// Returns whether the path from a peer to a node is cut.
-    pub fn is_cut(&self, peer: usize, node: usize) -> bool {
+    pub(super) fn is_cut(&self, peer: usize, node: usize) -> bool {
         self.state().cuts.contains(&(peer, node))
     }
 
     /// Returns the number of health checks started.
-    pub fn check_count(&self) -> u64 {
+    pub(super) fn check_count(&self) -> u64 {
         self.state().check_count
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        super::lock(&self.0)
     }
 }
 
@@ -138,12 +129,12 @@ impl SimulatedNodes for PeerToNodes {
 }
 
 /// Returns the ID of a node.
-pub fn id(node: usize) -> NodeId {
+pub(super) fn id(node: usize) -> NodeId {
     format!("n{node:03}").parse().expect("the name is valid")
 }
 
 /// Returns the address of a node, from 10.1.0.0 on. Peers use 10.0.0.0 on.
-pub fn address(node: usize) -> SocketAddr {
+pub(super) fn address(node: usize) -> SocketAddr {
     let node = u32::try_from(node).expect("the network has enough addresses");
     SocketAddr::from((Ipv4Addr::from(u32::from(Ipv4Addr::new(10, 1, 0, 0)) + node), 80))
 }

@@ -7,10 +7,10 @@ use evenkeel::sys::Rng;
 
 use super::faults::FaultInjector;
 use super::invariants::{InvariantChecker, Rules};
-use super::nodes::Nodes;
 use super::peers::{Peers, STEP};
+use super::setup::Setup;
 use super::trace::Trace;
-use super::{Violation, catalogs};
+use super::{Violation, catalogs, random_time, shared_state};
 
 /// Time limit after the last fault for all peers to agree on which peers are alive and on every node.
 const AGREED_WITHIN: Duration = Duration::from_secs(2);
@@ -42,6 +42,9 @@ pub enum Scenario {
     /// Nodes are added, removed, moved and get new weights. Each peer gets the new catalog at a different time, and
     /// packets are lost.
     Catalogs,
+    /// Clients change users, bans, instances, certificates and the catalog, while peers, disks, clocks and the network
+    /// fail. It has nodes of its own.
+    SharedState,
 }
 
 /// The parameters of a simulation.
@@ -70,12 +73,15 @@ struct Run<'t> {
 
 /// Runs a simulation, records it in the trace, and returns the hash of the trace.
 pub fn simulate(plan: &Plan, trace: &mut Trace) -> Result<u64, Violation> {
-    if plan.scenario == Scenario::Catalogs {
-        return catalogs::simulate(plan, trace);
+    // The peers take their random numbers from the generator of the thread.
+    fastrand::seed(plan.seed);
+    match plan.scenario {
+        Scenario::Catalogs => return catalogs::simulate(plan, trace),
+        Scenario::SharedState => return shared_state::simulate(plan, trace),
+        _ => {}
     }
     let mut rng = Rng::from_seed(plan.seed);
-    let nodes = Nodes::new(plan.nodes, Rng::from_seed(rng.bits()));
-    let peers = Peers::new(plan.peers, nodes, Rng::from_seed(rng.bits()));
+    let peers = Peers::new(Setup::with_nodes(plan.peers, plan.nodes), plan.nodes, &mut rng);
     let mut run = Run { peers, invariants: InvariantChecker::default(), trace, rng, steps: 0 };
     run.start()?;
     let end = run.peers.elapsed() + plan.duration;
@@ -85,13 +91,10 @@ pub fn simulate(plan: &Plan, trace: &mut Trace) -> Result<u64, Violation> {
         Scenario::Starved => run.starved(end)?,
         Scenario::Doubtful => run.doubtful(end)?,
         Scenario::Crowd => run.crowd(end)?,
-        Scenario::Catalogs => {}
+        Scenario::Catalogs | Scenario::SharedState => {}
     }
-    for peer in run.peers.running().collect::<Vec<_>>() {
-        let restarts = run.peers.restarts(peer);
-        if restarts > 0 {
-            return Err(Violation(format!("p{peer:02} restarted failed components {restarts} times")));
-        }
+    if let Some(restarted) = run.peers.restarted_part() {
+        return Err(Violation(restarted));
     }
     let trace = run.peers.trace();
     Ok(run.trace.number(trace))
@@ -120,7 +123,7 @@ impl Run<'_> {
 
     /// Alternates periods with and without faults.
     fn alternate_faults(&mut self, end: Duration) -> Result<(), Violation> {
-        let mut injector = FaultInjector::new(Rng::from_seed(self.rng.bits()));
+        let mut injector = FaultInjector::new(Rng::from_seed(self.rng.bits()), false);
         let (mut agreed_max, mut right_max) = (Duration::ZERO, Duration::ZERO);
         while self.peers.elapsed() < end {
             let faults_end = self.peers.elapsed() + self.seconds(5, 25);
@@ -280,6 +283,6 @@ impl Run<'_> {
     }
 
     fn seconds(&mut self, least: usize, most: usize) -> Duration {
-        Duration::from_millis((least * 1_000 + self.rng.below((most - least) * 1_000)) as u64)
+        random_time(&mut self.rng, (least * 1_000, most * 1_000))
     }
 }

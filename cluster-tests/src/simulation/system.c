@@ -1,6 +1,6 @@
-/* Replaces the system's random numbers and clocks for a simulated cluster: random numbers come from a seed, the
- * monotonic clock stands still, and the wall clock is unreliable. The library is preloaded because Rust's hash maps,
- * tokio's `select!` and chitchat's choice of partners do not accept a seed as an argument. */
+/* Replaces the system's random numbers and clocks for a simulated cluster: random numbers come from a seed, and the
+ * clocks stand still. The library is preloaded because Rust's hash maps, tokio's `select!` and chitchat's choice of
+ * partners do not accept a seed as an argument. */
 #define _GNU_SOURCE
 #include <stdint.h>
 #include <stdlib.h>
@@ -8,7 +8,6 @@
 #include <time.h>
 
 static uint64_t state;
-static int64_t readings;
 
 __attribute__((constructor)) static void begin(void) {
     const char *seed = getenv("EVENKEEL_SIMULATION_SYSTEM");
@@ -35,16 +34,9 @@ int getentropy(void *into, size_t length) {
     return 0;
 }
 
-/* tokio counts virtual time from this clock. If the environment variable is set, each reading of the wall clock jumps a
- * number of days forward or hours back, so that any decision that depends on it changes the trace. */
+/* tokio counts virtual time from the monotonic clock. Each peer has a wall clock of its own. */
 int clock_gettime(clockid_t clock, struct timespec *now) {
-    int64_t second = 1000000;
-    if (clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE) {
-        second = 1800000000;
-        if (getenv("EVENKEEL_SIMULATION_WALL_JUMPS"))
-            second += readings++ % 2 ? readings * 86400 : -readings * 3600;
-    }
-    now->tv_sec = second;
+    now->tv_sec = clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE ? 1800000000 : 1000000;
     now->tv_nsec = 0;
     return 0;
 }

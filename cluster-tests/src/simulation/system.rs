@@ -12,8 +12,6 @@ use crate::environment::variable;
 const SOURCE: &str = include_str!("system.c");
 /// Environment variable with the seed; set only in a process that has the library preloaded.
 const SEED_VARIABLE: &str = "EVENKEEL_SIMULATION_SYSTEM";
-/// Environment variable that makes the wall clock jump at every reading.
-pub const WALL_JUMPS: &str = "EVENKEEL_SIMULATION_WALL_JUMPS";
 
 /// Returns whether random numbers and clocks of this process are deterministic.
 pub fn is_fixed() -> bool {

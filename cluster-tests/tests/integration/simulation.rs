@@ -5,7 +5,6 @@ use std::process::{Command, Output};
 
 use cluster_tests::environment::{is_soak, variable};
 use cluster_tests::report;
-use cluster_tests::simulation::system::WALL_JUMPS;
 
 fn simulate(arguments: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_simulate"));
@@ -34,25 +33,41 @@ fn assert_simulation(arguments: &str) {
     lines.lines().filter(is_figure).for_each(|line| report::line(&format!("{arguments}: {line}")));
 }
 
+/// Returns the seeds of a test: the one in `CLUSTER_SEED`, `fresh` random ones with `EVENKEEL_SOAK=1`, or else `fixed`.
+fn seeds(fixed: &[u32], fresh: usize) -> Vec<String> {
+    match variable("CLUSTER_SEED") {
+        Some(seed) => vec![seed.into_string().expect("a seed is a number")],
+        None if is_soak() => (0..fresh).map(|_| fastrand::u32(..).to_string()).collect(),
+        None => fixed.iter().map(u32::to_string).collect(),
+    }
+}
+
 #[test]
-fn the_same_seed_gives_the_same_trace_despite_wall_clock_jumps() {
-    let arguments = "--seed 0x51 --minutes 0.25";
-    let first = simulate(arguments).output().expect("the simulation runs");
-    let jumping = simulate(arguments).env(WALL_JUMPS, "1").output().expect("the simulation runs");
-    let other = simulate("--seed 0x52 --minutes 0.25").output().expect("the simulation runs");
-    assert!(first.status.success(), "{}", String::from_utf8_lossy(&first.stderr));
-    assert!(lines(&first).lines().count() > 150, "a quarter of a minute has many events");
-    assert_eq!(lines(&first), lines(&jumping), "the wall clock jumped by a day and an hour, again and again");
-    assert_ne!(lines(&first), lines(&other), "another seed gives another trace");
+fn the_same_seed_gives_the_same_trace() {
+    let run = |seed: u32| {
+        let arguments = format!("--seed {seed} --peers 3 --minutes 0.1 --scenario shared-state");
+        let output = simulate(&arguments).output().expect("the simulation runs");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        lines(&output)
+    };
+    let first = run(0x51);
+    assert!(first.lines().count() > 80, "a round has many events: {first}");
+    assert_eq!(first, run(0x51));
+    assert_ne!(first, run(0x52), "another seed gives another trace");
+}
+
+#[test]
+fn shared_state_survives_faults_of_peers_disks_clocks_and_links() {
+    for (peers, fixed) in [(2, &[1, 2, 3][..]), (3, &[1, 2]), (5, &[1])] {
+        for seed in seeds(fixed, 700) {
+            assert_simulation(&format!("--seed {seed} --peers {peers} --minutes 0.75 --scenario shared-state"));
+        }
+    }
 }
 
 #[test]
 fn peers_agree_within_two_seconds_after_random_faults_end() {
-    let seeds: Vec<String> = match variable("CLUSTER_SEED") {
-        Some(seed) => vec![seed.into_string().expect("a seed is a number")],
-        None => (1..=if is_soak() { 300 } else { 1 }).map(|seed| seed.to_string()).collect(),
-    };
-    for seed in seeds {
+    for seed in seeds(&[1], 300) {
         assert_simulation(&format!("--seed {seed} --minutes {}", minutes(1.0, 2.0)));
     }
 }

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use super::applied::AppliedCatalog;
@@ -22,7 +21,7 @@ use crate::model::bounds::WRITES_WAITING_MAX;
 use crate::model::{PeerId, Revision, Term, ValueHash};
 use crate::part::Inbox;
 use crate::supervise::ChildSpec;
-use crate::sys::{self, Rng};
+use crate::sys::{self, Rng, spawn_blocking};
 use crate::wire::WireError;
 
 /// Timeout of a write to the catalog, including all retries.

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::spawn_blocking;
 
 use propose::{ProposalOutcome, ProposedValue, new_receipt, propose_first_catalog, propose_write};
 
@@ -25,6 +24,7 @@ use crate::election::{
 };
 use crate::model::{EntryHeader, Term};
 use crate::part::{Part, Step};
+use crate::sys::spawn_blocking;
 
 /// Delay before the first catalog of a cluster is proposed again after an error.
 const FIRST_CATALOG_DELAY: Duration = Duration::from_millis(200);

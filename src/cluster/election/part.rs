@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::{spawn_blocking, yield_now};
+use tokio::task::yield_now;
 
 pub use request::{ElectionRequest, ElectionRequestError};
 use tasks::ElectionTaskResult;
@@ -35,7 +35,7 @@ use crate::link::{LinkEvent, LinkEvents, ReceivedMessage};
 use crate::model::{Electors, EntryHeader, PeerId, Term, ValueHash};
 use crate::part::{Inbox, Part, Step};
 use crate::supervise::ChildSpec;
-use crate::sys::{self, Rng};
+use crate::sys::{self, Rng, spawn_blocking};
 
 /// Capacity of the queue for requests to the elector.
 const REQUESTS_MAX: usize = 64;

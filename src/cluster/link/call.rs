@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
-use tokio::task::spawn_blocking;
 
 use super::{Link, PeerRequestError};
 use crate::model::PeerId;
+use crate::sys::spawn_blocking;
 use crate::view::RebalanceScope;
 use crate::wire::{Kind, Query, QueryResponse, WireError};
 

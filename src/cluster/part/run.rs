@@ -1,6 +1,7 @@
 //! Runs any part: waits for its events and its deadline, calls its steps, and starts its effects.
 
 use std::future::poll_fn;
+use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
@@ -113,14 +114,20 @@ impl<P: Part> Runner<P> {
         match effect {
             Effect::Task(task) => self.tasks.spawn(task),
             Effect::LeaderTask(task) => self.leader_tasks.spawn(task),
-            Effect::Compute(work) => self.tasks.spawn_blocking(|| Some(work())),
+            Effect::Compute(work) => self.tasks.spawn(run_blocking(work)),
             Effect::Write(write) => {
                 let ownership = Arc::clone(&self.ownership);
-                self.tasks.spawn_blocking(move || {
+                self.tasks.spawn(run_blocking(move || {
                     let _ownership = ownership;
-                    Some(write())
-                })
+                    write()
+                }))
             }
         };
     }
+}
+
+/// Begins work on a blocking thread. The returned future panics if the work does.
+fn run_blocking<E: Send + 'static>(work: impl FnOnce() -> E + Send + 'static) -> impl Future<Output = Option<E>> {
+    let running = sys::spawn_blocking(work);
+    async { running.await.map_err(|error| error.try_into_panic().map(resume_unwind)).ok() }
 }

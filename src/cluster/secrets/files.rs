@@ -7,13 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use zeroize::Zeroizing;
 
 use super::table::{Secret, SecretScope, SecretTable, VALUE_BYTES_MAX};
 use crate::supervise::{ChildSpec, next_change};
-use crate::sys::{self, DataFolder, DurableError, DurableFile};
+use crate::sys::{self, DataFolder, DurableError, DurableFile, spawn_blocking};
 
 /// Name of the folder, inside the peer's data folder.
 const FOLDER: &str = "secrets";

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use super::claim::{AddressReport, Claim};
@@ -22,6 +21,7 @@ use crate::part::Inbox;
 use crate::problems::Problem;
 use crate::supervise::ChildSpec;
 use crate::sys::command::Commands;
+use crate::sys::spawn_blocking;
 use crate::wire::Query;
 
 /// Time for the response of another peer to a request of an operator.

@@ -4,6 +4,7 @@
 use std::io::{self, Read};
 use std::net::IpAddr;
 use std::os::fd::AsRawFd;
+use std::sync::Arc;
 use std::time::Duration;
 
 use nix::ifaddrs::getifaddrs;
@@ -18,7 +19,8 @@ use super::frame::{self, FrameSighting};
 use super::netlink::{self, InterfaceAddress};
 use super::obstacle::HoldError;
 use super::settings::FloatingAddress;
-use crate::sys;
+use super::simulation::SimulatedInterface;
+use crate::sys::{self, simulation::simulated};
 
 /// Time after which the kernel removes an address that is not renewed.
 pub(super) const LIFETIME: Duration = Duration::from_secs(2);
@@ -107,6 +109,9 @@ impl Kernel {
 
     /// Finds the interface of each address.
     pub(super) fn inspect(&mut self) -> Vec<(IpAddr, KernelObservation)> {
+        if let Some(interface) = simulated::<Arc<dyn SimulatedInterface>>() {
+            return self.0.iter().map(|of| (of.settings.ip(), interface.inspect())).collect();
+        }
         let listed = list_interfaces().and_then(|interfaces| Ok((interfaces, netlink::list_addresses()?)));
         // The lists are incomplete if they change while they are read. The last result stays valid then.
         let Ok((interfaces, addresses)) = listed else { return Vec::new() };
@@ -118,6 +123,9 @@ impl Kernel {
 
     /// Carries out operations, and then reads the frames that have arrived.
     pub(super) fn apply(&mut self, operations: &[(IpAddr, KernelOperation)]) -> Vec<(IpAddr, KernelObservation)> {
+        if let Some(interface) = simulated::<Arc<dyn SimulatedInterface>>() {
+            return self.0.iter().flat_map(|of| interface.apply(of.settings.ip(), operations)).collect();
+        }
         let mut observed = Vec::new();
         for KernelAddress { settings, interface } in &self.0 {
             let (address, Some(interface)) = (settings.ip(), interface) else { continue };

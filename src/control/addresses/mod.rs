@@ -21,6 +21,7 @@ mod part;
 #[cfg(test)]
 mod released;
 mod settings;
+mod simulation;
 
 pub use claim::{AddressReport, Claim, Holding, MoveCause};
 pub use handle::{AddressHandle, AddressRequest, AddressResponse};
@@ -29,3 +30,4 @@ pub use machine::{Service, Vacating};
 pub use obstacle::MoveError;
 pub use part::ListenerAccess;
 pub use settings::FloatingAddress;
+pub use simulation::SimulatedInterface;

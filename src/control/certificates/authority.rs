@@ -17,6 +17,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use super::handle::CertificateHandle;
+use super::simulation::SimulatedAuthority;
 use super::store::{self, AccountBinding};
 use crate::http_client::{self, BoxError};
 use crate::model::{AcmeAuthority, NodeAddress, Transport};
@@ -98,6 +99,9 @@ impl AuthorityClient {
     }
 
     async fn try_send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, BoxError> {
+        if let Some(authority) = sys::simulation::simulated::<Arc<dyn SimulatedAuthority>>() {
+            return authority.send(request).await;
+        }
         let (mut head, body) = request.into_parts();
         let authority = head.uri.authority().filter(|_| head.uri.scheme_str() == Some("https"));
         let address: NodeAddress =

@@ -5,14 +5,13 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use tokio::task::spawn_blocking;
-
 use super::handle::CertificateHandle;
 use super::store::{self, CERTIFICATE_PREFIX, CHALLENGES_PREFIX};
 use crate::model::{Catalog, SiteName};
 use crate::part::follow;
 use crate::secrets::{Secret, SecretTable, Secrets};
 use crate::supervise::next_change;
+use crate::sys::spawn_blocking;
 use crate::tls::{Certificate, Challenge, ChallengeAnswers};
 
 /// The parsed certificates by the names of their secrets.

@@ -24,12 +24,14 @@ mod part;
 #[cfg(test)]
 mod released;
 mod schedule;
+mod simulation;
 mod store;
 mod ticket_keys;
 
 pub use check::{CheckFinding, check_name};
 pub use handle::{CertificateHandle, ListenerFacts, OrderedCertificate};
 pub use schedule::{CertificateStatus, IssuedCertificate, NextStep, OrderFailure};
+pub use simulation::SimulatedAuthority;
 pub use store::AccountBinding;
 
 use crate::part::Inbox;

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
-use tokio::task::{AbortHandle, JoinSet, spawn_blocking};
+use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
 use crate::model::NodeAddress;
-use crate::sys;
+use crate::sys::{self, spawn_blocking};
 
 /// Time for a connection to a container on the same machine.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);

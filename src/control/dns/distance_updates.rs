@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::region_distances::RegionDistances;
@@ -13,6 +12,7 @@ use crate::gossip::PeerRow;
 use crate::model::{Member, PeerId, RegionName};
 use crate::speed_test::SpeedHandle;
 use crate::supervise::ChildSpec;
+use crate::sys::spawn_blocking;
 
 /// Time after the start until the first results are read: the peer has to connect to the others first.
 const START_DELAY: Duration = Duration::from_secs(30);

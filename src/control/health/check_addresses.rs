@@ -1,15 +1,12 @@
 //! Runs one check of a node. If the node has several addresses, they are tried in order until one passes the check.
 
-use std::fmt;
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Instant;
 
 use super::machine::{CheckFailure, Finding};
 use super::node_checker::NodeChecker;
 use crate::model::{Check, CheckTarget, Health};
-use crate::probe::{ProbeError, ProbeReport, ProbeSuccess};
+use crate::probe::{ProbeError, ProbeReport, ProbeSuccess, SimulatedNodes};
 use crate::sys;
 
 /// Runs health checks, either of real nodes or of simulated ones.
@@ -19,16 +16,6 @@ pub enum CheckBackend {
     Nodes(NodeChecker),
     /// Checks simulated nodes; everything else is production code.
     World(Arc<dyn SimulatedNodes>),
-}
-
-/// Future that [`SimulatedNodes::ask`] returns.
-pub type CheckFuture = Pin<Box<dyn Future<Output = ProbeReport> + Send>>;
-
-/// A simulation of nodes.
-pub trait SimulatedNodes: fmt::Debug + Send + Sync {
-    /// Runs one check of one address, like [`probe::run_check`](crate::probe::run_check), within the timeout of the
-    /// check.
-    fn ask(&self, target: &CheckTarget, check: &Check) -> CheckFuture;
 }
 
 impl CheckBackend {

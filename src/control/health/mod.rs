@@ -35,7 +35,7 @@ mod saved_names;
 mod schedule;
 mod setup;
 
-pub use check_addresses::{CheckBackend, CheckFuture, SimulatedNodes};
+pub use check_addresses::CheckBackend;
 pub use dead_nodes::dead_nodes_child;
 pub use manual::{ManualCheckReport, ManualCheckResult, ManualChecker, NodeFilter, RoleReport};
 pub use node_checker::{ContainerMonitor, ContainerUsageResult, NodeChecker};

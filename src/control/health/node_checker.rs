@@ -7,14 +7,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use crate::driver;
 use crate::model::{Check, CheckKind, CheckTarget, CommandName, DriverName, NodeId, ResourceUsage};
 use crate::probe::{self, ProbeError, ProbePhase, ProbeReport, ProbeSuccess};
 use crate::sys::command::{CommandError, Commands, Program};
-use crate::sys::{self, ProcessMonitor};
+use crate::sys::{self, ProcessMonitor, spawn_blocking};
 use crate::tls::{ClientConfigs, NodeTlsCell};
 
 /// Result of [`ContainerMonitor::of_node`]: the usage of the container, or `None` if it is not running. An error says

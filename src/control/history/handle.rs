@@ -11,7 +11,6 @@ use std::time::Duration;
 use std::{io, thread};
 
 use tokio::sync::{Semaphore, oneshot, watch};
-use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use super::encoding;
@@ -25,7 +24,7 @@ use super::store::HistoryStore;
 use super::writer::HistoryWriter;
 use crate::model::bounds::{HISTORY_QUESTIONS_MAX, SAMPLES_WAITING_MAX};
 use crate::model::{Event, NodeSample, PeerId, SpeedTestResult};
-use crate::sys;
+use crate::sys::{self, spawn_blocking};
 use crate::telemetry::events::EventLog;
 use crate::view::ViewCell;
 

@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use super::client_table::{ClientList, ClientUpdate};
@@ -14,7 +13,7 @@ use crate::model::bounds::LISTS_MAX;
 use crate::model::{ListName, TlsName};
 use crate::problems::{Problem, ProblemCode};
 use crate::settings::{FILE, SectionReader, SettingType, Text, duration, parse_text, section};
-use crate::sys::{self, read_bounded};
+use crate::sys::{self, read_bounded, spawn_blocking};
 use crate::tls::NodeTlsCell;
 
 const BYTES_MAX: usize = 8 * 1024 * 1024;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::messages::{SpeedTestRequest, SpeedTestResponse};
@@ -13,6 +12,7 @@ use super::results::Results;
 use super::slots::{SlotResponse, TestTarget};
 use crate::catalog::CatalogHandle;
 use crate::model::{NodeId, PeerId, SpeedTestResult, Term};
+use crate::sys::spawn_blocking;
 
 /// Maximum time for a peer to respond to a request about speed tests. For some requests, its elector must first confirm
 /// that it is the leader.

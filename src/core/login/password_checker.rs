@@ -13,7 +13,6 @@ use aws_lc_rs::digest::{Context, SHA256};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use zeroize::Zeroizing;
 
@@ -21,7 +20,7 @@ use super::credential::PasswordHash;
 use crate::model::bounds::USERS_MAX;
 use crate::model::{Ipv6Prefix, LimitKeySource, Rate, RateLimit, RatePeriod};
 use crate::rate_limit::{CounterScope, LimitKey, Limiter};
-use crate::sys;
+use crate::sys::{self, spawn_blocking};
 
 /// Time for which a verified password is accepted without another check.
 const VERIFIED_PASSWORD_LIFETIME: Duration = Duration::from_secs(300);

@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tokio_postgres::config::SslMode;
 use tokio_postgres::error::SqlState;
@@ -22,7 +21,7 @@ use super::connect::{ProbeConnection, open, with_deadline};
 use super::error::{ProbeError, ProbePhase, sanitize_message};
 use super::report::{ProbeMeasurements, ProbeSuccess};
 use crate::model::{CheckTarget, PostgresCheck, PostgresRole, ReplicationState};
-use crate::sys;
+use crate::sys::{self, spawn_blocking};
 use crate::tls::{InnerProtocol, NodeTls};
 
 /// Maximum time to close the session of a PostgreSQL health check after the result is known.

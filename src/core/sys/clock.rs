@@ -1,7 +1,10 @@
 //! Clocks. Code that makes decisions gets an [`Instant`] as an argument; only its callers read the clock, and they do
 //! it here.
 
+use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
+
+use super::simulation::{SimulatedMachine, simulated};
 
 /// Returns the current time of the monotonic clock, on which all decisions are based.
 ///
@@ -15,7 +18,7 @@ pub fn now() -> Instant {
 /// Returns the current time of the wall clock, for people to read and for schedules that people set.
 #[expect(clippy::disallowed_methods, reason = "the one place that reads the wall clock")]
 pub fn wall_now() -> SystemTime {
-    SystemTime::now()
+    simulated::<Arc<dyn SimulatedMachine>>().map_or_else(SystemTime::now, |machine| machine.wall_now())
 }
 
 /// Returns the wall clock as a timestamp that supports time zones. After the year 9999, it stays at the maximum.

@@ -19,9 +19,9 @@ use rustix::io::Errno;
 use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, test_kill_process_group, waitpgid};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::{Child, ChildStderr, ChildStdout, Command};
-use tokio::task::spawn_blocking;
 use tokio::time::{sleep, sleep_until, timeout};
 
+use super::blocking::spawn_blocking;
 use crate::model::bounds::{DRIVER_TEXT_BYTES_MAX, DRIVER_TEXTS_MAX};
 use crate::model::{CommandName, sanitize_line};
 use crate::settings::{

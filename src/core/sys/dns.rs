@@ -22,7 +22,7 @@ use hickory_resolver::proto::rr::{Name, RecordType};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{timeout, timeout_at};
 
-use super::now;
+use super::{now, spawn_blocking};
 use crate::model::bounds::ADDRESSES_PER_NODE_MAX;
 use name_servers::NameServers;
 pub use service::ServiceInstance;
@@ -311,14 +311,15 @@ impl ResolverFile {
     /// Returns the content of the file if it has changed since the last call. The content is empty if the file was
     /// removed.
     async fn read_if_changed(&mut self) -> Option<Vec<u8>> {
-        let metadata = tokio::fs::metadata(&self.path).await.ok();
-        let seen = metadata.and_then(|metadata| Some((metadata.modified().ok()?, metadata.len())));
-        if seen == self.seen {
-            return None;
-        }
+        let (path, known) = (self.path.clone(), self.seen);
+        let read = spawn_blocking(move || {
+            let seen = path.metadata().ok().and_then(|metadata| Some((metadata.modified().ok()?, metadata.len())));
+            let small = seen.is_some_and(|(_, length)| length <= FILE_BYTES_MAX);
+            (seen != known).then(|| (seen, if small { std::fs::read(&path).unwrap_or_default() } else { Vec::new() }))
+        });
+        let (seen, content) = read.await.ok()??;
         self.seen = seen;
-        let small = seen.is_some_and(|(_, length)| length <= FILE_BYTES_MAX);
-        Some(if small { tokio::fs::read(&self.path).await.unwrap_or_default() } else { Vec::new() })
+        Some(content)
     }
 }
 

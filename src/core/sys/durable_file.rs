@@ -8,6 +8,9 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::simulation::{SimulatedMachine, simulated};
 
 /// The reason why a file cannot be read or replaced, with its path.
 #[derive(Debug, thiserror::Error)]
@@ -81,6 +84,9 @@ impl DurableFile {
     }
 
     fn try_replace(&self, bytes: &[u8]) -> io::Result<()> {
+        if let Some(machine) = simulated::<Arc<dyn SimulatedMachine>>() {
+            return machine.replace_file(&self.path, bytes);
+        }
         let folder = self.path.parent().unwrap_or(Path::new("."));
         let mut temporary = self.path.clone().into_os_string();
         temporary.push(".new");

@@ -1,10 +1,11 @@
 //! Access to the operating system: clocks, random numbers, durable files, name resolution, commands, processes, and
 //! sockets from other processes.
 //!
-//! `clippy.toml` bans direct calls for the time, random numbers and names, so that simulations control them. Code that
-//! makes decisions does not read them here either: it gets the time and a [`Rng`] as arguments.
+//! `clippy.toml` bans direct calls for the time, random numbers, blocking work and names, so that simulations control
+//! them. Code that makes decisions does not read them here either: it gets the time and a [`Rng`] as arguments.
 
 mod adopted_processes;
+mod blocking;
 mod clock;
 mod closed_folder;
 pub mod command;
@@ -24,11 +25,14 @@ mod process_messages;
 mod rng;
 mod service_manager;
 mod shared_sockets;
+#[doc(hidden)]
+pub mod simulation;
 mod source_address;
 mod suspend;
 mod text_file;
 
 pub use adopted_processes::reap_adopted_processes;
+pub use blocking::spawn_blocking;
 pub use clock::{now, wall_now, wall_now_ms, wall_timestamp};
 pub use closed_folder::closed_folder;
 pub use data_folder::{DataFolder, FolderError};

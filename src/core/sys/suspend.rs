@@ -4,11 +4,16 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
+use super::simulation::is_simulated;
+
 /// Returns how long the machine has been suspended since it booted.
 ///
 /// The value changes only when the machine is suspended, apart from the microseconds between the reads of two clocks.
-/// So it may be added to [`super::now`], also in virtual time.
+/// So it may be added to [`super::now`]. A simulated machine is never suspended, because no seed determines these.
 pub fn suspended_time() -> Duration {
+    if is_simulated() {
+        return Duration::ZERO;
+    }
     let since_start = |clock| {
         let time = clock_gettime(clock);
         let seconds = Duration::from_secs(u64::try_from(time.tv_sec).unwrap_or(0));

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 use async_trait::async_trait;
 use tempfile::TempDir;
-use tokio::task::{JoinHandle, spawn_blocking, yield_now};
+use tokio::task::{JoinHandle, yield_now};
 use tracing::Dispatch;
 use tracing::subscriber::NoSubscriber;
 
@@ -14,6 +14,7 @@ use super::nodes::UNDELIVERED_FOR;
 use super::*;
 use crate::fence::FenceFile;
 use crate::fence::samples::{effect, intent, node, server, term};
+use crate::sys::spawn_blocking;
 use crate::{DriverList, NodeUsage};
 
 mod sequences;

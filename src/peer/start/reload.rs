@@ -27,7 +27,7 @@ impl Peer {
     /// affected. In a peer without a cluster, only the cookie keys change. If the peers share no cookie keys any more,
     /// this peer uses its own key, which it reads from the data folder.
     pub fn rekey(&self, settings: &ClusterSettings) -> Result<(), TrustError> {
-        self.control.cluster.as_ref().map_or(Ok(()), |cluster| cluster.link.set_trust(&settings.trust))?;
+        self.control.cluster.iter().flat_map(|of| &of.quic).try_for_each(|link| link.set_trust(&settings.trust))?;
         let folder = &self.handles.agreed.data_folder;
         if let Some(keys) = cookie_keys_after_reload(settings, &self.data.own_cookie_key, folder) {
             self.data.cookie_keys.replace(CookieKeys::from_key_ring(&keys));

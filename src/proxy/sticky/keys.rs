@@ -26,13 +26,14 @@ impl CookieKeys {
         }
     }
 
-    pub(crate) fn sign(&self, message: &[u8]) -> hmac::Tag {
+    /// Signs a message with the first key.
+    pub fn sign(&self, message: &[u8]) -> hmac::Tag {
         // A key ring has at least one key.
         hmac::sign(&self.keys[0], message)
     }
 
     /// Returns true if one of the keys has made this signature. Takes constant time for each key.
-    pub(crate) fn verify(&self, message: &[u8], tag: &[u8]) -> bool {
+    pub fn verify(&self, message: &[u8], tag: &[u8]) -> bool {
         self.keys.iter().any(|key| hmac::verify(key, message, tag).is_ok())
     }
 }
@@ -49,7 +50,7 @@ pub struct CookieKeysCell(Arc<ArcSwap<CookieKeys>>);
 
 impl CookieKeysCell {
     /// Returns the current keys for session cookies, without locking or waiting.
-    pub(crate) fn load(&self) -> arc_swap::Guard<Arc<CookieKeys>> {
+    pub fn load(&self) -> arc_swap::Guard<Arc<CookieKeys>> {
         self.0.load()
     }
 

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::spawn_blocking;
 
 use super::super::discovered::Discovered;
 use super::super::json::{Etag, JsonObject};
@@ -16,7 +15,7 @@ use crate::election::{
 };
 use crate::model::{Electors, PeerId, Revision, ValueHash};
 use crate::settings::Warning;
-use crate::sys;
+use crate::sys::{self, spawn_blocking};
 
 /// A new version of the catalog that was proposed to the elector.
 pub(in crate::catalog) struct ProposedValue {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
-use tokio::task::spawn_blocking;
 
 use super::tasks::ElectionTaskResult;
 use super::{Elector, ElectorEvent, ElectorStep, send_reply};
@@ -14,6 +13,7 @@ use crate::election::event::ElectorsChange;
 use crate::election::status::CommittedValue;
 use crate::link::PeerCall;
 use crate::model::{Electors, EntryHeader, PeerId, ValueHash};
+use crate::sys::spawn_blocking;
 use crate::wire::{Query, QueryResponse};
 
 /// Timeout for receiving a value from another peer. After it, the value is requested from the current leader at its

@@ -115,10 +115,12 @@ async fn lost_packets_are_retransmitted() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let counts = || *ams.link.known().counts.of(Channel::Election);
-    // Wait in virtual time until each message has arrived or expired.
+    // Wait in virtual time until each message was sent or has expired.
     while counts().sent + counts().late < 100 {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
+    // A message counts as sent before its packet, which may be lost and sent again, has arrived.
+    tokio::time::sleep(Duration::from_secs(1)).await;
     let mut received: Vec<u8> =
         std::iter::from_fn(|| waw.inboxes.election.try_recv().ok()).map(|m| m.bytes[0]).collect();
     received.sort_unstable();

@@ -11,8 +11,8 @@ use tokio::time::timeout;
 
 use super::*;
 use crate::catalog::AppliedCatalog;
+use crate::health::CheckBackend;
 use crate::health::hints::Hint;
-use crate::health::{CheckBackend, CheckFuture, SimulatedNodes};
 use crate::link::memory::{MemoryLink, SimulatedNetwork};
 use crate::link::{Channel, Inboxes, Link, LinkEvent, LinkTiming, MessageTarget, PeerIdentity};
 use crate::model::bounds::CHECKS_IN_FLIGHT_MAX;
@@ -20,6 +20,7 @@ use crate::model::{
     Check, CheckKind, CheckTarget, Health as Vote, HttpCheck, Member, Node, NodeKey, Observation, Pool, RegionName,
     TcpCheck,
 };
+use crate::probe::{CheckFuture, SimulatedNodes};
 use crate::probe::{ProbeError, ProbeReport, ProbeSuccess};
 use crate::supervise::{ChildStatusBoard, Supervisor};
 use crate::sys::Rng;

@@ -11,11 +11,10 @@ use cap_std::ambient_authority;
 use cap_std::fs::{Dir, OpenOptions, OpenOptionsExt};
 use rustix::fs::OFlags;
 use tokio::io::{AsyncRead, AsyncSeek, ReadBuf};
-use tokio::task::spawn_blocking;
 use tower_http::services::fs::{Backend, File as OpenFile};
 
 use crate::model::sanitize_line;
-use crate::sys::closed_folder;
+use crate::sys::{closed_folder, spawn_blocking};
 
 /// Error number for a loop of symbolic links.
 const LOOP: i32 = rustix::io::Errno::LOOP.raw_os_error();

@@ -43,14 +43,14 @@ impl SimulatedPacket {
         }
     }
 
-    /// Returns the kind and the bytes, for the trace.
+    /// Returns the kind and the bytes, for the trace. Requests and responses may have keys, which no seed determines.
     pub(super) fn trace_data(&self) -> (u8, &[u8]) {
         match self {
             Self::Hello(bytes) => (1, bytes),
             Self::HelloResponse(bytes) => (2, bytes),
             Self::Message(_, bytes) => (3, bytes),
-            Self::Request(_, bytes) => (4, bytes),
-            Self::Response(_, bytes) => (5, bytes.as_deref().unwrap_or_default()),
+            Self::Request(..) => (4, &[]),
+            Self::Response(..) => (5, &[]),
             Self::Ping(_) => (6, &[]),
             Self::Pong(_) => (7, &[]),
             Self::KeepAlive => (8, &[]),

@@ -1,0 +1,119 @@
+//! The process of a simulated peer: a whole peer and its API on a runtime with a virtual clock.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::time::{Duration, Instant};
+
+use evenkeel::api::SimulatedApi;
+use evenkeel::config::Settings;
+use evenkeel::model::DriverName;
+use evenkeel::peer::{Handles, Peer, SimulatedParts};
+use evenkeel::sys::simulation::with_fakes;
+use evenkeel_driver::Driver;
+use http::Extensions;
+use serde_json::Value;
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+use tokio::time::{advance, sleep_until};
+
+/// The status and the body of a response of the API. The channel closes if the peer is killed before it responds.
+pub(super) type PendingResponse = oneshot::Receiver<(u16, Value)>;
+
+/// A process. Dropping it kills it, whatever it is doing.
+#[derive(Debug)]
+pub(super) struct Process {
+    pub(super) parts: SimulatedParts,
+    pub(super) handles: Handles,
+    pub(super) is_starved: bool,
+    api: SimulatedApi,
+    /// The peer, until it begins to leave.
+    peer: Option<Peer>,
+    leaving: Option<JoinHandle<bool>>,
+    fakes: Arc<Extensions>,
+    // The last field, because the fields above must be dropped before the runtime.
+    runtime: Runtime,
+}
+
+impl Process {
+    /// Starts a peer after this time of the simulation.
+    pub(super) fn start(
+        settings: Settings,
+        fakes: Extensions,
+        drivers: BTreeMap<DriverName, Arc<dyn Driver>>,
+        elapsed: Duration,
+    ) -> Self {
+        let (runtime, fakes) = (new_runtime(), Arc::new(fakes));
+        let starting = async {
+            advance(elapsed).await;
+            let (peer, parts) = Peer::start_simulated(settings.peer, drivers).await.expect("the peer starts");
+            (SimulatedApi::new(peer.handles(), settings.api), peer, parts)
+        };
+        let (api, peer, parts) = with_fakes(&fakes, || runtime.block_on(starting));
+        let handles = peer.handles().clone();
+        Self { parts, handles, is_starved: false, api, peer: Some(peer), leaving: None, fakes, runtime }
+    }
+
+    /// Returns the peer; `None`: it is leaving.
+    pub(super) fn peer(&self) -> Option<&Peer> {
+        self.peer.as_ref()
+    }
+
+    /// Runs a function with the clocks of this process.
+    pub(super) fn enter<T>(&self, run: impl FnOnce(&SimulatedParts) -> T) -> T {
+        let _entered = self.runtime.enter();
+        with_fakes(&self.fakes, || run(&self.parts))
+    }
+
+    /// Lets the process work until its clock reaches `until`.
+    pub(super) fn run_until(&self, until: Instant) {
+        with_fakes(&self.fakes, || run_until(&self.runtime, until));
+    }
+
+    /// Moves the clock of a starved process to the present, so that its timers are late.
+    pub(super) fn wake(&self, now: Instant) {
+        let waking = async { advance(now.saturating_duration_since(evenkeel::sys::now())).await };
+        with_fakes(&self.fakes, || self.runtime.block_on(waking));
+    }
+
+    /// Sends a request to the API. The peer begins to handle it before this returns.
+    pub(super) fn call(&self, method: &str, path: &str, body: &Value) -> PendingResponse {
+        let (sender, response) = oneshot::channel();
+        self.enter(|_| {
+            let responding = self.api.call(method, path, body);
+            // The client may have stopped waiting.
+            let mut call = Box::pin(async { _ = sender.send(responding.await) });
+            if call.as_mut().poll(&mut Context::from_waker(Waker::noop())) == Poll::Pending {
+                tokio::spawn(call);
+            }
+        });
+        response
+    }
+
+    /// Begins a graceful shutdown.
+    pub(super) fn leave(&mut self) {
+        if let Some(peer) = self.peer.take() {
+            self.leaving = Some(self.runtime.spawn(peer.stop()));
+        }
+    }
+
+    pub(super) fn has_left(&self) -> bool {
+        self.leaving.as_ref().is_some_and(JoinHandle::is_finished)
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.parts.folder.release().expect("can release the data folder");
+    }
+}
+
+/// Runs a runtime until its virtual clock reaches `until`. The clock jumps from timer to timer.
+pub(super) fn run_until(runtime: &Runtime, until: Instant) {
+    runtime.block_on(async { sleep_until(until.into()).await });
+}
+
+pub(super) fn new_runtime() -> Runtime {
+    Builder::new_current_thread().enable_time().start_paused(true).build().expect("can build a runtime without IO")
+}

@@ -1,0 +1,80 @@
+//! The settings of simulated peers.
+
+use std::net::{Ipv4Addr, SocketAddr};
+
+use evenkeel::config::{self, Settings, SettingsSources};
+use evenkeel::model::PeerId;
+use evenkeel_cluster::gossip::Seed;
+use evenkeel_cluster::link::{AuthorityFiles, TrustSource};
+
+use super::machine::Machine;
+use super::nodes;
+
+/// Number of peers that are the seeds of all peers.
+const SEEDS: usize = 3;
+
+/// The settings in which simulations differ.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Setup {
+    pub(super) peers: usize,
+    /// Further keys of `[cluster]`.
+    pub(super) cluster: String,
+    /// The sections of all peers. `LIST_FILE` stands for the path of the list on each machine.
+    pub(super) common: String,
+    /// The sections that a witness lacks.
+    pub(super) serving: String,
+    pub(super) witness: Option<usize>,
+}
+
+impl Setup {
+    /// Returns the settings of peers that only check the nodes, which are in one pool.
+    pub(super) fn with_nodes(peers: usize, nodes: usize) -> Self {
+        Self { peers, common: pool_with_nodes("web", 0..nodes), ..Self::default() }
+    }
+
+    pub(super) fn settings(&self, peer: usize, machine: &Machine) -> Settings {
+        let (id, folder) = (peer_id(peer), machine.data_folder());
+        let common = self.common.replace("LIST_FILE", &format!("{:?}", machine.list_file()));
+        let serving = if self.witness == Some(peer) { "" } else { &self.serving };
+        let text = format!(
+            "[peer]\nid = \"{id}\"\ndata_dir = {folder:?}\nannounce = \"0s\"\n\
+             [cluster]\nlisten = \"127.0.0.1:7940\"\npreset = \"lan\"\n{}\n{common}\n{serving}",
+            self.cluster
+        );
+        let loaded = config::load_text(&text, &SettingsSources::default());
+        let mut settings = loaded.unwrap_or_else(|error| panic!("{error}")).settings;
+        (settings.peer.history, settings.peer.drivers) = Default::default();
+        // Other addresses than loopback would need files with keys, which the simulated links do not use.
+        let cluster = settings.peer.cluster.as_mut().expect("the settings have a cluster");
+        (cluster.listen, cluster.advertise) = (peer_address(peer), None);
+        cluster.seeds = (0..self.peers.min(SEEDS)).map(|seed| Seed::Address(peer_address(seed))).collect();
+        // Without a cluster key, the peers have to share the key for sessions.
+        let (authorities, certificate, key) = Default::default();
+        cluster.trust = TrustSource::Authority(AuthorityFiles { authorities, certificate, key });
+        settings
+    }
+}
+
+/// Returns the section of a pool with these nodes, and with default health checks.
+pub(super) fn pool_with_nodes(name: &str, numbers: impl Iterator<Item = usize>) -> String {
+    let node =
+        |number| format!("[[pool.node]]\nid = \"{}\"\naddress = \"{}\"\n", nodes::id(number), nodes::address(number));
+    format!("[[pool]]\nname = \"{name}\"\n{}", numbers.map(node).collect::<String>())
+}
+
+pub(super) fn peer_id(peer: usize) -> PeerId {
+    format!("p{peer:02}").parse().expect("the name is valid")
+}
+
+/// Returns the number of the peer with this id.
+pub(super) fn peer_number(id: &PeerId) -> Option<usize> {
+    id.as_str().strip_prefix('p')?.parse().ok()
+}
+
+/// Returns the address of a peer, from 10.0.0.1 on.
+pub(super) fn peer_address(peer: usize) -> SocketAddr {
+    SocketAddr::from((
+        Ipv4Addr::new(10, 0, 0, u8::try_from(peer + 1).expect("a cluster has fewer than 255 peers")),
+        7940,
+    ))
+}

@@ -1,0 +1,25 @@
+//! The certificate authority of a simulation.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::{Request, Response};
+use tokio::time::sleep;
+
+use crate::http_client::BoxError;
+
+const RESPONSE_TIME: Duration = Duration::from_millis(20);
+
+/// An ACME server. The fake is an `Arc<dyn SimulatedAuthority>`.
+pub trait SimulatedAuthority: Send + Sync {
+    /// Returns the response to a request; `None`: the peer does not reach the authority.
+    fn respond(&self, request: &Request<Bytes>) -> Option<Response<Bytes>>;
+}
+
+impl dyn SimulatedAuthority {
+    pub(super) async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, BoxError> {
+        let response = self.respond(&request);
+        sleep(RESPONSE_TIME).await;
+        Ok(response.ok_or("it cannot be reached")?)
+    }
+}

@@ -1,0 +1,71 @@
+//! Starts a peer in a simulation, and gives it the access that workers and clients have to a real one.
+
+use std::collections::BTreeMap;
+use std::future::ready;
+use std::sync::Arc;
+
+use tokio::sync::mpsc;
+
+use super::{Peer, PeerSockets, PeerStartError, Settings};
+use crate::certificates::CertificateHandle;
+use crate::context::PeerContext;
+use crate::discovery::DiscoveryHandle;
+use crate::driver::Driver;
+use crate::gossip::GossipCounters;
+use crate::limits::LimitsHandle;
+use crate::login::Logins;
+use crate::model::{DriverName, TrafficFailure};
+use crate::proxy::{self, CookieKeysCell};
+use crate::sys::{DataFolder, SharedSockets};
+
+/// The parts of a simulated peer that a simulation uses or checks.
+#[derive(Clone, Debug)]
+pub struct SimulatedParts {
+    /// The state of the cluster, and the view.
+    pub context: PeerContext,
+    /// Counters of gossip traffic.
+    pub gossip: Arc<GossipCounters>,
+    /// Queue for signs of failed nodes.
+    pub suspects: mpsc::Sender<TrafficFailure>,
+    /// The users who may log in.
+    pub logins: Arc<Logins>,
+    /// The keys that sign sessions.
+    pub cookie_keys: CookieKeysCell,
+    /// The ordered certificates.
+    pub certificates: CertificateHandle,
+    /// The registered instances.
+    pub discovery: DiscoveryHandle,
+    /// The limits and bans.
+    pub limits: LimitsHandle,
+    /// The data folder, which a killed peer has to release.
+    pub folder: DataFolder,
+}
+
+impl Peer {
+    /// Starts all parts of a peer on the current runtime, which has fakes. Its listeners need port 0, and get no
+    /// sockets.
+    #[doc(hidden)]
+    pub async fn start_simulated(
+        settings: Settings,
+        drivers: BTreeMap<DriverName, Arc<dyn Driver>>,
+    ) -> Result<(Self, SimulatedParts), PeerStartError> {
+        let listeners = proxy::bind_inherited(&settings.proxy.listeners, 0, &mut SharedSockets::default())?;
+        let peer =
+            Self::start_on(settings, String::new(), PeerSockets { listeners, dns: None, is_restart: false }).await?;
+        let agreed = &peer.handles.agreed;
+        agreed.failover.executor().set_drivers(drivers);
+        peer.open(ready(()));
+        let parts = SimulatedParts {
+            context: peer.control.context.clone(),
+            gossip: peer.handles.cluster.as_ref().map(|cluster| Arc::clone(&cluster.gossip)).unwrap_or_default(),
+            suspects: peer.control.suspects.clone(),
+            logins: Arc::clone(&agreed.users.logins),
+            cookie_keys: peer.data.cookie_keys.clone(),
+            certificates: agreed.certificates.clone(),
+            discovery: agreed.discovery.clone(),
+            limits: agreed.limits.clone(),
+            folder: agreed.data_folder.clone(),
+        };
+        Ok((peer, parts))
+    }
+}
