@@ -227,7 +227,8 @@ pub(super) async fn bind(
     let key = key.ok().filter(|key| (1..=1_024).contains(&key.len()) && (1..=1_024).contains(&key_id.len()));
     let key =
         key.ok_or_else(|| ApiError::bad_body("The key must be base64url, and key and id have 1 to 1,024 bytes."))?;
-    handles.agreed.certificates.bind_account(&AccountBinding { key_id: key_id.clone(), key: key.into() }).await;
+    let binding = AccountBinding { key_id: key_id.clone(), key: key.into() };
+    ApiError::unless_saved(&handles.agreed.certificates.bind_account(&binding).await.unsaved)?;
     Ok(Json(BindingResponse { key_id }))
 }
 

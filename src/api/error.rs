@@ -1,5 +1,6 @@
 //! The error format of the API, and the conversion of all errors into it.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::Json;
@@ -9,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::access::UserRole;
 use super::server_error_code::ServerErrorCode;
+use crate::model::PeerId;
 use crate::model::UserName;
 use crate::model::bounds::API_BODY_BYTES_MAX;
 use crate::settings::shorten;
@@ -47,6 +49,18 @@ impl ApiError {
     /// Creates an error for something that is temporarily unavailable. The client may retry after a second.
     pub(super) fn unavailable(code: ServerErrorCode, message: impl Into<String>, hint: impl Into<String>) -> Self {
         Self::new(code.status(), code.as_str(), message, hint).with_retry_after(1)
+    }
+
+    /// Returns an error if some peers could not save a change. `unsaved` has each with the error of its disk.
+    pub(super) fn unless_saved(unsaved: &BTreeMap<PeerId, String>) -> Result<(), Self> {
+        if unsaved.is_empty() {
+            return Ok(());
+        }
+        let disks: Vec<String> = unsaved.iter().map(|(peer, error)| format!("{peer} ({error})")).collect();
+        let message = format!("The change is in effect, but not saved on the disk of {}", disks.join(", "));
+        let hint = "Free some space there, and the peer saves it. Until then, restarts may undo the change.";
+        let code = ServerErrorCode::NotSaved;
+        Err(Self::new(code.status(), code.as_str(), message, hint).with_detail("unsaved", json!(unsaved)))
     }
 
     /// Creates the error of a request that needs a leader while there is none.

@@ -42,6 +42,8 @@ codes! {
     Internal = ("internal", INTERNAL_SERVER_ERROR),
     /// The cluster has no leader.
     NoLeader = ("no_leader", SERVICE_UNAVAILABLE),
+    /// A change has taken effect, and a disk lacks it.
+    NotSaved = ("not_saved", INSUFFICIENT_STORAGE),
     /// The leader was lost while it made a plan.
     OutcomeUnknown = ("outcome_unknown", SERVICE_UNAVAILABLE),
     /// The report has a bug.

@@ -15,6 +15,7 @@ use super::write::{WriteHeaders, parse_body};
 use crate::login::{ProxyUserName, UserKind, UserLine};
 use crate::model::PeerId;
 use crate::peer::Handles;
+use crate::secrets::Delivery;
 use crate::users::UsersError;
 
 /// A user who logs in with a password.
@@ -71,9 +72,9 @@ pub(super) async fn set(
             "Invalid name {name:?}: after \"region-\" or \"session-\", clients choose an exit"
         )));
     }
-    let silent = handles.agreed.users.set(kind, &users).await.map_err(to_api_error)?;
+    let delivery = handles.agreed.users.set(kind, &users).await.map_err(to_api_error)?;
     tracing::info!(by = by.as_str(), kind = kind.as_str(), users = users.len(), "Set the passwords of users");
-    Ok(describe_change(users.into_iter().map(|user| user.name).collect(), silent, &handles))
+    describe_change(users.into_iter().map(|user| user.name).collect(), delivery)
 }
 
 /// `DELETE /api/v1/site-users/{user}` and `DELETE /api/v1/proxy-users/{user}`: remove a user at all peers.
@@ -87,18 +88,17 @@ pub(super) async fn remove(
     QueryParams::from_uri(&uri, &[])?;
     let by = headers.reject_conditions_and_key()?.into_unconditional_author()?;
     let users = handles.agreed.users.list(kind).map_err(to_api_error)?;
-    if users.iter().all(|(known, _)| *known != name) {
+    if !handles.agreed.users.contains(kind, &name) {
         return Err(ApiError::unknown("user", &name, users.iter().map(|(known, _)| known.as_str())));
     }
-    let silent = handles.agreed.users.remove(kind, &name).await;
+    let delivery = handles.agreed.users.remove(kind, &name).await;
     tracing::info!(by = by.as_str(), kind = kind.as_str(), user = name, "Removed a user");
-    Ok(describe_change(vec![name], silent, &handles))
+    describe_change(vec![name], delivery)
 }
 
-fn describe_change(users: Vec<String>, silent: Vec<PeerId>, handles: &Handles) -> Json<UsersChangeResponse> {
-    let mut unreached = handles.state().lost_peers(crate::sys::now());
-    unreached.extend(silent);
-    Json(UsersChangeResponse { users, unreached: unreached.into_iter().collect() })
+fn describe_change(users: Vec<String>, delivery: Delivery) -> Result<Json<UsersChangeResponse>, ApiError> {
+    ApiError::unless_saved(&delivery.unsaved)?;
+    Ok(Json(UsersChangeResponse { users, unreached: delivery.unreached.into_iter().collect() }))
 }
 
 fn to_api_error(error: UsersError) -> ApiError {

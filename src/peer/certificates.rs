@@ -19,7 +19,7 @@ pub(super) fn build_certificates(
     let (own, has_dns) = (listeners.clone(), dns.is_some());
     let secrets =
         Secrets::new(context, saved.secrets.clone(), Arc::new(move || has_dns || !own.open_and_pending().is_empty()));
-    children.extend(secrets.children(&saved.folder));
+    children.extend(secrets.children());
     let own = listeners.clone();
     let handle =
         CertificateHandle::new(secrets, tls.clone(), commands, Arc::new(move || describe(&own.open_and_pending())));

@@ -150,7 +150,9 @@ async fn answer(agreed: ConsensusHandles, checker: ManualChecker, from: PeerId, 
         Query::Speed(ask) => speed.handle_peer_request(from, &ask).await.map(QueryResponse::Outcome),
         Query::Check(which) => encode_outcome(&checker.check_nodes(&context.view.load(), &parse_json(&which)?).await),
         Query::Rebalance(spread) => encode_outcome(&context.rebalance_local(&parse_json(&spread)?).await),
-        Query::Secrets(request) => encode_outcome(&certificates.secrets.handle_request(&from, parse_json(&request)?)),
+        Query::Secrets(request) => {
+            encode_outcome(&certificates.secrets.handle_request(&from, parse_json(&request)?).await)
+        }
         Query::Addresses(request) => encode_outcome(&addresses.handle_request(from, parse_json(&request)?).await?),
         Query::Discovery(request) => encode_outcome(&discovery.handle_request(from, parse_json(&request)?)),
         Query::Limits(request) => encode_outcome(&limits.handle_request(from, &request)?),

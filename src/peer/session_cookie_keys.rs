@@ -1,15 +1,17 @@
 //! Provides the keys that sign session cookies.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::watch;
+use tokio::time::sleep;
 
 use super::settings::ClusterSettings;
 use crate::keys::{ClusterKey, KeyRing};
 use crate::link::TrustSource;
 use crate::model::bounds::KEY_FILE_BYTES_MAX;
 use crate::proxy::{CookieKeys, CookieKeysCell};
-use crate::secrets::{Secret, SecretScope, Secrets};
+use crate::secrets::{SecretChange, SecretScope, Secrets};
 use crate::supervise::{ChildSpec, next_change};
 use crate::sys::{self, DataFolder, DurableError, DurableFile};
 
@@ -17,6 +19,8 @@ use crate::sys::{self, DataFolder, DurableError, DurableFile};
 const FILE: &str = "cookie.key";
 /// Name of the shared secret with the key of a cluster whose settings have none.
 const SECRET: &str = "cookie-key";
+/// Interval at which a peer without that key checks whether it may offer its own.
+const OFFER_PAUSE: Duration = Duration::from_millis(50);
 
 /// Returns the keys for session cookies that all peers of the cluster share; `None`: they share none.
 pub(super) fn shared_cookie_keys(cluster: Option<&ClusterSettings>) -> Option<&KeyRing> {
@@ -47,8 +51,9 @@ pub(super) fn cookie_keys_after_reload(
     own
 }
 
-/// Returns the child that makes all peers sign cookies with one key, if their settings have none: each offers its own
-/// as a shared secret, and the oldest offer wins. Cookies that this peer has signed with its own key stay valid here.
+/// Returns the child that makes all peers sign cookies with one key, if their settings have none. A peer that finds no
+/// shared key offers its own, and the oldest offer wins. Cookies that were signed with any other offer stay valid, and
+/// so do those of this peer's own key, here.
 pub(super) fn cookie_key_child(
     secrets: Secrets,
     own_key: watch::Receiver<Option<KeyRing>>,
@@ -58,22 +63,33 @@ pub(super) fn cookie_key_child(
         let mut tables = secrets.subscribe();
         loop {
             let own = own_key.borrow_and_update().clone();
-            if let Some(own) = own.as_ref().filter(|_| secrets.is_kept_here() && secrets.table().get(SECRET).is_none())
-            {
-                let (version, value) = (u64::MAX - sys::wall_now_ms(), Arc::new(own.issuing().to_text()));
-                secrets.share(SECRET, Secret { version, expires_ms: u64::MAX, scope: SecretScope::Saved, value }).await;
+            let offer = own.filter(|_| secrets.is_kept_here() && secrets.table().get(SECRET).is_none());
+            if let Some(own) = offer.as_ref().filter(|_| has_asked_other_peers(&secrets)) {
+                let (name, value, precedence) =
+                    (SECRET.to_owned(), own.issuing().to_text(), u64::MAX - sys::wall_now_ms());
+                let change = SecretChange { name, value, scope: SecretScope::Saved, expires_ms: u64::MAX, precedence };
+                secrets.share(vec![change]).await;
             }
-            let shared = tables.borrow_and_update().get(SECRET).and_then(|secret| secret.value.parse().ok());
+            let table = Arc::clone(&tables.borrow_and_update());
             // The borrow keeps a reload from changing the keys in between.
-            if let Some((shared, own)) = shared.zip(own_key.borrow().as_ref()) {
-                keys.replace(CookieKeys::from_key_ring(&own.with_issuing(shared)));
+            if let Some((shared, own)) = table.get(SECRET).zip(own_key.borrow().as_ref()) {
+                let offers = shared.losers.iter().chain([shared]).filter_map(|offer| offer.value.parse().ok());
+                keys.replace(CookieKeys::from_key_ring(&offers.fold(own.clone(), |ring, key| ring.with_issuing(key))));
             }
             tokio::select! {
                 () = next_change(&mut tables) => {}
                 () = next_change(&mut own_key) => {}
+                () = sleep(OFFER_PAUSE), if offer.is_some() => {}
             }
         }
     })
+}
+
+/// Returns true if this peer would have the key of its cluster by now.
+fn has_asked_other_peers(secrets: &Secrets) -> bool {
+    let state = secrets.context().state.load();
+    let is_alone = || state.election.is_leaderless(&state.members.own().id, sys::now());
+    state.leader().map_or_else(is_alone, |leader| state.members.contains(leader)) && secrets.keepers().is_some()
 }
 
 /// Returns the key for session cookies that only this peer has, and creates it on first use. If it cannot be saved,

@@ -175,6 +175,35 @@ fn logins_without_users_and_unreadable_secrets_are_problems() {
 }
 
 #[test]
+fn a_change_that_no_disk_has_is_in_effect_and_fails_its_command() {
+    let (node, data) = (TestNode::start("web"), tempfile::tempdir().unwrap());
+    let settings = format!("[peer]\nid = 'lb-1'\ndata_dir = {:?}\n{LISTENER}{}", data.path(), pool(&node));
+    let peer = Peer::start_file(&settings, &[API]);
+    assert!(peer.users(&["set", "ada"], PASSWORD).status.success());
+    let user = fs::read_dir(data.path().join("secrets")).unwrap().next().expect("the user is saved").unwrap().path();
+    // A folder at the path of a temporary file makes the write fail, also for root.
+    let obstacles = [user.with_extension("json.new"), data.path().join("clients.json.new")];
+    obstacles.iter().for_each(|path| fs::create_dir(path).unwrap());
+    for command in [["users", "remove", "ada"], ["bans", "add", "203.0.113.7"]] {
+        let (code, output) = run(&peer, &command);
+        assert!(
+            code == Some(1) && output.contains("in effect, but not saved on the disk of lb-1"),
+            "{code:?} {output}"
+        );
+    }
+    let counts = |peer: &Peer| {
+        ["site-users", "bans"].map(|of| peer.json(&format!("/api/v1/{of}"))["items"].as_array().unwrap().len())
+    };
+    assert_eq!(counts(&peer), [0, 1]);
+    wait_health(&peer, 1, &["cannot save changes of users and certificates"]);
+    obstacles.iter().for_each(|path| fs::remove_dir(path).unwrap());
+    wait_health(&peer, 0, &[]);
+    wait_until("the saved ban", || data.path().join("clients.json").exists());
+    drop(peer);
+    assert_eq!(counts(&Peer::start_file(&settings, &[API])), [0, 1]);
+}
+
+#[test]
 fn metrics_count_failed_checks_recoveries_moves_and_shifts() {
     let [first, spare, far] = ["first", "spare", "far"].map(TestNode::start);
     let server = |node: &TestNode| {

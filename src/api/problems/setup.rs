@@ -21,7 +21,7 @@ pub(super) fn setup_problems(handles: &Handles, view: &View) -> Vec<Problem> {
         of_catalog.chain(&handles.catalog_warnings(&applied.catalog)).map(describe_warning).collect();
     found.extend(handles.settings.load().iter().flat_map(|status| status.problems.clone()));
     found.extend(logins_without_users(handles, view));
-    found.extend(unreadable_secrets(handles));
+    found.extend(unreadable_secrets(handles).into_iter().chain(unsaved_secrets(handles)));
     found
 }
 
@@ -59,6 +59,13 @@ fn logins_without_users(handles: &Handles, view: &View) -> Vec<Problem> {
         Problem { name, ..Problem::new(ProblemCode::LoginWithoutUsers, message, advice) }
     };
     routes.chain(proxies).map(describe).collect()
+}
+
+/// Describes the changes that this peer cannot save, unless the election has found its disk failing too.
+fn unsaved_secrets(handles: &Handles) -> Option<Problem> {
+    let error = handles.agreed.certificates.secrets.disk_error().filter(|_| handles.disk_error().is_none())?;
+    let message = format!("This peer cannot save changes of users and certificates on its disk: {error}.");
+    Some(Problem::new(ProblemCode::DiskFailing, message, "Free some space on the disk, or replace it."))
 }
 
 /// Describes the saved secrets that this peer could not read, and has not got from another peer.

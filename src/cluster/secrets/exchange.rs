@@ -1,15 +1,16 @@
 //! The exchange of secrets between peers. A peer sends what it writes to all others at once. It also compares its
-//! secrets with each peer that appears, and from time to time with the next one, for messages that were lost.
+//! secrets with each peer that appears, and every second with the next one, for messages that were lost.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tokio::time::timeout_at;
 
-use super::Secrets;
-use super::table::{Secret, SecretRank, SecretScope, SecretTable};
+use super::secret::{Secret, SecretChange, SecretScope};
+use super::table::{Reader, SecretRank};
+use super::{Secrets, read_clocks};
 use crate::link::PeerCall;
 use crate::model::{PeerId, ValueHash};
 use crate::supervise::next_change;
@@ -19,31 +20,53 @@ use crate::wire::Query;
 /// Time that a peer has to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval at which a peer compares its secrets with those of the next peer.
-const EXCHANGE_INTERVAL: Duration = Duration::from_secs(10);
+const EXCHANGE_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of entries in one message, which stays below the limit of the link even if all have the largest size.
 const ENTRIES_PER_MESSAGE: usize = 24;
+
+/// The part that requests and responses have in common.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+struct Parcel {
+    /// True if the sender gets secrets, and not only public entries.
+    keeps_secrets: bool,
+    /// Missing in the messages of earlier releases.
+    knows_origins: bool,
+    /// Entries for the receiver.
+    entries: Vec<(String, Secret)>,
+    /// The time that each of the entries has left, because the clocks of the peers may differ.
+    times_left: Vec<Duration>,
+}
+
+impl Parcel {
+    fn sender(&self) -> Reader {
+        Reader { keeps_secrets: self.keeps_secrets, knows_origins: self.knows_origins }
+    }
+}
 
 /// A request to another peer about the shared secrets.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub struct SecretsRequest {
-    /// True if the sender gets secrets, and not only public entries.
-    keeps_secrets: bool,
-    /// Entries for the receiver.
-    entries: Vec<(String, Secret)>,
+    #[serde(flatten)]
+    parcel: Parcel,
     /// Hash of the ranks of the sender's entries. If the receiver has other ones, it responds with their ranks.
     summary: Option<ValueHash>,
     /// Names of the entries that the sender wants.
     wanted: Vec<String>,
+    /// True if the receiver is to save its entries before it responds.
+    saves: bool,
 }
 
 /// The response to a [`SecretsRequest`].
 #[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub struct SecretsResponse {
-    keeps_secrets: bool,
+    #[serde(flatten)]
+    parcel: Parcel,
     ranks: Option<BTreeMap<String, SecretRank>>,
-    entries: Vec<(String, Secret)>,
+    /// The reason why the entries are not saved.
+    disk_error: Option<String>,
 }
 
 impl PeerCall for SecretsRequest {
@@ -54,54 +77,60 @@ impl PeerCall for SecretsRequest {
     }
 }
 
+/// The peers that a change has reached, or has not. It takes effect in any case, and spreads when it can.
+#[derive(Debug, Default)]
+pub struct Delivery {
+    /// The living peers that did not respond.
+    pub silent: Vec<PeerId>,
+    /// These peers, and those that are dead or have not been heard of.
+    pub unreached: BTreeSet<PeerId>,
+    /// The peers that have the change only in memory, each with the error of its disk.
+    pub unsaved: BTreeMap<PeerId, String>,
+}
+
 impl Secrets {
-    /// Writes an entry, and sends it to the living peers. Returns those that did not respond.
-    pub async fn share(&self, name: &str, secret: Secret) -> Vec<PeerId> {
-        self.share_all(vec![(name.to_owned(), secret)]).await
-    }
-
-    /// Writes entries with the same scope, like [`Self::share`].
-    pub async fn share_all(&self, entries: Vec<(String, Secret)>) -> Vec<PeerId> {
-        let is_public = entries.iter().all(|(_, secret)| secret.scope == SecretScope::Public);
-        self.merge(entries.clone());
-        let mut calls = JoinSet::new();
-        for peer in self.other_peers() {
-            let (secrets, entries) = (self.clone(), entries.clone());
-            calls.spawn(async move {
-                // Only a peer that says that it keeps secrets gets one.
-                let keeps_secrets = match secrets.is_kept_by(&peer) {
-                    Some(true) => Some(true),
-                    Some(false) | None => secrets.exchange_with(&peer).await,
-                };
-                let is_done = match keeps_secrets {
-                    Some(false) if !is_public => true,
-                    Some(_) => secrets.send(&peer, &entries).await.is_some(),
-                    None => false,
-                };
-                (!is_done).then_some(peer)
-            });
+    /// Makes changes, sends them to the living peers, and waits until this peer and those have saved them.
+    pub async fn share(&self, changes: Vec<SecretChange>) -> Delivery {
+        let saves = changes.iter().any(|change| change.scope != SecretScope::Memory);
+        let (state, names) = (self.context.state.load(), self.write(changes));
+        let send = |peer: PeerId| {
+            let (secrets, names) = (self.clone(), names.clone());
+            async move { (secrets.send(&peer, &names, saves).await, peer) }
+        };
+        let calls: JoinSet<_> = self.other_peers().into_iter().map(send).collect();
+        let own = (Some(if saves { self.save().await } else { Ok(()) }), self.context.own.id.clone());
+        let electors = state.election.electors.iter().flat_map(|electors| electors.iter().cloned());
+        let unreached = state.lost_peers(sys::now()).into_iter().chain(electors).collect();
+        let mut delivery = Delivery { unreached, ..Delivery::default() };
+        for (result, peer) in calls.join_all().await.into_iter().chain([own]) {
+            delivery.unreached.remove(&peer);
+            match result {
+                None => delivery.silent.push(peer),
+                Some(result) => delivery.unsaved.extend(result.err().map(|error| (peer, error))),
+            }
         }
-        calls.join_all().await.into_iter().flatten().collect()
+        delivery.unreached.extend(delivery.silent.iter().cloned());
+        delivery
     }
 
-    /// Gets the newer entries of all living peers, and sends them its own.
+    /// Gets the changes of all living peers, and sends them its own.
     pub async fn exchange_with_all(&self) {
         self.exchange_with_each(self.other_peers()).await;
     }
 
     /// Handles a request of another peer.
-    pub fn handle_request(&self, from: &PeerId, request: SecretsRequest) -> SecretsResponse {
+    pub async fn handle_request(&self, from: &PeerId, request: SecretsRequest) -> SecretsResponse {
+        let sender = request.parcel.sender();
         // A peer may restart with or without listeners so fast that it never leaves the members.
         if self.met.borrow().contains_key(from) {
-            self.record_peer(from, request.keeps_secrets);
+            self.record_peer(from, Some(sender));
         }
-        self.merge(request.entries);
-        let (table, keeps_secrets) = (self.table(), self.is_kept_here());
-        let ranks = request.summary.map(|summary| (summary, table.ranks(!request.keeps_secrets)));
+        self.unpack(request.parcel);
+        let (table, both) = (self.table(), self.in_common_with(sender));
         SecretsResponse {
-            keeps_secrets,
-            ranks: ranks.filter(|(summary, ranks)| *summary != summarize(ranks)).map(|(_, ranks)| ranks),
-            entries: select(&table, &request.wanted, request.keeps_secrets),
+            ranks: request.summary.filter(|summary| *summary != table.summary(both)).map(|_| table.ranks(both)),
+            parcel: self.pack(&request.wanted, sender),
+            disk_error: if request.saves { self.save().await.err() } else { None },
         }
     }
 
@@ -116,7 +145,7 @@ impl Secrets {
                 (turn, turn_at) = (turn + 1, sys::now() + EXCHANGE_INTERVAL);
                 due.extend(peers.get(turn % peers.len().max(1)).cloned());
                 // This removes the expired entries.
-                self.merge([]);
+                self.merge(|_, _| Vec::new());
             }
             self.exchange_with_each(due).await;
             let _ = timeout_at(turn_at.into(), next_change(&mut states)).await;
@@ -131,65 +160,88 @@ impl Secrets {
     async fn exchange_with_each(&self, peers: Vec<PeerId>) {
         let exchanges = peers.into_iter().map(|peer| (self.clone(), peer));
         let exchanges = exchanges.map(|(secrets, peer)| async move { secrets.exchange_with(&peer).await });
-        exchanges.collect::<JoinSet<Option<bool>>>().join_all().await;
+        exchanges.collect::<JoinSet<Option<Reader>>>().join_all().await;
     }
 
-    /// Exchanges the newer entries with a peer, and returns whether it keeps secrets; `None`: it did not respond.
-    async fn exchange_with(&self, peer: &PeerId) -> Option<bool> {
-        let response = self.try_exchange_with(peer).await;
-        self.record_peer(peer, response.unwrap_or(false));
-        response
+    /// Exchanges the entries that differ with a peer, and returns its kind; `None`: it did not respond.
+    async fn exchange_with(&self, peer: &PeerId) -> Option<Reader> {
+        let reader = self.try_exchange_with(peer).await;
+        self.record_peer(peer, reader);
+        reader
     }
 
-    /// Records whether a peer keeps secrets.
-    fn record_peer(&self, peer: &PeerId, keeps_secrets: bool) {
-        if self.met.send_if_modified(|met| met.insert(peer.clone(), keeps_secrets) != Some(keeps_secrets)) {
+    fn record_peer(&self, peer: &PeerId, reader: Option<Reader>) {
+        if self.met.send_if_modified(|met| met.insert(peer.clone(), reader) != Some(reader)) {
             self.context.state.wake_parts();
         }
     }
 
-    async fn try_exchange_with(&self, peer: &PeerId) -> Option<bool> {
-        let table = self.table();
-        let own = table.ranks(!self.is_kept_here());
-        let request = SecretsRequest { summary: Some(summarize(&own)), ..SecretsRequest::default() };
-        let SecretsResponse { keeps_secrets, ranks, .. } = self.call(peer, request).await?;
-        let Some(other) = ranks else { return Some(keeps_secrets) };
-        let newer = |one: &BTreeMap<String, SecretRank>, other: &BTreeMap<String, SecretRank>| -> Vec<String> {
-            one.iter().filter(|(name, rank)| other.get(*name) < Some(rank)).map(|(name, _)| name.clone()).collect()
-        };
-        for wanted in newer(&other, &own).chunks(ENTRIES_PER_MESSAGE) {
-            let request = SecretsRequest { wanted: wanted.to_vec(), ..SecretsRequest::default() };
-            self.merge(self.call(peer, request).await?.entries);
-        }
-        for names in newer(&table.ranks(!keeps_secrets), &other).chunks(ENTRIES_PER_MESSAGE) {
-            let entries = select(&table, names, keeps_secrets);
-            self.call(peer, SecretsRequest { entries, ..SecretsRequest::default() }).await?;
-        }
-        Some(keeps_secrets)
+    fn kind_of(&self, peer: &PeerId) -> Option<Reader> {
+        self.met.borrow().get(peer).copied().flatten()
     }
 
-    async fn send(&self, peer: &PeerId, entries: &[(String, Secret)]) -> Option<()> {
-        for entries in entries.chunks(ENTRIES_PER_MESSAGE) {
-            self.call(peer, SecretsRequest { entries: entries.to_vec(), ..SecretsRequest::default() }).await?;
+    /// Returns the kind of reader that has what both this peer and another one may have.
+    fn in_common_with(&self, other: Reader) -> Reader {
+        Reader { keeps_secrets: other.keeps_secrets && self.is_kept_here(), ..other }
+    }
+
+    async fn try_exchange_with(&self, peer: &PeerId) -> Option<Reader> {
+        let summary = Some(self.table().summary(self.in_common_with(self.kind_of(peer).unwrap_or(self.own_kind()))));
+        let SecretsResponse { parcel, ranks, .. } =
+            self.call(peer, SecretsRequest { summary, ..self.request() }).await?;
+        let (reader, Some(theirs)) = (parcel.sender(), ranks) else { return Some(parcel.sender()) };
+        let own = || self.table().ranks(self.in_common_with(reader));
+        let differing = |one: &BTreeMap<String, SecretRank>, other: &BTreeMap<String, SecretRank>| -> Vec<String> {
+            one.iter().filter(|(name, rank)| other.get(*name) != Some(rank)).map(|(name, _)| name.clone()).collect()
+        };
+        for wanted in differing(&theirs, &own()).chunks(ENTRIES_PER_MESSAGE) {
+            self.unpack(self.call(peer, SecretsRequest { wanted: wanted.to_vec(), ..self.request() }).await?.parcel);
         }
-        Some(())
+        for names in differing(&own(), &theirs).chunks(ENTRIES_PER_MESSAGE) {
+            self.call(peer, SecretsRequest { parcel: self.pack(names, reader), ..self.request() }).await?;
+        }
+        Some(reader)
+    }
+
+    /// Sends entries to a peer. Returns the result of its disk; `None`: it did not respond.
+    async fn send(&self, peer: &PeerId, names: &[String], saves: bool) -> Option<Result<(), String>> {
+        // Only a peer that says that it keeps secrets gets one.
+        let reader = match self.kind_of(peer).filter(|reader| reader.keeps_secrets) {
+            Some(reader) => reader,
+            None => self.exchange_with(peer).await?,
+        };
+        let (mut messages, mut disk_error) = (names.chunks(ENTRIES_PER_MESSAGE).peekable(), None);
+        while let Some(names) = messages.next() {
+            let (parcel, saves) = (self.pack(names, reader), saves && messages.peek().is_none());
+            if !parcel.entries.is_empty() {
+                disk_error = self.call(peer, SecretsRequest { parcel, saves, ..self.request() }).await?.disk_error;
+            }
+        }
+        Some(disk_error.map_or(Ok(()), Err))
+    }
+
+    /// Returns the entries with these names that a reader may have.
+    fn pack(&self, names: &[String], reader: Reader) -> Parcel {
+        let (table, now) = (self.table(), read_clocks());
+        let read =
+            names.iter().take(ENTRIES_PER_MESSAGE).filter_map(|name| Some((name, table.read(name, reader, now)?)));
+        let (entries, times_left) = read.map(|(name, (secret, left))| ((name.clone(), secret), left)).unzip();
+        Parcel { keeps_secrets: self.is_kept_here(), knows_origins: true, entries, times_left }
+    }
+
+    fn unpack(&self, Parcel { entries, times_left, .. }: Parcel) {
+        let entries = entries.into_iter().zip(times_left.into_iter().chain(std::iter::repeat(Duration::ZERO)));
+        self.merge(|_, _| entries.map(|((name, secret), left)| (name, secret, left)).collect());
+    }
+
+    /// Returns a request that says only what kind of peer this one is.
+    fn request(&self) -> SecretsRequest {
+        SecretsRequest { parcel: self.pack(&[], self.own_kind()), ..SecretsRequest::default() }
     }
 
     async fn call(&self, peer: &PeerId, request: SecretsRequest) -> Option<SecretsResponse> {
-        let request = SecretsRequest { keeps_secrets: self.is_kept_here(), ..request };
         self.context.call(peer, request, RESPONSE_TIMEOUT).await
     }
-}
-
-fn summarize(ranks: &BTreeMap<String, SecretRank>) -> ValueHash {
-    ValueHash::of(&serde_json::to_vec(ranks).unwrap_or_default())
-}
-
-/// Returns the entries with these names that a peer may have.
-fn select(table: &SecretTable, names: &[String], keeps_secrets: bool) -> Vec<(String, Secret)> {
-    let entries =
-        names.iter().take(ENTRIES_PER_MESSAGE).filter_map(|name| Some((name.clone(), table.get(name)?.clone())));
-    entries.filter(|(_, secret)| keeps_secrets || secret.scope == SecretScope::Public).collect()
 }
 
 #[cfg(test)]
@@ -202,18 +254,19 @@ mod tests {
     use crate::model::{Member, RegionName};
     use crate::secrets::SavedSecrets;
 
-    #[test]
-    fn a_request_shows_that_a_peer_has_lost_or_gained_its_listeners() {
+    #[tokio::test]
+    async fn a_request_shows_that_a_peer_has_lost_or_gained_its_listeners() {
         let own = Member { id: "own".parse().unwrap(), region: RegionName::default() };
         let (context, _) = PeerContext::new(own, AppliedCatalog::default());
         let secrets = Secrets::new(&context, SavedSecrets::default(), Arc::new(|| true));
         let other: PeerId = "other".parse().unwrap();
-        let request = |keeps_secrets: bool| SecretsRequest { keeps_secrets, ..SecretsRequest::default() };
-        secrets.handle_request(&other, request(true));
+        let request =
+            |keeps_secrets: bool| serde_json::from_str(&format!(r#"{{"keeps_secrets":{keeps_secrets}}}"#)).unwrap();
+        secrets.handle_request(&other, request(true)).await;
         assert_eq!(secrets.is_kept_by(&other), None, "the first exchange is still due");
-        secrets.record_peer(&other, true);
+        secrets.record_peer(&other, Some(secrets.own_kind()));
         for keeps_secrets in [false, true] {
-            secrets.handle_request(&other, request(keeps_secrets));
+            secrets.handle_request(&other, request(keeps_secrets)).await;
             assert_eq!(secrets.is_kept_by(&other), Some(keeps_secrets));
         }
     }

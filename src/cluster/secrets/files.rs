@@ -6,33 +6,36 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
 use tokio::time::sleep;
 use zeroize::Zeroizing;
 
-use super::table::{Secret, SecretScope, SecretTable, VALUE_BYTES_MAX};
-use crate::supervise::{ChildSpec, next_change};
-use crate::sys::{self, DataFolder, DurableError, DurableFile, spawn_blocking};
+use super::secret::{Secret, SecretScope, VALUE_BYTES_MAX};
+use super::table::SecretTable;
+use super::{Secrets, read_clocks};
+use crate::supervise::next_change;
+use crate::sys::{DataFolder, DurableError, DurableFile, WRITE_AGAIN_AFTER, write_in_turn};
 
 /// Name of the folder, inside the peer's data folder.
 const FOLDER: &str = "secrets";
 const EXTENSION: &str = ".json";
 /// Maximum size of a file. JSON escapes line breaks and quotes.
 const FILE_BYTES_MAX: usize = 3 * VALUE_BYTES_MAX;
-/// Time until a failed write is repeated.
-const WRITE_AGAIN_AFTER: Duration = Duration::from_secs(10);
+/// Time after the start in which no saved entry expires, because the clock may not be set yet.
+const KEPT_AFTER_START: Duration = Duration::from_secs(600);
 
 /// The secrets that a peer has saved.
 #[derive(Clone, Debug, Default)]
 pub struct SavedSecrets {
-    pub(super) table: SecretTable,
+    pub(super) table: Arc<SecretTable>,
+    /// The data folder; `None`: a test saves nothing.
+    pub(super) folder: Option<DataFolder>,
     /// The files that could not be read, or their folder.
     pub(super) unreadable: Vec<PathBuf>,
 }
 
 /// Reads the secrets that this peer has saved. It gets those that it cannot read from other peers. Blocks.
-pub fn load_secrets(folder: &DataFolder) -> SavedSecrets {
-    let folder = folder.path().join(FOLDER);
+pub fn load_secrets(data_folder: &DataFolder) -> SavedSecrets {
+    let folder = data_folder.path().join(FOLDER);
     let is_closed = fs::read_dir(&folder).is_err_and(|error| error.kind() != ErrorKind::NotFound);
     let mut unreadable = Vec::from_iter(is_closed.then(|| folder.clone()));
     let entries = saved_names(&folder).filter_map(|name| {
@@ -43,54 +46,57 @@ pub fn load_secrets(folder: &DataFolder) -> SavedSecrets {
             tracing::warn!(file = %file(&folder, &name).path().display(), "Cannot read a shared secret");
             unreadable.push(file(&folder, &name).path().to_owned());
         }
-        Some((name, secret?))
+        Some((name, secret?, KEPT_AFTER_START))
     });
-    let table = SecretTable::default().merged(entries, sys::wall_now_ms()).unwrap_or_default();
-    SavedSecrets { table, unreadable }
+    let table = SecretTable::default().merged(entries.collect(), read_clocks()).unwrap_or_default();
+    SavedSecrets { table: Arc::new(table), folder: Some(data_folder.clone()), unreadable }
 }
 
-/// Returns the child that writes changed secrets, and deletes expired ones.
-pub(super) fn saving_child(folder: &DataFolder, tables: watch::Receiver<Arc<SecretTable>>) -> ChildSpec {
-    ChildSpec::task("secret-files", (folder.clone(), tables), |(folder, mut tables)| async move {
-        let (mut saved, mut is_failing) = (Arc::default(), false);
-        loop {
-            let (folder, table, before) = (folder.clone(), Arc::clone(&tables.borrow_and_update()), Arc::clone(&saved));
-            match spawn_blocking(move || save(&folder, &before, &table).map(|()| table)).await {
-                Ok(Ok(table)) => (saved, is_failing) = (table, false),
-                Ok(Err(error)) if !std::mem::replace(&mut is_failing, true) => tracing::warn!(
-                    %error,
-                    "Cannot save the shared secrets. After a restart, this peer needs another one for its certificates."
-                ),
-                Ok(Err(_)) | Err(_) => is_failing = true,
-            }
-            if is_failing { sleep(WRITE_AGAIN_AFTER).await } else { next_change(&mut tables).await }
+impl Secrets {
+    /// Saves the current entries. Callers that wait for another one share the next write.
+    pub async fn save(&self) -> Result<(), String> {
+        let Some(folder) = self.folder.clone() else { return Ok(()) };
+        let secrets = self.clone();
+        let write_current = move |saved: &mut Arc<SecretTable>| {
+            let table = secrets.table();
+            write(&folder, saved, &table).map(|()| *saved = table)
+        };
+        let result = write_in_turn(&self.saved, write_current).await;
+        if let (None, Err(error)) = (self.disk_error.send_replace(result.clone().err()), &result) {
+            tracing::warn!(error, "Cannot save users and certificates. After a restart, this peer needs another one.");
         }
-    })
+        result
+    }
+
+    /// Returns the reason why some entries are not saved.
+    pub fn disk_error(&self) -> Option<String> {
+        self.disk_error.borrow().clone()
+    }
+
+    pub(super) async fn keep_saving(self) {
+        let mut tables = self.subscribe();
+        loop {
+            if self.save().await.is_ok() { next_change(&mut tables).await } else { sleep(WRITE_AGAIN_AFTER).await }
+        }
+    }
 }
 
-/// Writes the entries that differ from those in `saved`. Blocks.
-fn save(folder: &DataFolder, saved: &SecretTable, table: &SecretTable) -> Result<(), DurableError> {
+/// Writes the entries that differ from those in `saved`, and deletes those that have ended. Blocks.
+fn write(folder: &DataFolder, saved: &SecretTable, table: &SecretTable) -> Result<(), DurableError> {
+    for (name, _) in saved.with_prefix("").filter(|(name, _)| table.get(name).is_none()) {
+        // A file that stays is deleted after the next start.
+        let _ = fs::remove_file(file(&folder.path().join(FOLDER), name).path());
+    }
     let changed =
         table.with_prefix("").filter(|(name, of)| of.scope != SecretScope::Memory && saved.get(name) != Some(of));
-    for (name, secret) in changed {
-        let file = file(&folder.create_subfolder(FOLDER), name);
-        let bytes = Zeroizing::new(serde_json::to_vec(secret).unwrap_or_default());
-        if file.read().ok().flatten().map(Zeroizing::new).as_ref() != Some(&bytes) {
-            file.replace(&bytes)?;
-        }
-    }
-    let (folder, now_ms) = (folder.path().join(FOLDER), sys::wall_now_ms());
-    // A file that could not be read at the start stays, because it may be the only copy.
-    let has_expired = |file: &DurableFile| {
-        let bytes = file.read().ok().flatten().map(Zeroizing::new);
-        bytes.and_then(|bytes| serde_json::from_slice::<Secret>(&bytes).ok()).is_some_and(|of| of.expires_ms <= now_ms)
-    };
-    let unused = saved_names(&folder).filter(|name| table.get(name).is_none()).map(|name| file(&folder, &name));
-    for file in unused.filter(has_expired) {
-        // The next change tries it again.
-        let _ = fs::remove_file(file.path());
-    }
-    Ok(())
+    let files = changed.map(|(name, secret)| (file(&folder.create_subfolder(FOLDER), name), encode(secret)));
+    DurableFile::replace_all(&files.collect::<Vec<_>>())
+}
+
+/// Returns the content of a file. It lacks a withheld value, which an earlier release would take for a removal.
+fn encode(secret: &Secret) -> Zeroizing<Vec<u8>> {
+    let text = Zeroizing::new(serde_json::to_string(secret).unwrap_or_default());
+    Zeroizing::new(text.replacen(r#""value":"","#, "", secret.withheld.iter().count()).into_bytes())
 }
 
 fn saved_names(folder: &Path) -> impl Iterator<Item = String> + use<> {
@@ -100,4 +106,21 @@ fn saved_names(folder: &Path) -> impl Iterator<Item = String> + use<> {
 
 fn file(folder: &Path, name: &str) -> DurableFile {
     DurableFile::new(folder, &format!("{name}{EXTENSION}"), FILE_BYTES_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, from_slice, from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn only_the_file_of_a_withheld_value_lacks_the_key_that_earlier_releases_need() {
+        let entry = |value: &str| json!({"version": 1, "expires_ms": 2, "scope": "saved", "value": value});
+        for (value, saved) in [("hash", Value::Null), ("", json!(""))] {
+            let secret = from_value::<Secret>(entry(value)).unwrap().withhold();
+            assert_eq!(from_slice::<Value>(&encode(&secret)).unwrap()["value"], saved);
+            assert_eq!(from_slice::<Secret>(&encode(&secret)).unwrap(), secret);
+        }
+    }
 }

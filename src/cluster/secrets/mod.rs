@@ -1,41 +1,51 @@
-//! Secrets that the peers with listeners share, such as the keys of certificates. They travel only over the encrypted
-//! link, and are never in the catalog, in gossip or in the API.
+//! The table for what must change without a leader: users, certificates, keys, and the ends of registrations. Its
+//! secrets travel only over the encrypted link, and are never in the catalog, in gossip or in the API.
 //!
-//! Any peer may write a secret, also without a leader, and the highest version wins. A secret is not deleted: it
-//! expires. Peers without listeners get only the public entries, which describe secrets.
+//! Any peer may change an entry. An entry is not deleted: it expires. Peers without listeners get the public entries,
+//! and learn of each change of a user without its password.
 //!
-//! `table.rs` has the entries and the rule for merging them, `exchange.rs` the requests between peers, and `files.rs`
-//! the files in the data folder.
+//! `secret.rs` has an entry and the rule for merging it, `table.rs` the limits and lifetimes, `exchange.rs` the
+//! requests between peers, and `files.rs` the files in the data folder.
 
 mod exchange;
 mod files;
 #[cfg(test)]
 mod released;
+mod secret;
 mod table;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 
-pub use exchange::SecretsRequest;
+pub use exchange::{Delivery, SecretsRequest};
 pub use files::{SavedSecrets, load_secrets};
-pub use table::{Secret, SecretScope, SecretTable};
+pub use secret::{Secret, SecretChange, SecretOrigin, SecretScope};
+use table::{Clocks, Reader};
+pub use table::{DEREGISTERED_PREFIX, SecretTable, USER_PREFIX};
 
 use crate::context::PeerContext;
 use crate::model::PeerId;
 use crate::supervise::ChildSpec;
-use crate::sys::{self, DataFolder};
+use crate::sys::{self, DataFolder, Rng};
 
 /// Access to the shared secrets. All clones share them.
 #[derive(Clone)]
 pub struct Secrets {
     context: PeerContext,
+    /// The random id of this process in the changes that it makes.
+    writer: u64,
     table: watch::Sender<Arc<SecretTable>>,
-    /// The living peers with which an exchange was tried, and whether they keep secrets.
-    met: watch::Sender<BTreeMap<PeerId, bool>>,
+    /// The living peers with which an exchange was tried, each with its kind if it has responded.
+    met: watch::Sender<BTreeMap<PeerId, Option<Reader>>>,
     has_listeners: Arc<dyn Fn() -> bool + Send + Sync>,
+    folder: Option<DataFolder>,
+    /// The table on the disk. It is locked during a write.
+    saved: Arc<Mutex<Arc<SecretTable>>>,
+    disk_error: watch::Sender<Option<String>>,
     /// The files that could not be read at the start.
     unreadable: Arc<[PathBuf]>,
 }
@@ -49,8 +59,17 @@ impl std::fmt::Debug for Secrets {
 impl Secrets {
     /// Creates the secrets of a peer from those that it has saved.
     pub fn new(context: &PeerContext, saved: SavedSecrets, has_listeners: Arc<dyn Fn() -> bool + Send + Sync>) -> Self {
-        let (table, met) = (watch::Sender::new(Arc::new(saved.table)), watch::Sender::default());
-        Self { context: context.clone(), table, met, has_listeners, unreadable: saved.unreadable.into() }
+        Self {
+            context: context.clone(),
+            writer: Rng::new().bits(),
+            table: watch::Sender::new(Arc::clone(&saved.table)),
+            met: watch::Sender::default(),
+            has_listeners,
+            folder: saved.folder,
+            saved: Arc::new(Mutex::new(saved.table)),
+            disk_error: watch::Sender::default(),
+            unreadable: saved.unreadable.into(),
+        }
     }
 
     /// Returns the files that could not be read at the start, unless they were deleted or their secrets replaced.
@@ -61,8 +80,9 @@ impl Secrets {
     }
 
     /// Returns the children that save the secrets and exchange them with other peers.
-    pub fn children(&self, folder: &DataFolder) -> [ChildSpec; 2] {
-        [files::saving_child(folder, self.subscribe()), ChildSpec::task("secrets", self.clone(), Self::keep_exchanging)]
+    pub fn children(&self) -> [ChildSpec; 2] {
+        let saving = ChildSpec::task("secret-files", self.clone(), Self::keep_saving);
+        [saving, ChildSpec::task("secrets", self.clone(), Self::keep_exchanging)]
     }
 
     /// Returns the context of the peer.
@@ -83,7 +103,18 @@ impl Secrets {
     /// Returns whether a living peer keeps secrets; `None`: it has not been asked yet. Peers without listeners, those
     /// of earlier releases and those that do not respond keep none.
     pub fn is_kept_by(&self, peer: &PeerId) -> Option<bool> {
-        if *peer == self.context.own.id { Some(self.is_kept_here()) } else { self.met.borrow().get(peer).copied() }
+        let of_other = || self.met.borrow().get(peer).map(|kind| kind.is_some_and(|kind| kind.keeps_secrets));
+        if *peer == self.context.own.id { Some(self.is_kept_here()) } else { of_other() }
+    }
+
+    /// Returns the living peers that keep secrets, sorted by id; `None`: some have not been asked yet.
+    pub fn keepers(&self) -> Option<Vec<PeerId>> {
+        let mut keepers = Vec::new();
+        for member in self.context.state.load().members.iter() {
+            keepers.extend(self.is_kept_by(&member.id)?.then(|| member.id.clone()));
+        }
+        keepers.sort_unstable();
+        Some(keepers)
     }
 
     /// Returns true if this peer keeps secrets, and not only public entries.
@@ -91,15 +122,39 @@ impl Secrets {
         (self.has_listeners)()
     }
 
-    /// Keeps the entries that are newer than those of this peer.
-    fn merge(&self, entries: impl IntoIterator<Item = (String, Secret)>) {
-        let keeps_secrets = self.is_kept_here();
-        let entries = entries.into_iter().filter(|(_, secret)| keeps_secrets || secret.scope == SecretScope::Public);
+    fn own_kind(&self) -> Reader {
+        Reader { keeps_secrets: self.is_kept_here(), knows_origins: true }
+    }
+
+    /// Makes changes at this peer, and returns their names. Of several with the same name, the last one counts.
+    fn write(&self, changes: Vec<SecretChange>) -> Vec<String> {
+        let changes = BTreeMap::from_iter(changes.into_iter().map(|change| (change.name.clone(), change)));
+        let (names, own) = (changes.keys().cloned().collect(), (&self.context.own.id, self.writer));
+        self.merge(|table, now_ms| {
+            let to_entry = |(name, change): (String, SecretChange)| {
+                let secret = Secret::from_change(change, table.get(&name), own, now_ms);
+                (name, secret, Duration::ZERO)
+            };
+            changes.into_iter().map(to_entry).collect()
+        });
+        names
+    }
+
+    /// Adds the entries that a function returns for the current table and time.
+    fn merge(&self, entries: impl FnOnce(&SecretTable, u64) -> Vec<(String, Secret, Duration)>) {
+        let own = self.own_kind();
         let is_changed = self.table.send_if_modified(|current| {
-            current.merged(entries, sys::wall_now_ms()).map(|table| *current = Arc::new(table)).is_some()
+            let now = read_clocks();
+            let entries = entries(current, now.1).into_iter();
+            let entries = entries.filter_map(|(name, of, left)| own.read(&name, &of).map(|of| (name, of, left)));
+            current.merged(entries.collect(), now).map(|table| *current = Arc::new(table)).is_some()
         });
         if is_changed {
             self.context.state.wake_parts();
         }
     }
+}
+
+fn read_clocks() -> Clocks {
+    (sys::now(), sys::wall_now_ms())
 }

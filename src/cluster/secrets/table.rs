@@ -1,103 +1,158 @@
-//! The shared secrets of a peer by name, and the rule by which all peers arrive at the same ones. Pure.
+//! The shared secrets of a peer by name: their limits, their lifetimes, and the part that each peer may have. Pure.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
-use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
+use super::secret::{Secret, SecretScope, VALUE_BYTES_MAX};
 use crate::model::ValueHash;
-use crate::model::bounds::{ORDERED_CERTIFICATES_MAX, USERS_MAX};
+use crate::model::bounds::{DISCOVERED_MAX, ORDERED_CERTIFICATES_MAX, USERS_MAX};
 
-/// Maximum number of entries: two for each certificate, as many for replaced ones, the users, and some for each peer.
+/// The beginning of the names of users. A witness keeps these entries without their values.
+pub const USER_PREFIX: &str = "user.";
+/// The beginning of the names of ended registrations. They have their own limit, and displace the oldest of their kind.
+pub const DEREGISTERED_PREFIX: &str = "deregistered.";
+/// Maximum number of the other entries: two for each certificate, as many for replaced ones, the users, and some for
+/// each peer.
 const ENTRIES_MAX: usize = 4 * ORDERED_CERTIFICATES_MAX + USERS_MAX + 1_024;
-/// Maximum size of a value, in bytes.
-pub(super) const VALUE_BYTES_MAX: usize = 64 * 1024;
 /// Maximum length of a name, which is also the name of a file.
 const NAME_BYTES_MAX: usize = 128;
 
-/// The places to which an entry goes.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum SecretScope {
-    /// The disks of the peers with listeners.
-    Saved,
-    /// The disks of all peers. The value is no secret.
-    Public,
-    /// The memory of the peers with listeners.
-    #[serde(other)]
-    Memory,
+/// The version of an entry, and a hash that differs whenever a peer has to get it.
+pub(super) type SecretRank = (u64, ValueHash);
+
+/// The monotonic clock, and the wall clock in milliseconds since 1970.
+pub(super) type Clocks = (Instant, u64);
+
+/// The kind of a peer that gets entries.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) struct Reader {
+    pub(super) keeps_secrets: bool,
+    /// False for a peer of an earlier release, which knows only versions.
+    pub(super) knows_origins: bool,
 }
 
-/// An entry of the shared secrets. Its `Debug` output does not show the value.
-#[derive(Clone, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Secret {
-    /// The version. Of two entries with the same name, the one with the higher version wins.
-    pub version: u64,
-    /// Time at which all peers forget the entry, in milliseconds since 1970.
-    pub expires_ms: u64,
-    /// The places to which the entry goes.
-    pub scope: SecretScope,
-    /// The value, as text.
-    pub value: Arc<Zeroizing<String>>,
-}
+impl Reader {
+    /// Returns the entry as this reader may have it.
+    pub(super) fn read(self, name: &str, secret: &Secret) -> Option<Secret> {
+        if !self.knows_origins && (secret.withheld.is_some() || name.starts_with(DEREGISTERED_PREFIX)) {
+            None
+        } else if self.keeps_secrets || secret.scope == SecretScope::Public {
+            Some(secret.clone())
+        } else {
+            (self.knows_origins && name.starts_with(USER_PREFIX)).then(|| secret.withhold())
+        }
+    }
 
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?} secret, version {}", self.scope, self.version)
+    fn index(self) -> usize {
+        2 * usize::from(self.keeps_secrets) + usize::from(self.knows_origins)
     }
 }
 
-/// The version of an entry, and a hash that decides between equal ones.
-pub(super) type SecretRank = (u64, ValueHash);
+#[derive(Debug)]
+struct Entry {
+    secret: Secret,
+    /// The time at which the entry arrived, and the time that it had left then.
+    lifetime: (Instant, Duration),
+    /// Its rank for each kind of reader.
+    ranks: [OnceLock<Option<SecretRank>>; 4],
+}
+
+impl Entry {
+    /// Returns the time that the entry has left by the clock that gives it more, so that no wrong clock ends it.
+    fn time_left(&self, (now, now_ms): Clocks) -> Duration {
+        let by_wall_clock = Duration::from_millis(self.secret.expires_ms.saturating_sub(now_ms));
+        self.lifetime.1.saturating_sub(now.saturating_duration_since(self.lifetime.0)).max(by_wall_clock)
+    }
+}
 
 /// The shared secrets by name.
-#[derive(Clone, Debug, Default)]
-pub struct SecretTable(BTreeMap<String, (SecretRank, Secret)>);
+#[derive(Debug, Default)]
+pub struct SecretTable {
+    entries: BTreeMap<String, Arc<Entry>>,
+    /// The hash of all ranks for each kind of reader.
+    summaries: [OnceLock<ValueHash>; 4],
+}
 
 impl SecretTable {
     /// Returns the entry with this name.
     pub fn get(&self, name: &str) -> Option<&Secret> {
-        self.0.get(name).map(|(_, secret)| secret)
+        self.entries.get(name).map(|entry| &entry.secret)
     }
 
     /// Returns the entries whose names begin with `prefix`.
     pub fn with_prefix<'t>(&'t self, prefix: &'t str) -> impl Iterator<Item = (&'t str, &'t Secret)> {
-        let entries = self.0.range(prefix.to_owned()..).map(|(name, (_, secret))| (name.as_str(), secret));
+        let entries = self.entries.range(prefix.to_owned()..).map(|(name, entry)| (name.as_str(), &entry.secret));
         entries.take_while(move |(name, _)| name.starts_with(prefix))
     }
 
     /// Returns true if the entries of another order fit in.
     pub fn has_room(&self) -> bool {
-        self.0.len() + 64 < ENTRIES_MAX
+        self.room() > 64
     }
 
-    /// Returns a version that replaces the current entry of this name, even if a clock was wrong.
-    pub fn next_version(&self, name: &str, now_ms: u64) -> u64 {
-        self.get(name).map_or(now_ms, |secret| now_ms.max(secret.version.saturating_add(1)))
+    fn room(&self) -> usize {
+        (ENTRIES_MAX + self.with_prefix(DEREGISTERED_PREFIX).count()).saturating_sub(self.entries.len())
     }
 
-    /// Returns the rank of each entry, or of each public one.
-    pub(super) fn ranks(&self, only_public: bool) -> BTreeMap<String, SecretRank> {
-        let entries = self.0.iter().filter(|(_, (_, secret))| !only_public || secret.scope == SecretScope::Public);
-        entries.map(|(name, (rank, _))| (name.clone(), *rank)).collect()
+    /// Returns the rank of each entry that a reader may have.
+    pub(super) fn ranks(&self, reader: Reader) -> BTreeMap<String, SecretRank> {
+        let rank = |secret: Secret| match reader.knows_origins {
+            true => (secret.version, ValueHash::of(&Zeroizing::new(serde_json::to_vec(&secret).unwrap_or_default()))),
+            false => secret.rank(),
+        };
+        let ranks = self.entries.iter().filter_map(|(name, entry)| {
+            let rank = entry.ranks[reader.index()].get_or_init(|| reader.read(name, &entry.secret).map(rank));
+            Some((name.clone(), (*rank)?))
+        });
+        ranks.collect()
     }
 
-    /// Returns the table with the newer ones of these entries, and without expired ones; `None` if it is the same.
-    pub(super) fn merged(&self, entries: impl IntoIterator<Item = (String, Secret)>, now_ms: u64) -> Option<Self> {
-        let mut table = self.0.clone();
-        table.retain(|_, (_, secret)| secret.expires_ms > now_ms);
-        let mut is_changed = table.len() < self.0.len();
-        for (name, secret) in entries {
-            let rank = (secret.version, ValueHash::of(secret.value.as_bytes()));
-            let is_valid = is_valid_name(&name) && secret.value.len() <= VALUE_BYTES_MAX && secret.expires_ms > now_ms;
-            if is_valid && table.get(&name).map_or(table.len() < ENTRIES_MAX, |(known, _)| *known < rank) {
-                table.insert(name, (rank, secret));
-                is_changed = true;
-            }
+    /// Returns the hash of [`Self::ranks`].
+    pub(super) fn summary(&self, reader: Reader) -> ValueHash {
+        let summarize = || ValueHash::of(&serde_json::to_vec(&self.ranks(reader)).unwrap_or_default());
+        *self.summaries[reader.index()].get_or_init(summarize)
+    }
+
+    /// Returns an entry as a reader may have it, with the time that it has left.
+    pub(super) fn read(&self, name: &str, reader: Reader, now: Clocks) -> Option<(Secret, Duration)> {
+        let entry = self.entries.get(name)?;
+        Some((reader.read(name, &entry.secret)?, entry.time_left(now)))
+    }
+
+    /// Returns the table with the changes in these entries, and without expired ones; `None` if it is the same. Each
+    /// entry comes with the time that it has left at least.
+    pub(super) fn merged(&self, entries: Vec<(String, Secret, Duration)>, now: Clocks) -> Option<Self> {
+        let mut is_changed = self.entries.values().any(|entry| entry.time_left(now).is_zero());
+        if entries.is_empty() && !is_changed {
+            return None;
         }
-        is_changed.then_some(Self(table))
+        let mut table = Self { entries: self.entries.clone(), ..Self::default() };
+        table.entries.retain(|_, entry| !entry.time_left(now).is_zero());
+        let mut room = table.room();
+        for (name, secret, left) in entries {
+            let new = Entry { secret, lifetime: (now.0, left), ranks: Default::default() };
+            if !is_valid_name(&name) || new.secret.value.len() > VALUE_BYTES_MAX || new.time_left(now).is_zero() {
+                continue;
+            }
+            let known = table.entries.get(&name).map(Arc::as_ref);
+            let secret = known.map_or_else(|| new.secret.clone(), |known| known.secret.merge(&new.secret));
+            let needs_room = known.is_none() && !name.starts_with(DEREGISTERED_PREFIX);
+            if known.is_some_and(|known| known.secret == secret) || needs_room && room == 0 {
+                continue;
+            }
+            let winners = known.into_iter().chain([&new]).filter(|of| of.secret.expires_ms == secret.expires_ms);
+            let lifetime = (now.0, winners.map(|entry| entry.time_left(now)).max().unwrap_or_default());
+            table.entries.insert(name, Arc::new(Entry { secret, lifetime, ..new }));
+            (room, is_changed) = (room - usize::from(needs_room), true);
+        }
+        let mut deregistered: Vec<(u64, String)> =
+            table.with_prefix(DEREGISTERED_PREFIX).map(|(name, of)| (of.expires_ms, name.to_owned())).collect();
+        deregistered.sort_unstable();
+        deregistered.iter().rev().skip(DISCOVERED_MAX).for_each(|(_, name)| drop(table.entries.remove(name)));
+        is_changed.then_some(table)
     }
 }
 
@@ -110,32 +165,70 @@ fn is_valid_name(name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sys;
 
-    fn entry(name: &str, version: u64, expires_ms: u64, value: &str) -> (String, Secret) {
-        let value = Arc::new(value.to_owned().into());
-        (name.to_owned(), Secret { version, expires_ms, scope: SecretScope::Saved, value })
-    }
-
-    #[test]
-    fn the_order_of_arrival_does_not_matter() {
-        let mut entries = [entry("a", 1, 9, "old"), entry("a", 2, 9, "one"), entry("a", 2, 9, "other")];
-        let mut results = Vec::new();
-        for _ in 0..entries.len() {
-            entries.rotate_left(1);
-            results.extend(SecretTable::default().merged(entries.clone(), 0).unwrap().get("a").cloned());
-        }
-        assert!(results.iter().all(|result| *result == results[0] && result.version == 2), "{results:?}");
+    /// Returns an entry of an earlier release.
+    fn entry(name: &str, version: u64, expires_ms: u64, value: &str) -> (String, Secret, Duration) {
+        let (value, scope) = (Arc::new(value.to_owned().into()), SecretScope::Saved);
+        let secret = Secret { version, expires_ms, scope, value, withheld: None, origin: None, losers: Vec::new() };
+        (name.to_owned(), secret, Duration::ZERO)
     }
 
     #[test]
     fn old_expired_and_invalid_entries_change_nothing() {
-        let table = SecretTable::default().merged([entry("a", 2, 9, "key")], 0).unwrap();
-        let long = "x".repeat(VALUE_BYTES_MAX + 1);
+        let (now, long) = (sys::now(), "x".repeat(VALUE_BYTES_MAX + 1));
+        let table = SecretTable::default().merged(vec![entry("a", 2, 9, "key")], (now, 0)).unwrap();
         for refused in [entry("a", 1, 9, ""), entry("b", 1, 5, ""), entry("../b", 1, 9, ""), entry("b", 1, 9, &long)] {
-            assert!(table.merged([refused.clone()], 5).is_none(), "{refused:?}");
+            assert!(table.merged(vec![refused.clone()], (now, 5)).is_none(), "{refused:?}");
         }
-        assert_eq!(table.merged([], 9).unwrap().get("a"), None, "it has expired");
-        assert_eq!((table.next_version("a", 1), table.next_version("a", 7)), (3, 7));
         assert!(!format!("{:?}", table.get("a")).contains("key"));
+    }
+
+    #[test]
+    fn an_entry_ends_only_when_both_clocks_say_so() {
+        let (start, (name, secret, _)) = (sys::now(), entry("a", 1, 9_000, "key"));
+        // The clock of this peer is ahead of that of the sender.
+        let table =
+            SecretTable::default().merged(vec![(name, secret, Duration::from_secs(5))], (start, 50_000)).unwrap();
+        for (seconds, now_ms, has_ended) in [(4, 1_000_000, false), (60, 8_999, false), (5, 9_000, true)] {
+            let later = table.merged(Vec::new(), (start + Duration::from_secs(seconds), now_ms));
+            assert_eq!(later.is_some_and(|table| table.get("a").is_none()), has_ended, "{seconds} s");
+        }
+    }
+
+    #[test]
+    fn ended_registrations_displace_only_each_other() {
+        let (now, numbers) = ((sys::now(), 0), 1..=ENTRIES_MAX as u64 + 1);
+        let ended = numbers.clone().map(|at| entry(&format!("{DEREGISTERED_PREFIX}{at}"), 1, at, "")).collect();
+        let table = SecretTable::default().merged(ended, now).unwrap();
+        let table = table.merged(numbers.map(|at| entry(&format!("user.{at}"), 1, 9, "")).collect(), now).unwrap();
+        let first_end = table.with_prefix(DEREGISTERED_PREFIX).map(|(_, secret)| secret.expires_ms).min();
+        assert_eq!(first_end, Some((ENTRIES_MAX - DISCOVERED_MAX + 2) as u64));
+        assert_eq!(table.with_prefix(USER_PREFIX).count(), ENTRIES_MAX);
+    }
+
+    #[test]
+    fn a_witness_gets_no_value_and_an_earlier_release_nothing_that_it_would_misread() {
+        let now = (sys::now(), 0);
+        let (name, mut public, left) = entry("deregistered.a", 1, 9, "1");
+        public.scope = SecretScope::Public;
+        let entries = vec![entry("certificate-a", 1, 9, "key"), (name, public, left), entry("user.a", 1, 9, "hash")];
+        let table = SecretTable::default().merged(entries, now).unwrap();
+        let read = |table: &SecretTable, keeps_secrets: bool, knows_origins: bool| {
+            let read = |name: &String| {
+                let (secret, left) = table.read(name, Reader { keeps_secrets, knows_origins }, now)?;
+                Some((name.clone(), secret, left))
+            };
+            table.entries.keys().filter_map(read).collect::<Vec<_>>()
+        };
+        let values = |entries: Vec<(String, Secret, Duration)>| {
+            entries.iter().map(|(name, secret, _)| format!("{name}={}", **secret.value)).collect::<Vec<_>>()
+        };
+        assert_eq!(values(read(&table, false, true)), ["deregistered.a=1", "user.a="]);
+        assert_eq!(values(read(&table, true, false)), ["certificate-a=key", "user.a=hash"]);
+        let witness = SecretTable::default().merged(read(&table, false, true), now).unwrap();
+        assert!(read(&witness, true, false).is_empty() && read(&table, false, false).is_empty());
+        let both = Reader { keeps_secrets: false, knows_origins: true };
+        assert_eq!(witness.summary(both), table.summary(both));
     }
 }

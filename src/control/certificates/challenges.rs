@@ -45,7 +45,7 @@ impl<'h> PublishedAnswers<'h> {
         let until = (SecretScope::Memory, sys::wall_now_ms() + ANSWERED_FOR_MS);
         let end = sys::now() + CONFIRMED_WITHIN;
         loop {
-            let silent = store::write(&self.handle.secrets, &self.name, &self.challenges, until).await;
+            let silent = store::write(&self.handle.secrets, &self.name, &self.challenges, until).await.silent;
             sleep(INSTALLED_WITHIN).await;
             let state = self.handle.secrets.context().state.load();
             match silent.into_iter().find(|peer| state.members.contains(peer)) {

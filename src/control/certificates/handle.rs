@@ -7,7 +7,7 @@ use super::schedule::{CertificateStatus, NextStep, OrderFailure};
 use super::store::{self, AccountBinding};
 use crate::model::WantedCertificate;
 use crate::problems::{HealthStatus, Problem, ProblemCode, Severity};
-use crate::secrets::{SecretScope, Secrets};
+use crate::secrets::{Delivery, SecretScope, Secrets};
 use crate::sys;
 use crate::sys::command::Commands;
 use crate::tls::{Certificate, NodeTlsCell};
@@ -129,11 +129,12 @@ impl CertificateHandle {
     }
 
     /// Shares the key for new accounts, and repeats the orders that have failed.
-    pub async fn bind_account(&self, binding: &AccountBinding) {
-        store::write(&self.secrets, store::BINDING, binding, (SecretScope::Saved, u64::MAX)).await;
+    pub async fn bind_account(&self, binding: &AccountBinding) -> Delivery {
+        let delivery = store::write(&self.secrets, store::BINDING, binding, (SecretScope::Saved, u64::MAX)).await;
         for mut certificate in self.list().into_iter().filter(|certificate| certificate.failure().is_some()) {
             self.hurry(&mut certificate).await;
         }
+        delivery
     }
 
     /// Returns true if a listener has TLS, but neither files nor the catalog of this peer name a certificate.

@@ -96,10 +96,7 @@ impl Orders {
         if secrets.context().readiness.check().is_err() || state.lags() || (state.leader().is_none() && is_electing) {
             return None;
         }
-        let mut keepers = Vec::new();
-        for member in state.members.iter() {
-            keepers.extend(secrets.is_kept_by(&member.id)?.then_some(&member.id));
-        }
+        let keepers = secrets.keepers()?;
         let leader = state.leader().or(leader_known_elsewhere(&state.peers));
         // A new leader may not be a member here yet.
         let is_unknown = leader.is_some_and(|leader| !state.members.contains(leader)) && is_electing;

@@ -21,6 +21,8 @@ const RETRY_AFTER_MAX_MS: u64 = 7 * 24 * HOUR_MS;
 const ASK_AGAIN_MS: Range<u64> = 60 * SECOND_MS..24 * HOUR_MS;
 /// Time after which an authority without renewal information is asked again.
 const ASK_AGAIN_DEFAULT_MS: u64 = 6 * HOUR_MS;
+/// Difference between the clocks of two peers that needs no correction.
+const CLOCK_ERROR_MAX_MS: u64 = 30 * SECOND_MS;
 /// Number of failures after which a renewal is late. Single ones are normal.
 const LATE_AFTER_FAILURES: u32 = 3;
 
@@ -60,6 +62,8 @@ pub struct OrderFailure {
     pub count: u32,
     /// Time of the first of them.
     pub since_ms: u64,
+    /// Time of the last of them.
+    pub at_ms: u64,
     /// The directory of the authority that was asked.
     pub directory: String,
     /// The error, as the authority has described it.
@@ -137,17 +141,25 @@ impl CertificateStatus {
         self.failure = Some(OrderFailure {
             count: count.saturating_add(1),
             since_ms,
+            at_ms: now_ms,
             retry_ms: failure.retry_ms.max(now_ms + random_time(wait_ms..wait_ms + wait_ms / 4, rng)),
             not_before_ms: failure.not_before_ms.min(now_ms + RETRY_AFTER_MAX_MS),
             ..failure
         });
     }
 
+    /// Ends the wait after a failure that lies in the future, because the clock that has planned it was wrong.
+    pub(super) fn distrust_future_failure(&mut self, now_ms: u64) {
+        if let Some(failure) = self.failure.as_mut().filter(|failure| failure.at_ms > now_ms + CLOCK_ERROR_MAX_MS) {
+            (failure.retry_ms, failure.not_before_ms) = (now_ms, 0);
+        }
+    }
+
     /// Makes the next order due, unless the authority has asked to wait.
     pub(super) fn hurry(&mut self, now_ms: u64) {
         match (&mut self.failure, &mut self.issued) {
-            (Some(failure), _) => failure.retry_ms = now_ms,
-            (None, Some(issued)) => issued.renew_ms = now_ms,
+            (Some(failure), _) => failure.retry_ms = failure.retry_ms.min(now_ms),
+            (None, Some(issued)) => issued.renew_ms = issued.renew_ms.min(now_ms),
             (None, None) => {}
         }
     }
@@ -191,8 +203,8 @@ fn random_time(range: Range<u64>, rng: &mut Rng) -> u64 {
 }
 
 /// Returns the peer that orders: the leader if it keeps secrets, and otherwise the first of the peers that do.
-pub(super) fn choose_orderer<'p>(leader: Option<&'p PeerId>, keepers: &[&'p PeerId]) -> Option<&'p PeerId> {
-    leader.filter(|leader| keepers.contains(leader)).or_else(|| keepers.iter().min().copied())
+pub(super) fn choose_orderer<'p>(leader: Option<&'p PeerId>, keepers: &'p [PeerId]) -> Option<&'p PeerId> {
+    leader.filter(|leader| keepers.contains(leader)).or_else(|| keepers.iter().min())
 }
 
 /// Returns the challenge for a name that needs no DNS. After each failure, the next one of those for which the peer has
@@ -264,6 +276,16 @@ mod tests {
     }
 
     #[test]
+    fn a_clock_that_was_ahead_postpones_no_order() {
+        let mut status = CertificateStatus::default();
+        let retry_ms = fail(&mut status, DAY_MS, 2 * DAY_MS);
+        for (now_ms, expected) in [(DAY_MS - SECOND_MS, retry_ms), (HOUR_MS, HOUR_MS)] {
+            status.distrust_future_failure(now_ms);
+            assert_eq!(status.next_order(AUTHORITY), (NextStep::Retry, expected));
+        }
+    }
+
+    #[test]
     fn a_renewal_is_late_after_three_failures_and_a_first_order_after_one() {
         for (issued, expected) in [(None, [true; 3]), (Some(issued(1)), [false, false, true])] {
             let mut status = CertificateStatus { issued, failure: None };
@@ -293,7 +315,7 @@ mod tests {
     fn the_leader_orders_unless_it_keeps_no_secrets() {
         let [a, b, witness] = ["a", "b", "0"].map(|id| id.parse::<PeerId>().unwrap());
         for (leader, expected) in [(Some(&b), &b), (Some(&witness), &a), (None, &a)] {
-            assert_eq!(choose_orderer(leader, &[&b, &a]), Some(expected));
+            assert_eq!(choose_orderer(leader, &[b.clone(), a.clone()]), Some(expected));
         }
     }
 }

@@ -1,14 +1,12 @@
 //! The entries of the shared secrets that belong to certificates, with their names and formats.
 
-use std::sync::Arc;
-
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use super::schedule::CertificateStatus;
-use crate::model::{PeerId, SiteName, ValueHash, WantedCertificate};
-use crate::secrets::{Secret, SecretScope, SecretTable, Secrets};
+use crate::model::{SiteName, ValueHash, WantedCertificate};
+use crate::secrets::{Delivery, SecretChange, SecretScope, SecretTable, Secrets};
 use crate::sys;
 
 /// The beginning of the names of certificates: the chain and the key, in PEM.
@@ -59,7 +57,9 @@ pub(super) fn read<T: DeserializeOwned>(table: &SecretTable, name: &str) -> Opti
 }
 
 pub(super) fn read_status(table: &SecretTable, wanted: &WantedCertificate) -> CertificateStatus {
-    read(table, &status_name(wanted)).unwrap_or_default()
+    let mut status: CertificateStatus = read(table, &status_name(wanted)).unwrap_or_default();
+    status.distrust_future_failure(sys::wall_now_ms());
+    status
 }
 
 /// Returns the end of the validity of the certificate that this peer has.
@@ -74,30 +74,31 @@ pub(super) fn current_status(table: &SecretTable, wanted: &WantedCertificate) ->
     CertificateStatus { issued: status.issued.filter(|issued| end_ms == Some(issued.expires_ms)), ..status }
 }
 
-/// Replaces an entry on all peers. Returns those that did not respond.
-async fn write_text(
-    secrets: &Secrets,
-    name: &str,
-    text: String,
-    (scope, expires_ms): (SecretScope, u64),
-) -> Vec<PeerId> {
-    let version = secrets.table().next_version(name, sys::wall_now_ms());
-    secrets.share(name, Secret { version, expires_ms, scope, value: Arc::new(text.into()) }).await
-}
-
-/// Replaces an entry by a value in JSON, with this scope and expiry. Returns the peers that did not respond.
+/// Replaces an entry by a value in JSON, with this scope and expiry.
 pub(super) async fn write(
     secrets: &Secrets,
     name: &str,
     value: &impl Serialize,
     until: (SecretScope, u64),
-) -> Vec<PeerId> {
-    write_text(secrets, name, serde_json::to_string(value).unwrap_or_default(), until).await
+) -> Delivery {
+    secrets
+        .share(vec![SecretChange::new(name.to_owned(), serde_json::to_string(value).unwrap_or_default(), until)])
+        .await
+}
+
+/// Replaces a certificate or its status. Of changes that did not see each other, the one for the certificate that lasts
+/// longest wins. So a failure on one side of a partition never hides a success on the other.
+async fn write_for(secrets: &Secrets, status: &CertificateStatus, name: String, text: String, scope: SecretScope) {
+    let precedence = status.issued.as_ref().map_or(0, |issued| issued.expires_ms);
+    // The end of a certificate is read from that of its entry.
+    let last_ms = if scope == SecretScope::Public { precedence.max(sys::wall_now_ms()) } else { precedence };
+    let change = SecretChange::new(name, text, (scope, last_ms + KEPT_FOR_MS));
+    secrets.share(vec![SecretChange { precedence, ..change }]).await;
 }
 
 pub(super) async fn write_status(secrets: &Secrets, wanted: &WantedCertificate, status: &CertificateStatus) {
-    let last_ms = status.issued.as_ref().map_or(0, |issued| issued.expires_ms).max(sys::wall_now_ms());
-    write(secrets, &status_name(wanted), status, (SecretScope::Public, last_ms + KEPT_FOR_MS)).await;
+    let text = serde_json::to_string(status).unwrap_or_default();
+    write_for(secrets, status, status_name(wanted), text, SecretScope::Public).await;
 }
 
 /// Shares a certificate with its key, and then its status: a peer that stops in between causes another order, and not
@@ -108,7 +109,6 @@ pub(super) async fn write_certificate(
     pem: &str,
     status: &CertificateStatus,
 ) {
-    let expires_ms = status.issued.as_ref().map_or(0, |issued| issued.expires_ms) + KEPT_FOR_MS;
-    write_text(secrets, &certificate_name(wanted), pem.to_owned(), (SecretScope::Saved, expires_ms)).await;
+    write_for(secrets, status, certificate_name(wanted), pem.to_owned(), SecretScope::Saved).await;
     write_status(secrets, wanted, status).await;
 }

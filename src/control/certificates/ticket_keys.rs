@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use tokio::time::sleep;
 use zeroize::Zeroizing;
 
-use crate::secrets::{Secret, SecretScope, Secrets};
+use crate::secrets::{SecretChange, SecretScope, Secrets};
 use crate::supervise::next_change;
 use crate::sys;
 use crate::tls::{TICKET_KEY_LIFETIME, TicketKey};
@@ -24,23 +24,25 @@ pub(super) async fn keep_rotating(secrets: Secrets) {
         if rand::fill(bytes.as_mut_slice()).is_err() {
             return tracing::error!("The system returned no random data, so clients cannot resume TLS sessions");
         }
-        let (name, now_ms) = (format!("{PREFIX}{turn}-{}", secrets.context().own.id), sys::wall_now_ms());
-        let secret = Secret {
-            version: secrets.table().next_version(&name, now_ms),
-            expires_ms: now_ms + 2 * u64::try_from(TICKET_KEY_LIFETIME.as_millis()).unwrap_or_default(),
-            scope: SecretScope::Memory,
-            value: Arc::new(STANDARD.encode(bytes.as_slice()).into()),
-        };
+        let expires_ms = sys::wall_now_ms() + 2 * u64::try_from(TICKET_KEY_LIFETIME.as_millis()).unwrap_or_default();
+        let (name, own) = (format!("{PREFIX}{turn}-{}", secrets.context().own.id), STANDARD.encode(bytes.as_slice()));
+        let change = SecretChange::new(name, own, (SecretScope::Memory, expires_ms));
+        let own = change.value.clone();
         let installing = async {
             loop {
                 let table = Arc::clone(&tables.borrow_and_update());
-                let others = table.with_prefix(PREFIX).map(|(_, secret)| secret);
-                secrets.context().tls.tickets.set([&secret].into_iter().chain(others).filter_map(ticket_key).collect());
+                // After a restart, the key of the earlier process may be the loser.
+                let others = table.with_prefix(PREFIX).flat_map(|(_, secret)| secret.changes()).map(|of| &*of.value);
+                secrets
+                    .context()
+                    .tls
+                    .tickets
+                    .set([&own].into_iter().chain(others).filter_map(|of| ticket_key(of)).collect());
                 next_change(&mut tables).await;
             }
         };
         let sharing = async {
-            secrets.share(&name, secret.clone()).await;
+            secrets.share(vec![change]).await;
             sleep(TICKET_KEY_LIFETIME).await;
         };
         tokio::select! {
@@ -50,6 +52,6 @@ pub(super) async fn keep_rotating(secrets: Secrets) {
     }
 }
 
-fn ticket_key(secret: &Secret) -> Option<TicketKey> {
-    TicketKey::from_secret(&Zeroizing::new(STANDARD.decode(secret.value.as_bytes()).ok()?))
+fn ticket_key(text: &str) -> Option<TicketKey> {
+    TicketKey::from_secret(&Zeroizing::new(STANDARD.decode(text).ok()?))
 }

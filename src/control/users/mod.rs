@@ -4,14 +4,12 @@
 use std::sync::Arc;
 
 use crate::login::{Logins, TokenHash, UserKind, UserLine, UserTable};
-use crate::model::PeerId;
 use crate::model::bounds::USERS_MAX;
-use crate::secrets::{Secret, SecretScope, SecretTable, Secrets};
+use crate::model::{Event, EventKind};
+use crate::secrets::{Delivery, Secret, SecretChange, SecretScope, SecretTable, Secrets, USER_PREFIX};
 use crate::supervise::{ChildSpec, next_change};
 use crate::sys;
 
-/// Beginning of the names of the secrets.
-const PREFIX: &str = "user.";
 /// Time for which the removal of a user is kept. A peer that was down for longer brings the user back.
 const REMOVAL_KEPT_MS: u64 = 365 * 24 * 3_600 * 1_000;
 
@@ -40,9 +38,12 @@ impl UsersHandle {
         let handle = Self { logins, secrets };
         handle.publish();
         let child = ChildSpec::task("users", handle.clone(), |handle| async move {
-            let mut tables = handle.secrets.subscribe();
+            let (mut tables, mut before) = (handle.secrets.subscribe(), handle.secrets.table());
             loop {
                 handle.publish();
+                let table = handle.secrets.table();
+                handle.record_losers(&before, &table);
+                before = table;
                 next_change(&mut tables).await;
             }
         });
@@ -54,32 +55,50 @@ impl UsersHandle {
         Ok(read_users(&*self.table()?, kind).into_iter().map(|(user, set_ms)| (user.name, set_ms)).collect())
     }
 
-    /// Adds users, or replaces their passwords. Returns the living peers that did not respond.
-    pub async fn set(&self, kind: UserKind, users: &[UserLine]) -> Result<Vec<PeerId>, UsersError> {
-        let table = self.table()?;
-        // An import that is repeated ends no session.
-        let entries = users.iter().map(|user| (secret_name(kind, &user.name), user.to_string()));
-        let entries: Vec<_> =
-            entries.filter(|(name, line)| table.get(name).is_none_or(|of| **of.value != *line)).collect();
-        let new = entries.iter().filter(|(name, _)| table.get(name).is_none()).count();
-        if new > 0 && table.with_prefix(PREFIX).count() + new > USERS_MAX {
+    /// Returns true if the user exists, also if this peer has heard of the password only from a witness.
+    pub fn contains(&self, kind: UserKind, name: &str) -> bool {
+        self.secrets.table().get(&secret_name(kind, name)).is_some_and(|user| user.expires_ms == u64::MAX)
+    }
+
+    /// Adds users, or replaces their passwords. A password that this peer has already is a change too, because other
+    /// peers may have another one. Its sessions go on.
+    pub async fn set(&self, kind: UserKind, users: &[UserLine]) -> Result<Delivery, UsersError> {
+        let (table, forever) = (self.table()?, (SecretScope::Saved, u64::MAX));
+        let change = |user: &UserLine| SecretChange::new(secret_name(kind, &user.name), user.to_string(), forever);
+        let changes: Vec<SecretChange> = users.iter().map(change).collect();
+        let new = changes.iter().filter(|change| table.get(&change.name).is_none()).count();
+        if new > 0 && table.with_prefix(USER_PREFIX).count() + new > USERS_MAX {
             return Err(UsersError::TooMany);
         }
-        Ok(self.write(entries, u64::MAX).await)
+        Ok(self.secrets.share(changes).await)
     }
 
-    /// Removes a user. Returns the living peers that did not respond.
-    pub async fn remove(&self, kind: UserKind, name: &str) -> Vec<PeerId> {
-        self.write(vec![(secret_name(kind, name), String::new())], sys::wall_now_ms() + REMOVAL_KEPT_MS).await
+    /// Removes a user. That wins over all changes that have not seen it.
+    pub async fn remove(&self, kind: UserKind, name: &str) -> Delivery {
+        let until = (SecretScope::Saved, sys::wall_now_ms() + REMOVAL_KEPT_MS);
+        let removal = SecretChange::new(secret_name(kind, name), String::new(), until);
+        self.secrets.share(vec![SecretChange { precedence: 1, ..removal }]).await
     }
 
-    async fn write(&self, entries: Vec<(String, String)>, expires_ms: u64) -> Vec<PeerId> {
-        let table = self.secrets.table();
-        let to_secret = |(name, line): (String, String)| {
-            let version = table.next_version(&name, sys::wall_now_ms());
-            (name, Secret { version, expires_ms, scope: SecretScope::Saved, value: Arc::new(line.into()) })
-        };
-        self.secrets.share_all(entries.into_iter().map(to_secret).collect()).await
+    /// Records an event for each password that has lost against another change since the table `before`.
+    fn record_losers(&self, before: &SecretTable, table: &SecretTable) {
+        let context = self.secrets.context();
+        for (name, winner) in table.with_prefix(USER_PREFIX) {
+            let is_new = |loser: &&Secret| before.get(name).is_none_or(|known| !known.losers.contains(loser));
+            for loser in winner.losers.iter().filter(|loser| loser.value != winner.value).filter(is_new) {
+                let (Ok(user), Some(won), Some(lost)) =
+                    (loser.value.parse::<UserLine>(), &winner.origin, &loser.origin)
+                else {
+                    continue;
+                };
+                let (user, is_removed) = (user.name, winner.expires_ms != u64::MAX);
+                let happened =
+                    EventKind::UserChangeLost { user, loser: lost.peer.clone(), winner: won.peer.clone(), is_removed };
+                tracing::warn!("{happened}");
+                let (id, peer) = (format!("{name}-{}-{}", lost.peer, lost.at_ms), context.own.id.clone());
+                context.events.keep(Event { id, at_ms: sys::wall_now_ms(), peer, happened });
+            }
+        }
     }
 
     fn table(&self) -> Result<Arc<SecretTable>, UsersError> {
@@ -99,11 +118,53 @@ impl UsersHandle {
 
 /// Returns the name of a user's secret. It has a hash of the user's name, because it is also the name of a file.
 fn secret_name(kind: UserKind, name: &str) -> String {
-    format!("{PREFIX}{}.{}", kind.as_str(), TokenHash::of(name))
+    format!("{USER_PREFIX}{}.{}", kind.as_str(), TokenHash::of(name))
 }
 
-/// Returns the users of a list with their versions. The secret of a removed user is empty.
+/// Returns the users of a list with the times of their passwords. The value of a removed user is empty, and so is
+/// one that only a witness has told of.
 fn read_users(table: &SecretTable, kind: UserKind) -> Vec<(UserLine, u64)> {
-    let prefix = format!("{PREFIX}{}.", kind.as_str());
-    table.with_prefix(&prefix).filter_map(|(_, secret)| Some((secret.value.parse().ok()?, secret.version))).collect()
+    let prefix = format!("{USER_PREFIX}{}.", kind.as_str());
+    table
+        .with_prefix(&prefix)
+        .filter_map(|(_, secret)| Some((secret.value.parse().ok()?, secret.changed_ms())))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::hash::RandomState;
+
+    use serde_json::json;
+
+    use super::*;
+    use crate::catalog::AppliedCatalog;
+    use crate::context::PeerContext;
+    use crate::model::{Member, RegionName};
+    use crate::rate_limit::Limiter;
+    use crate::secrets::SavedSecrets;
+    use crate::tls::ClientConfigs;
+
+    fn users_of(peer: &str) -> UsersHandle {
+        let own = Member { id: peer.parse().unwrap(), region: RegionName::default() };
+        let (context, _) = PeerContext::new(own, AppliedCatalog::default());
+        let limiter = Arc::new(Limiter::new(RandomState::new(), sys::now()));
+        let logins = Logins::new(&limiter, ClientConfigs::trusting([]).unwrap().into());
+        UsersHandle::new(Secrets::new(&context, SavedSecrets::default(), Arc::new(|| true)), Arc::new(logins)).0
+    }
+
+    #[tokio::test]
+    async fn a_password_that_loses_against_a_removal_is_one_event_with_both_peers() {
+        let (here, there) = (users_of("lb-1"), users_of("lb-2"));
+        there.remove(UserKind::Site, "ada").await;
+        here.set(UserKind::Site, &[format!("ada:$apr1$salt${:022}", 1).parse().unwrap()]).await.unwrap();
+        let (before, theirs) = (here.secrets.table(), there.secrets.table());
+        let request = json!({ "entries": theirs.with_prefix("").collect::<Vec<_>>() });
+        here.secrets.handle_request(&"lb-2".parse().unwrap(), serde_json::from_value(request).unwrap()).await;
+        assert_eq!(here.list(UserKind::Site), Ok(Vec::new()));
+        here.record_losers(&before, &here.secrets.table());
+        let events: Vec<String> =
+            here.secrets.context().events.all().iter().map(|of| of.happened.to_string()).collect();
+        assert_eq!(events, ["the password that lb-1 set for user ada was dropped: lb-2 removed the user meanwhile"]);
+    }
 }

@@ -223,6 +223,17 @@ pub enum EventKind {
         /// The reason for the move, as the API names it: `failure`, `operator`.
         cause: String,
     },
+    /// A password was set without knowing of another change of its user, and has lost against that change.
+    UserChangeLost {
+        /// The name of the user.
+        user: String,
+        /// The peer at which the password was set.
+        loser: PeerId,
+        /// The peer at which the other change was made.
+        winner: PeerId,
+        /// True if the other change has removed the user.
+        is_removed: bool,
+    },
 }
 
 /// A peer, as described by an event.
@@ -345,6 +356,7 @@ impl EventKind {
             Self::HistoryFailing { .. } => "history_failing",
             Self::HistoryBack { .. } => "history_back",
             Self::AddressMoved { .. } => "address_moved",
+            Self::UserChangeLost { .. } => "user_change_lost",
         }
     }
 
@@ -360,6 +372,7 @@ impl EventKind {
             Self::VerdictChanged(judged) => judged.verdict == Verdict::Down,
             Self::LeaderChanged { leader, .. } => leader.is_none(),
             Self::AddressMoved { cause, .. } => cause == "failure",
+            Self::UserChangeLost { .. } => true,
             Self::AlertRaised(_) | Self::PeerLost(_) | Self::HistoryDamaged { .. } | Self::HistoryFailing { .. } => {
                 true
             }
@@ -520,6 +533,10 @@ impl fmt::Display for EventKind {
             Self::HistoryBack { dropped } => write!(f, "the history can be written again; {dropped} records were lost"),
             Self::AddressMoved { address, holder, cause } => {
                 write!(f, "peer {holder} took floating address {address} ({cause})")
+            }
+            Self::UserChangeLost { user, loser, winner, is_removed } => {
+                let change = if *is_removed { "removed the user" } else { "set another one" };
+                write!(f, "the password that {loser} set for user {user} was dropped: {winner} {change} meanwhile")
             }
         }
     }

@@ -1,8 +1,19 @@
 //! Work that may block its thread.
 
-use tokio::task::JoinHandle;
+use std::sync::Arc;
+use std::time::Duration;
 
+use tokio::sync::Mutex;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+use super::durable_file::DurableError;
 use super::simulation::{run_inline, simulated};
+
+/// Time until a failed write is repeated. The disk may be full for a while only.
+pub const WRITE_AGAIN_AFTER: Duration = Duration::from_secs(2);
+/// Time after which a write counts as failed, although it goes on.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs work on a blocking thread of the current runtime.
 #[expect(clippy::disallowed_methods, reason = "the one place that hands work to a blocking thread")]
@@ -11,4 +22,17 @@ pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
         None => tokio::task::spawn_blocking(work),
         Some(machine) => tokio::spawn(run_inline(machine, Box::new(work))),
     }
+}
+
+/// Runs a blocking write after the earlier ones. The turn ends with the write, also if the caller stops waiting.
+pub async fn write_in_turn<T: Send + 'static>(
+    turn: &Arc<Mutex<T>>,
+    write: impl FnOnce(&mut T) -> Result<(), DurableError> + Send + 'static,
+) -> Result<(), String> {
+    let writing = async {
+        let mut turn = Arc::clone(turn).lock_owned().await;
+        let written = spawn_blocking(move || write(&mut turn)).await;
+        written.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+    };
+    timeout(WRITE_TIMEOUT, writing).await.unwrap_or_else(|_| Err("it does not respond".to_owned()))
 }

@@ -12,6 +12,9 @@ use std::sync::Arc;
 
 use super::simulation::{SimulatedMachine, simulated};
 
+/// Number of files from which the whole file system is synced in place of each, with all that other programs write.
+const SYNCED_TOGETHER_MIN: usize = 64;
+
 /// The reason why a file cannot be read or replaced, with its path.
 #[derive(Debug, thiserror::Error)]
 pub enum DurableError {
@@ -80,30 +83,47 @@ impl DurableFile {
         if bytes.len() > self.bytes_max {
             return Err(DurableError::TooLong { path: self.path.clone(), max: self.bytes_max });
         }
-        self.try_replace(bytes).map_err(|error| DurableError::Write { path: self.path.clone(), error })
+        replace_files(&[(self, bytes)]).map_err(|error| DurableError::Write { path: self.path.clone(), error })
     }
 
-    fn try_replace(&self, bytes: &[u8]) -> io::Result<()> {
-        if let Some(machine) = simulated::<Arc<dyn SimulatedMachine>>() {
-            return machine.replace_file(&self.path, bytes);
+    /// Replaces several files of one folder. Many are synced together, which takes much less time.
+    pub fn replace_all(files: &[(Self, impl AsRef<[u8]>)]) -> Result<(), DurableError> {
+        let files: Vec<(&Self, &[u8])> = files.iter().map(|(file, bytes)| (file, bytes.as_ref())).collect();
+        if files.len() < SYNCED_TOGETHER_MIN || files.iter().any(|(file, bytes)| bytes.len() > file.bytes_max) {
+            return files.iter().try_for_each(|(file, bytes)| file.replace(bytes));
         }
-        let folder = self.path.parent().unwrap_or(Path::new("."));
+        replace_files(&files).map_err(|error| DurableError::Write { path: files[0].0.folder().to_owned(), error })
+    }
+
+    fn folder(&self) -> &Path {
+        self.path.parent().unwrap_or(Path::new("."))
+    }
+
+    fn temporary(&self) -> PathBuf {
         let mut temporary = self.path.clone().into_os_string();
         temporary.push(".new");
-        let temporary = PathBuf::from(temporary);
-        let written = (|| {
-            let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-            file.write_all(bytes)?;
-            file.sync_all()
-        })();
-        let renamed = written.and_then(|()| fs::rename(&temporary, &self.path));
-        if renamed.is_err() {
-            // A partial file is useless, and takes space on a full disk.
-            let _ = fs::remove_file(&temporary);
-        }
-        renamed?;
-        File::open(folder)?.sync_all()
+        temporary.into()
     }
+}
+
+/// Replaces at least one file.
+fn replace_files(files: &[(&DurableFile, &[u8])]) -> io::Result<()> {
+    if let Some(machine) = simulated::<Arc<dyn SimulatedMachine>>() {
+        return files.iter().try_for_each(|(file, bytes)| machine.replace_file(&file.path, bytes));
+    }
+    let folder = File::open(files[0].0.folder())?;
+    let written = files.iter().try_for_each(|(file, bytes)| {
+        let mut new = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(file.temporary())?;
+        new.write_all(bytes)?;
+        if files.len() == 1 { new.sync_all() } else { Ok(()) }
+    });
+    let synced = written.and_then(|()| if files.len() == 1 { Ok(()) } else { Ok(rustix::fs::syncfs(&folder)?) });
+    let renamed = synced.and_then(|()| files.iter().try_for_each(|(file, _)| fs::rename(file.temporary(), &file.path)));
+    if renamed.is_err() {
+        // A partial file is useless, and takes space on a full disk.
+        files.iter().for_each(|(file, _)| _ = fs::remove_file(file.temporary()));
+    }
+    renamed.and_then(|()| folder.sync_all())
 }
 
 #[cfg(test)]
@@ -123,6 +143,20 @@ mod tests {
         let names: Vec<_> = fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
         assert_eq!(names, ["ballot"], "no temporary file remains");
         assert_eq!(fs::metadata(file.path()).unwrap().permissions().mode() & 0o777, 0o600);
+    }
+
+    #[test]
+    fn many_files_are_replaced_together_or_not_at_all() {
+        let folder = tempfile::tempdir().unwrap();
+        let files = |content: &'static [u8]| {
+            let file = |number: usize| (DurableFile::new(folder.path(), &number.to_string(), 8), content);
+            (0..SYNCED_TOGETHER_MIN).map(file).collect::<Vec<_>>()
+        };
+        DurableFile::replace_all(&files(b"old")).unwrap();
+        symlink("/dev/full", folder.path().join("40.new")).unwrap();
+        assert!(DurableFile::replace_all(&files(b"new")).unwrap_err().to_string().contains("No space left"));
+        assert!(files(b"old").iter().all(|(file, content)| file.read().unwrap().as_deref() == Some(*content)));
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), SYNCED_TOGETHER_MIN, "no temporary file remains");
     }
 
     #[test]

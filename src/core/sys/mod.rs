@@ -32,7 +32,7 @@ mod suspend;
 mod text_file;
 
 pub use adopted_processes::reap_adopted_processes;
-pub use blocking::spawn_blocking;
+pub use blocking::{WRITE_AGAIN_AFTER, spawn_blocking, write_in_turn};
 pub use clock::{now, wall_now, wall_now_ms, wall_timestamp};
 pub use closed_folder::closed_folder;
 pub use data_folder::{DataFolder, FolderError};
