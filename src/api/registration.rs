@@ -107,7 +107,8 @@ pub(super) async fn deregister(
     let port = params.get("port").and_then(|port| port.parse::<NonZeroU16>().ok());
     let port = port.ok_or_else(|| ApiError::bad_query("The port is missing or invalid", "Example: ?port=8000"))?;
     let address = SocketAddr::new(permit_address(&extensions, params.parse_client_ip("address")?)?, port.get());
-    let (node, removed) = handles.agreed.discovery.deregister(&pool, address).await.map_err(to_api_error)?;
+    let (node, removed, delivery) = handles.agreed.discovery.deregister(&pool, address).await.map_err(to_api_error)?;
+    ApiError::unless_saved(&delivery.unsaved)?;
     Ok(Json(LeaseEndResponse { node, removed }))
 }
 

@@ -5,20 +5,21 @@ use std::net::SocketAddr;
 use super::resources::PeerResources;
 use super::settings::Settings;
 use crate::discovery::DiscoveryHandle;
+use crate::secrets::Secrets;
 use crate::supervise::ChildSpec;
 use crate::sys::command::Commands;
 
 /// Creates the discovery, and adds its children. `advertised` is the address of this peer in its cluster.
 pub(super) fn build_discovery(
     settings: &Settings,
-    PeerResources { context, saved, .. }: &PeerResources,
+    (PeerResources { saved, .. }, secrets): (&PeerResources, &Secrets),
     advertised: Option<SocketAddr>,
     commands: &Commands,
     children: &mut Vec<ChildSpec>,
 ) -> DiscoveryHandle {
     let address = advertised.map(|address| address.ip().to_canonical());
     let (handle, own_children) = DiscoveryHandle::new(
-        context,
+        secrets,
         address,
         (&settings.sources, commands),
         (&saved.folder, saved.discovered.clone()),

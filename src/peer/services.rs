@@ -62,7 +62,8 @@ pub(super) fn build_services(
     let notifier = Notifier::new(settings.receivers.clone(), tls.clone()).with_cluster_name(cluster_name);
     let certificates = build_certificates(resources, notifier.commands.clone(), children);
     let addresses = AddressHandle::new(settings.id.clone(), &settings.addresses, notifier.commands.clone());
-    let discovery = build_discovery(settings, resources, advertised, &notifier.commands, children);
+    let discovery =
+        build_discovery(settings, (resources, &certificates.secrets), advertised, &notifier.commands, children);
     let limits = build_limits(settings, resources, advertised, children);
     let users = build_users(settings, &certificates.secrets, (&limits.limiter, tls), children);
     let (ordered, sources) = (certificates.clone(), discovery.clone());

@@ -54,7 +54,7 @@ pub(crate) fn consensus_handles(context: &PeerContext, folder: &Path) -> (Consen
     let data_folder = DataFolder::open_and_lock(folder).unwrap();
     let addresses = AddressHandle::new(context.own.id.clone(), &[], Default::default());
     let (discovery, _) = crate::discovery::DiscoveryHandle::new(
-        context,
+        &certificates.secrets,
         None,
         (&[], &Default::default()),
         (&data_folder, Default::default()),

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
 
 use super::instance::{Listing, OwnPeer, Reports, Source};
-use super::lease::{LeaseTable, TableFullError};
+use super::lease::{LeaseTable, TableFullError, read_ended};
 use super::merge::{InstanceStatus, list_instances, merge};
 use super::part::{DiscoveryPart, Event};
 use super::settings::SourceSettings;
@@ -19,6 +19,7 @@ use crate::model::{NodeId, NodeOrigin, PeerId, RegionName};
 use crate::part::Inbox;
 use crate::problems::{Problem, ProblemCode};
 use crate::saved::SavedFile;
+use crate::secrets::Secrets;
 use crate::supervise::ChildSpec;
 use crate::sys::command::Commands;
 use crate::sys::{self, DataFolder};
@@ -42,6 +43,8 @@ pub enum DiscoveryRequest {
     Repeat,
     /// Ends the registration of an instance.
     Deregister(NodeId),
+    /// Passes on the working instances of a dead peer, which the receiver may have missed or dropped.
+    Orphans(PeerId, Vec<Listing>),
 }
 
 impl PeerCall for DiscoveryRequest {
@@ -57,6 +60,7 @@ impl PeerCall for DiscoveryRequest {
 #[derive(Clone, Debug)]
 pub struct DiscoveryHandle {
     pub(super) context: PeerContext,
+    pub(super) secrets: Secrets,
     pub(super) own: OwnPeer,
     pub(super) saved: watch::Sender<Arc<Reports>>,
     table: Arc<Mutex<LeaseTable>>,
@@ -69,24 +73,27 @@ impl DiscoveryHandle {
     /// Adds the saved instances to the catalog, and returns the handle with the children for the sources. `address` is
     /// the one at which other peers reach this one.
     pub fn new(
-        context: &PeerContext,
+        secrets: &Secrets,
         address: Option<IpAddr>,
         (sources, commands): (&[SourceSettings], &Commands),
         (folder, mut saved): (&DataFolder, Reports),
     ) -> (Self, Vec<ChildSpec>) {
+        let context = secrets.context();
         let (own, now) = (context.own.id.clone(), sys::now());
         let exists = |source: &Source| {
             matches!(source, Source::Registered(_)) || sources.iter().any(|of| of.source(&own) == *source)
         };
         saved.retain(|peer, _| *peer == own || address.is_some());
         saved.entry(own.clone()).or_default().retain(|listing| exists(&listing.source));
-        let table = LeaseTable::new(own.clone(), saved, now);
+        let mut table = LeaseTable::new(own.clone(), saved, now);
+        table.set_ended(read_ended(&secrets.table()));
         context.state.update_and_wake_if(|state| state.set_discovered(merge(&own, &table.leases(now))));
 
         let inbox = Inbox::default();
         let region = Some(context.own.region.clone()).filter(|region| *region != RegionName::default());
         let handle = Self {
             context: context.clone(),
+            secrets: secrets.clone(),
             own: OwnPeer { peer: own, region, address },
             saved: watch::Sender::default(),
             table: Arc::new(Mutex::new(table)),
@@ -142,7 +149,15 @@ impl DiscoveryHandle {
                 table.own_changes += 1;
                 true
             }
-            DiscoveryRequest::Deregister(id) => table.remove(&Source::Registered(id)),
+            DiscoveryRequest::Deregister(id) => {
+                table.remove_if(|of| matches!(&of.source, Source::Registered(of) if *of == id))
+            }
+            DiscoveryRequest::Orphans(peer, listings) => {
+                if !self.context.state.load().members.contains(&peer) {
+                    table.adopt(peer, listings, sys::now());
+                }
+                true
+            }
         })
     }
 

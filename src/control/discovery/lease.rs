@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use super::instance::{Listing, Reports, Source};
 use crate::model::bounds::{DISCOVERED_MAX, NODES_MAX, PEERS_MAX};
 use crate::model::{NodeId, PeerId};
+use crate::secrets::{DEREGISTERED_PREFIX, Secret, SecretTable};
 
 /// Interval at which a peer repeats its report.
 pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(2);
@@ -22,6 +23,8 @@ const LIST_TTL: Duration = Duration::from_secs(600);
 pub(super) struct LeaseTable {
     own: PeerId,
     peers: BTreeMap<PeerId, PeerLeases>,
+    /// The registrations that were ended, each with the time up to which its renewals are void.
+    ended: BTreeMap<Source, u64>,
     /// Number of changes other than renewals.
     pub(super) changes: u64,
     /// Number of the reasons to report the listings of this peer at once.
@@ -50,16 +53,25 @@ pub(super) struct Lease<'a> {
     pub(super) until: Option<Instant>,
 }
 
+/// Returns the registrations that were ended, each with the time of its end.
+pub(super) fn read_ended(table: &SecretTable) -> BTreeMap<Source, u64> {
+    let read = |(name, end): (&str, &Secret)| {
+        Some((Source::Registered(name.strip_prefix(DEREGISTERED_PREFIX)?.parse().ok()?), end.value.parse().ok()?))
+    };
+    table.with_prefix(DEREGISTERED_PREFIX).filter_map(read).collect()
+}
+
 impl LeaseTable {
     /// Creates the table from the reports that an earlier process has saved. Their leases begin again.
     pub(super) fn new(own: PeerId, saved: Reports, now: Instant) -> Self {
-        let mut table = Self { own, peers: BTreeMap::new(), changes: 0, own_changes: 0 };
+        let mut table = Self { own, peers: BTreeMap::new(), ended: BTreeMap::new(), changes: 0, own_changes: 0 };
         saved.into_iter().for_each(|(peer, listings)| table.set_report(peer, listings, now));
         table
     }
 
     /// Replaces all listings of a peer.
-    pub(super) fn set_report(&mut self, peer: PeerId, listings: Vec<Listing>, now: Instant) {
+    pub(super) fn set_report(&mut self, peer: PeerId, mut listings: Vec<Listing>, now: Instant) {
+        listings.retain(|listing| !is_ended(&self.ended, listing));
         let before = self.peers.remove(&peer).map(|of| of.leases).unwrap_or_default();
         let is_known = |new: &Listing| before.get(&new.source).is_some_and(|(old, _)| old.has_same_content(new));
         if listings.len() != before.len() || !listings.iter().all(is_known) {
@@ -72,6 +84,34 @@ impl LeaseTable {
         if !listings.is_empty() && (self.peers.len() < PEERS_MAX || peer == self.own) {
             self.peers.insert(peer, PeerLeases { heard: now, leases: listings.into_iter().map(lease).collect() });
         }
+    }
+
+    /// Adds the listings of a silent peer that another one still has, unless this peer knows them.
+    pub(super) fn adopt(&mut self, peer: PeerId, mut listings: Vec<Listing>, now: Instant) {
+        let heard = self.peers.get(&peer).map_or(now.checked_sub(SILENCE_MAX), |of| Some(of.heard));
+        let Some(heard) = heard.filter(|heard| peer != self.own && now >= *heard + SILENCE_MAX) else { return };
+        let known = self.report_of(&peer);
+        listings.retain(|listing| self.peers.get(&peer).is_none_or(|of| !of.leases.contains_key(&listing.source)));
+        self.set_report(peer.clone(), [known, listings].concat(), now);
+        self.peers.entry(peer).and_modify(|of| of.heard = heard);
+    }
+
+    /// Returns the registrations of each silent peer whose instances pass their checks.
+    pub(super) fn orphans(&self, passes_checks: impl Fn(&NodeId) -> bool, now: Instant) -> Reports {
+        let works = |listing: &Listing| matches!(&listing.source, Source::Registered(id) if passes_checks(id));
+        let silent = self.peers.keys().filter(|peer| **peer != self.own && self.is_silent(peer, now));
+        silent.map(|peer| (peer.clone(), self.report_of(peer).into_iter().filter(works).collect())).collect()
+    }
+
+    /// Replaces the registrations that were ended, and removes their listings.
+    pub(super) fn set_ended(&mut self, ended: BTreeMap<Source, u64>) {
+        self.remove_if(|listing| is_ended(&ended, listing));
+        self.ended = ended;
+    }
+
+    /// Returns the time of the latest renewal of a source at any peer.
+    pub(super) fn last_renewal_ms(&self, source: &Source) -> Option<u64> {
+        self.peers.values().filter_map(|of| Some(of.leases.get(source)?.0.renewed_ms)).max()
     }
 
     /// Adds, replaces or renews a listing of this peer.
@@ -92,11 +132,13 @@ impl LeaseTable {
         Ok(())
     }
 
-    /// Removes the listings of a source at all peers. Returns true if there was one.
-    pub(super) fn remove(&mut self, source: &Source) -> bool {
+    /// Removes the listings of all peers that meet a condition. Returns true if there was one.
+    pub(super) fn remove_if(&mut self, is_removed: impl Fn(&Listing) -> bool) -> bool {
         let mut removed = Vec::new();
         for (peer, of) in &mut self.peers {
-            removed.extend(of.leases.remove(source).map(|_| *peer == self.own));
+            let before = of.leases.len();
+            of.leases.retain(|_, (listing, _)| !is_removed(listing));
+            removed.extend((of.leases.len() < before).then_some(*peer == self.own));
         }
         removed.iter().for_each(|is_own| self.count_change(*is_own));
         !removed.is_empty()
@@ -170,6 +212,10 @@ impl LeaseTable {
     }
 }
 
+fn is_ended(ended: &BTreeMap<Source, u64>, listing: &Listing) -> bool {
+    ended.get(&listing.source) >= Some(&listing.renewed_ms)
+}
+
 fn lease_end(listing: &Listing, renewed: Instant, silent_since: Option<Instant>) -> Option<Instant> {
     listing.ttl_ms.map(|ms| renewed + Duration::from_millis(ms)).or(silent_since.map(|since| since + LIST_TTL))
 }
@@ -178,6 +224,36 @@ fn lease_end(listing: &Listing, renewed: Instant, silent_since: Option<Instant>)
 mod tests {
     use super::super::instance::{ListedInstance, Place};
     use super::*;
+
+    fn registration(renewed_ms: u64) -> Listing {
+        let id: NodeId = "web-1".parse().unwrap();
+        let instance = ListedInstance { id: id.clone(), place: Ok(Place::new("web".parse().unwrap(), None, None)) };
+        Listing { ttl_ms: Some(30_000), ..Listing::new(Source::Registered(id), vec![instance], renewed_ms) }
+    }
+
+    #[test]
+    fn an_ended_registration_returns_only_with_a_later_renewal() {
+        let (now, other) = (crate::sys::now(), "other".parse::<PeerId>().unwrap());
+        let mut table = LeaseTable::new("own".parse().unwrap(), [(other.clone(), vec![registration(5)])].into(), now);
+        table.set_ended([(registration(0).source, 5)].into());
+        assert_eq!(table.leases(now).len(), 0);
+        for (renewed_ms, leases) in [(5, 0), (6, 1)] {
+            table.set_report(other.clone(), vec![registration(renewed_ms)], now);
+            assert_eq!(table.leases(now).len(), leases);
+        }
+    }
+
+    #[test]
+    fn a_peer_adopts_instances_only_while_their_own_peer_is_silent() {
+        let (now, other) = (crate::sys::now() + SILENCE_MAX, "other".parse::<PeerId>().unwrap());
+        let mut table = LeaseTable::new("own".parse().unwrap(), Reports::new(), now);
+        table.adopt(other.clone(), vec![registration(5)], now);
+        assert_eq!(table.orphans(|_| true, now), [(other.clone(), vec![registration(5)])].into());
+        let listing = Listing { source: Source::Registered("web-2".parse().unwrap()), ..registration(6) };
+        table.set_report(other.clone(), vec![listing.clone()], now);
+        table.adopt(other.clone(), vec![registration(5)], now);
+        assert_eq!(table.report_of(&other), [listing]);
+    }
 
     #[test]
     fn an_instance_counts_until_its_lease_ends_or_its_silent_peer_cannot_be_asked() {
@@ -195,10 +271,8 @@ mod tests {
             ("other", None, 0, false, 600, false),
             ("other", None, 0, true, 9_000, true),
         ] {
-            let (start, id) = (crate::sys::now(), "web-1".parse::<NodeId>().unwrap());
-            let instance = ListedInstance { id: id.clone(), place: Ok(Place::new("web".parse().unwrap(), None, None)) };
-            let ttl_ms = ttl_s.map(|seconds: u64| seconds * 1_000);
-            let listing = Listing { ttl_ms, ..Listing::new(Source::Registered(id), vec![instance], 1) };
+            let start = crate::sys::now();
+            let listing = Listing { ttl_ms: ttl_s.map(|seconds: u64| seconds * 1_000), ..registration(1) };
             let mut table = LeaseTable::new("own".parse().unwrap(), Reports::new(), start);
             for seconds in [0, reported_s] {
                 table.set_report(peer.parse().unwrap(), vec![listing.clone()], start + Duration::from_secs(seconds));

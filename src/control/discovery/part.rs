@@ -6,11 +6,13 @@ use std::time::{Duration, Instant};
 
 use super::handle::{DiscoveryHandle, DiscoveryRequest};
 use super::lease::REPORT_INTERVAL;
+use super::lease::read_ended;
 use super::merge::merge;
 use crate::catalog::Discovered;
 use crate::context::{PeerContext, living_peers};
 use crate::model::{NodeId, PeerId, PeerState};
-use crate::part::{Part, Step};
+use crate::part::{Part, Step, follow};
+use crate::secrets::SecretTable;
 
 /// Interval at which leases are checked.
 const TICK: Duration = Duration::from_millis(250);
@@ -31,6 +33,8 @@ pub(super) struct DiscoveryPart {
     /// The number of changes of the table that the catalog has, and the time of the last merge.
     merged: (Option<u64>, Instant),
     expires_at: Instant,
+    /// The shared secrets whose ends of registrations the table has.
+    secrets: Arc<SecretTable>,
     /// The time at which living peers that have stopped reporting are asked next.
     asks_at: Instant,
     /// The last report to each peer.
@@ -53,7 +57,14 @@ impl Part for DiscoveryPart {
 
     async fn start(_: PeerContext, handle: DiscoveryHandle) -> Result<Self, String> {
         let now = crate::sys::now();
-        Ok(Self { handle, merged: (None, now), expires_at: now, asks_at: now, sent: BTreeMap::new() })
+        Ok(Self {
+            handle,
+            merged: (None, now),
+            expires_at: now,
+            secrets: Arc::default(),
+            asks_at: now,
+            sent: BTreeMap::new(),
+        })
     }
 
     fn on_event(&mut self, event: Event, step: &mut Step<Event>) {
@@ -70,6 +81,9 @@ impl Part for DiscoveryPart {
     fn advance(&mut self, step: &mut Step<Event>) -> Option<Instant> {
         let (handle, now) = (self.handle.clone(), step.now);
         let mut table = handle.lock_table();
+        if follow(&mut self.secrets, &handle.secrets.table()) {
+            table.set_ended(read_ended(&self.secrets));
+        }
         let is_tick = self.expires_at <= now;
         if is_tick {
             table.expire(|id| handle.passes_checks(id), now);
@@ -82,6 +96,13 @@ impl Part for DiscoveryPart {
             for peer in living_peers(&state.peers).filter(|peer| table.is_silent(peer, now)) {
                 let response = handle.context.call(peer, DiscoveryRequest::Repeat, REPORT_TIMEOUT);
                 step.perform(async { _ = response.await });
+            }
+            for (peer, listings) in table.orphans(|id| handle.passes_checks(id), now) {
+                if !listings.is_empty() && !state.members.contains(&peer) {
+                    let request = DiscoveryRequest::Orphans(peer, listings);
+                    let calls = handle.context.call_each(&request, living_peers(&state.peers), REPORT_TIMEOUT);
+                    step.perform(async { drop(calls.join_all().await) });
+                }
             }
         }
         let has_changed = self.merged.0 != Some(table.changes);

@@ -7,10 +7,14 @@ use super::handle::{DiscoveryHandle, DiscoveryRequest};
 use super::instance::{ListedInstance, Listing, Place, Source, to_name};
 use super::lease::TableFullError;
 use crate::model::{NodeId, PoolName, RegionName, Weight};
+use crate::secrets::{DEREGISTERED_PREFIX, Delivery, SecretChange, SecretScope};
 use crate::sys;
 
 /// Time for the response of another peer to the end of a registration.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time for which the end of a registration is kept. A peer that was down for longer lists the instance again, until
+/// its lease ends.
+const END_KEPT_MS: u64 = 7 * 24 * 3_600 * 1_000;
 
 /// The request of an instance for a lease.
 #[derive(Clone, Debug)]
@@ -52,18 +56,37 @@ impl DiscoveryHandle {
             ..Place::new(pool, Some(address.into()), region.or_else(|| self.own.region.clone()))
         };
         let instances = vec![ListedInstance { id: id.clone(), place: Ok(place) }];
-        let listing = Listing::new(Source::Registered(id.clone()), instances, sys::wall_now_ms());
+        let listing = Listing::new(Source::Registered(id.clone()), instances, self.next_time_ms(&id));
         self.put(Listing { ttl_ms: u64::try_from(ttl.as_millis()).ok(), ..listing })?;
         Ok(id)
     }
 
-    /// Ends the lease of an instance at all peers. Returns the id of its node, and true if it had a lease.
-    pub async fn deregister(&self, pool: &PoolName, address: SocketAddr) -> Result<(NodeId, bool), RegistrationError> {
+    /// Ends the lease of an instance at all peers, also at those that return later. Returns the id of its node, and
+    /// true if it had a lease.
+    pub async fn deregister(
+        &self,
+        pool: &PoolName,
+        address: SocketAddr,
+    ) -> Result<(NodeId, bool, Delivery), RegistrationError> {
         let id = self.registered_id(pool, address)?;
+        let (ended_ms, until) = (self.next_time_ms(&id), (SecretScope::Public, sys::wall_now_ms() + END_KEPT_MS));
+        let end = SecretChange::new(format!("{DEREGISTERED_PREFIX}{id}"), ended_ms.to_string(), until);
+        // The responses say whether there was a lease, and peers of earlier releases know only this request.
         let request = DiscoveryRequest::Deregister(id.clone());
         let own = self.handle_request(self.own.peer.clone(), request.clone());
-        let (responses, _) = self.context.call_all(&request, |_| true, CALL_TIMEOUT, async { Some(own) }).await;
-        Ok((id, responses.iter().any(|(_, has_existed)| *has_existed)))
+        let ((responses, _), delivery) = tokio::join!(
+            self.context.call_all(&request, |_| true, CALL_TIMEOUT, async { Some(own) }),
+            self.secrets.share(vec![SecretChange { precedence: ended_ms, ..end }])
+        );
+        Ok((id, responses.iter().any(|(_, has_existed)| *has_existed), delivery))
+    }
+
+    /// Returns the time for a renewal or an end. It is after all that this peer has seen, whatever the clocks say.
+    fn next_time_ms(&self, id: &NodeId) -> u64 {
+        let ended_ms =
+            self.secrets.table().get(&format!("{DEREGISTERED_PREFIX}{id}")).and_then(|of| of.value.parse().ok());
+        let seen_ms = self.lock_table().last_renewal_ms(&Source::Registered(id.clone())).max(ended_ms);
+        sys::wall_now_ms().max(seen_ms.map_or(0, |seen_ms| seen_ms.saturating_add(1)))
     }
 
     /// Returns the number of requests that all peers still have at a draining node; `None`: one may send new ones.
