@@ -71,7 +71,7 @@ fn print_cost_of_reports(limit: &RateLimit) {
         (0..40_000).for_each(|turn| _ = peers[0].pass(ROUTE, limit, client(turn % 10_000, 1_000_000), at));
         let taking = now();
         for counts in peers[0].take_recent_use().rates {
-            peers[1].charge(&counts, Duration::from_secs(10), at);
+            peers[1].charge(&counts, at);
         }
         spent += taking.elapsed();
     }

@@ -78,7 +78,7 @@ pub(super) async fn add(
     let ban = handles.agreed.limits.ban(client, duration, reason.trim_end_matches(": ").to_owned());
     let ban = ban.map_err(|error| to_api_error(&format!("Cannot ban {client}"), error))?;
     tracing::info!(by = by.as_str(), %client, seconds = duration.as_secs(), "Banned a client");
-    Ok(Json(ban.into()))
+    confirm(ban, &handles).await
 }
 
 /// `DELETE /api/v1/bans?client=`: ends a ban at all peers.
@@ -93,6 +93,13 @@ pub(super) async fn remove(
     let ban = handles.agreed.limits.remove_ban(client);
     let ban = ban.map_err(|error| to_api_error(&format!("Cannot remove the ban of {client}"), error))?;
     tracing::info!(by = by.as_str(), %client, "Removed the ban of a client");
+    confirm(ban, &handles).await
+}
+
+/// Responds with a ban when its change is on the disk of this peer.
+async fn confirm(ban: Ban, handles: &Handles) -> Result<Json<BanResponse>, ApiError> {
+    let unsaved = handles.agreed.limits.save().await.err().map(|error| (handles.id.clone(), error));
+    ApiError::unless_saved(&unsaved.into_iter().collect())?;
     Ok(Json(ban.into()))
 }
 

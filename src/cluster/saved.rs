@@ -1,18 +1,15 @@
 //! Values that a peer saves in its data folder for its next start. If one is lost, the peer works without it.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tokio::time::sleep;
 
 use crate::supervise::{ChildSpec, next_change};
-use crate::sys::{DataFolder, DurableError, DurableFile, spawn_blocking};
-
-/// Time until a failed write is repeated. The disk may be full for a while only.
-const WRITE_AGAIN_AFTER: Duration = Duration::from_secs(10);
+use crate::sys::{DataFolder, DurableError, DurableFile, WRITE_AGAIN_AFTER, write_in_turn};
 
 /// A JSON file in the data folder.
 #[derive(Clone, Copy, Debug)]
@@ -38,26 +35,23 @@ impl SavedFile {
         })
     }
 
+    /// Returns the time of the last write, in milliseconds since 1970. Blocks.
+    pub fn saved_ms(self, folder: &DataFolder) -> Option<u64> {
+        let modified = self.file(folder).path().metadata().and_then(|metadata| metadata.modified()).ok()?;
+        modified.duration_since(UNIX_EPOCH).ok()?.as_millis().try_into().ok()
+    }
+
+    /// Returns the writer of the file for a value that changes.
+    pub fn writer<T>(self, folder: &DataFolder, value: watch::Receiver<Arc<T>>) -> FileWriter<T> {
+        FileWriter { file: self, folder: folder.clone(), value, turn: Arc::default() }
+    }
+
     /// Returns a child with this name that writes the file whenever the value changes.
     pub fn child<T>(self, name: &str, folder: &DataFolder, value: watch::Receiver<Arc<T>>) -> ChildSpec
     where
         T: Serialize + Send + Sync + 'static,
     {
-        ChildSpec::task(name, (self, folder.clone(), value), |(file, folder, mut value)| async move {
-            let mut is_failing = false;
-            loop {
-                if !is_failing {
-                    next_change(&mut value).await;
-                }
-                let (folder, changed) = (folder.clone(), Arc::clone(&value.borrow_and_update()));
-                let error = spawn_blocking(move || file.write(&folder, &*changed)).await.ok().and_then(Result::err);
-                if let Some(error) = error.as_ref().filter(|_| !is_failing) {
-                    tracing::warn!(%error, "Cannot save {} for the next start. {}", file.name, file.if_lost);
-                }
-                is_failing = error.is_some();
-                sleep(if is_failing { WRITE_AGAIN_AFTER } else { file.pause }).await;
-            }
-        })
+        Arc::new(self.writer(folder, value)).child(name)
     }
 
     fn file(self, folder: &DataFolder) -> DurableFile {
@@ -68,6 +62,46 @@ impl SavedFile {
     fn write(self, folder: &DataFolder, value: &impl Serialize) -> Result<(), DurableError> {
         let (file, text) = (self.file(folder), serde_json::to_vec(value).unwrap_or_default());
         if file.read().is_ok_and(|saved| saved.as_ref() == Some(&text)) { Ok(()) } else { file.replace(&text) }
+    }
+}
+
+/// Writes the current value of a channel to its file.
+#[derive(Debug)]
+pub struct FileWriter<T> {
+    file: SavedFile,
+    folder: DataFolder,
+    value: watch::Receiver<Arc<T>>,
+    turn: Arc<Mutex<()>>,
+}
+
+impl<T: Serialize + Send + Sync + 'static> FileWriter<T> {
+    /// Writes the value now, or as soon as an earlier write has ended.
+    pub async fn save(&self) -> Result<(), String> {
+        // Until the first change, the file stays as it is, also if it could not be read.
+        if self.value.has_changed().is_ok_and(|has_changed| !has_changed) {
+            return Ok(());
+        }
+        let (file, folder, value) = (self.file, self.folder.clone(), self.value.clone());
+        let current = move || Arc::clone(&value.borrow());
+        write_in_turn(&self.turn, move |()| file.write(&folder, &*current())).await
+    }
+
+    /// Returns a child with this name that writes the file whenever the value changes.
+    pub fn child(self: Arc<Self>, name: &str) -> ChildSpec {
+        ChildSpec::task(name, self, |writer| async move {
+            let (file, mut value, mut is_failing) = (writer.file, writer.value.clone(), false);
+            loop {
+                if !is_failing {
+                    next_change(&mut value).await;
+                }
+                let error = writer.save().await.err();
+                if let Some(error) = error.as_ref().filter(|_| !is_failing) {
+                    tracing::warn!(%error, "Cannot save {} for the next start. {}", file.name, file.if_lost);
+                }
+                is_failing = error.is_some();
+                sleep(if is_failing { WRITE_AGAIN_AFTER } else { file.pause }).await;
+            }
+        })
     }
 }
 

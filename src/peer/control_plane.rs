@@ -93,6 +93,8 @@ impl ControlPlane {
     pub(super) async fn stop(self) {
         self.history.end().await;
         self.supervisor.stop().await;
+        // The children have logged a disk that fails.
+        let _ = tokio::join!(self.agreed.limits.save(), self.agreed.certificates.secrets.save());
         let ClusterThread { alive, runtime, thread } = self.thread;
         if let Some(ClusterLink { handles, .. }) = self.cluster {
             // The other peers notice this at once, and need not wait for missing heartbeats.

@@ -9,12 +9,13 @@ use crate::addresses::FloatingAddress;
 use crate::context::PeerContext;
 use crate::limits::LimitsHandle;
 use crate::model::Cidr;
+use crate::secrets::Secrets;
 use crate::supervise::ChildSpec;
 
 /// Creates the limits, and adds their children. `advertised` is the address of this peer in its cluster.
 pub(super) fn build_limits(
     settings: &Settings,
-    PeerResources { context, saved, listeners, tls, .. }: &PeerResources,
+    (PeerResources { saved, listeners, tls, .. }, secrets): (&PeerResources, &Secrets),
     advertised: Option<SocketAddr>,
     children: &mut Vec<ChildSpec>,
 ) -> LimitsHandle {
@@ -27,7 +28,7 @@ pub(super) fn build_limits(
         proxies.chain(&own).copied().collect()
     });
     let (handle, own_children) =
-        LimitsHandle::new(context, protected, (&settings.lists, tls), (&saved.folder, saved.clients.clone()));
+        LimitsHandle::new(secrets, protected, (&settings.lists, tls), (&saved.folder, saved.clients.clone()));
     children.extend(own_children);
     handle
 }

@@ -9,7 +9,7 @@ use crate::discovery::{DISCOVERED, Reports};
 use crate::election::{CommittedValue, ElectionStore};
 use crate::health::{HOST_ADDRESSES, SavedHostAddresses};
 use crate::keys::KeyRing;
-use crate::limits::{CLIENTS, ClientUpdate};
+use crate::limits::SavedClients;
 use crate::model::NodeId;
 use crate::proxy::{CookieKeys, CookieKeysCell};
 use crate::secrets::{SavedSecrets, load_secrets};
@@ -36,7 +36,7 @@ pub(super) struct SavedState {
     /// The last instances that the sources of all peers have found.
     pub(super) discovered: Reports,
     /// The bans and lists of clients.
-    pub(super) clients: Vec<ClientUpdate>,
+    pub(super) clients: SavedClients,
 }
 
 impl SavedState {
@@ -71,7 +71,7 @@ impl SavedState {
         let versions = VersionStore::new(folder.create_subfolder("catalog"));
         let (names, alerts) = (Arc::new(HOST_ADDRESSES.load(&folder)), Arc::new(OWN_ALERTS.load(&folder)));
         let (secrets, discovered) = (load_secrets(&folder), DISCOVERED.load(&folder));
-        let clients = CLIENTS.load(&folder);
+        let clients = SavedClients::load(&folder);
         Ok((
             Self {
                 folder,

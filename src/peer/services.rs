@@ -64,7 +64,7 @@ pub(super) fn build_services(
     let addresses = AddressHandle::new(settings.id.clone(), &settings.addresses, notifier.commands.clone());
     let discovery =
         build_discovery(settings, (resources, &certificates.secrets), advertised, &notifier.commands, children);
-    let limits = build_limits(settings, resources, advertised, children);
+    let limits = build_limits(settings, (resources, &certificates.secrets), advertised, children);
     let users = build_users(settings, &certificates.secrets, (&limits.limiter, tls), children);
     let (ordered, sources) = (certificates.clone(), discovery.clone());
     let alerts = AlertHandle {

@@ -59,8 +59,12 @@ pub(crate) fn consensus_handles(context: &PeerContext, folder: &Path) -> (Consen
         (&[], &Default::default()),
         (&data_folder, Default::default()),
     );
-    let (limits, _) =
-        crate::limits::LimitsHandle::new(context, Arc::new(Vec::new), (&[], &tls), (&data_folder, Vec::new()));
+    let (limits, _) = crate::limits::LimitsHandle::new(
+        &certificates.secrets,
+        Arc::new(Vec::new),
+        (&[], &tls),
+        (&data_folder, Default::default()),
+    );
     let logins = Arc::new(crate::login::Logins::new(&limits.limiter, tls));
     let (users, _) = crate::users::UsersHandle::new(certificates.secrets.clone(), logins);
     let handles = ConsensusHandles {

@@ -1,10 +1,12 @@
 //! The bans and lists of clients that a peer knows. Of two entries for the same range or name, the later one counts, so
-//! peers need no leader to agree. Pure.
+//! peers need no leader to agree. The end of a ban is a time on the clock of this peer. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::model::bounds::{BANS_MAX, LISTS_MAX};
 use crate::model::{Cidr, ListName};
@@ -12,9 +14,13 @@ use crate::route::{ClientLists, ClientRanges};
 
 /// Maximum number of bans in a message.
 const BANS_PER_UPDATE: usize = 2_000;
+/// Number of groups by which two peers compare their tables. The first has the lists, and the others the bans.
+const GROUPS: usize = 256;
+/// Difference between two clocks that needs no correction.
+const CLOCK_ERROR_MAX_MS: u64 = 2_000;
 
 /// The ban of a client, or its removal. Times are milliseconds since 1970.
-#[derive(Clone, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Ban {
     /// Time at which the ban began, or was removed.
     pub since_ms: u64,
@@ -48,22 +54,78 @@ pub enum ClientUpdate {
     List(ClientList),
 }
 
-/// The bans and lists that a peer knows. Each has the number of the change that made it here; 0: another peer did.
+/// The state of a table, for another peer that has changes for it.
+#[derive(Debug, Deserialize, Serialize)]
+pub struct TableSummary {
+    /// The wall clock of its peer.
+    now_ms: u64,
+    /// The hash of each group; empty if the other peer has the same ones, or has not asked.
+    groups: Vec<u64>,
+}
+
+/// A ban or a list in the table.
+#[derive(Debug)]
+struct Entry<T> {
+    value: T,
+    /// The number of the change that made it here; 0: another peer did.
+    change: u64,
+    group: usize,
+    /// A hash that is the same at all peers.
+    hash: u64,
+}
+
+/// The bans and lists that a peer knows.
 #[derive(Debug, Default)]
 pub(super) struct ClientTable {
-    bans: BTreeMap<Cidr, (Ban, u64)>,
-    lists: BTreeMap<ListName, (ClientList, u64, Arc<ClientRanges>)>,
+    /// Each ban has the end of the longest one that it has replaced, which other peers may still have.
+    bans: BTreeMap<Cidr, (Entry<Ban>, u64)>,
+    lists: BTreeMap<ListName, (Entry<ClientList>, Arc<ClientRanges>)>,
+    /// The last reading of the monotonic clock, and of the wall clock.
+    clocks: Option<(Instant, u64)>,
     /// Number of the last change that was made at this peer.
     pub(super) own_changes: u64,
     /// True if the table has changed since this was reset.
     pub(super) has_changed: bool,
 }
 
+impl Ban {
+    /// Returns the place of the ban in the order of all changes for its client.
+    fn rank(&self) -> (u64, bool, &str) {
+        (self.since_ms, self.is_removed, &self.reason)
+    }
+
+    fn into_entry(self, change: u64) -> Entry<Self> {
+        let group = usize::try_from(hash(&self.client) % (GROUPS as u64 - 1)).unwrap_or_default() + 1;
+        Entry { hash: hash(&(self.client, self.rank())), value: self, change, group }
+    }
+}
+
+fn hash(value: &impl Serialize) -> u64 {
+    xxh3_64(&serde_json::to_vec(value).unwrap_or_default())
+}
+
+/// Returns the milliseconds that turn a time of one clock into one of another, from their readings at the same moment.
+fn clock_difference(from_ms: u64, to_ms: u64) -> i64 {
+    if from_ms.abs_diff(to_ms) > CLOCK_ERROR_MAX_MS { to_ms.wrapping_sub(from_ms).cast_signed() } else { 0 }
+}
+
 impl ClientTable {
+    /// Moves the ends of the bans with the wall clock if that has jumped, so that each keeps the time that it has left.
+    pub(super) fn follow_clock(&mut self, now: Instant, now_ms: u64) {
+        let Some((then, then_ms)) = self.clocks.replace((now, now_ms)) else { return };
+        let passed_ms = u64::try_from(now.saturating_duration_since(then).as_millis()).unwrap_or_default();
+        let jump_ms = clock_difference(then_ms + passed_ms, now_ms);
+        for (ban, replaced_ms) in self.bans.values_mut().take_while(|_| jump_ms != 0) {
+            ban.value.until_ms = ban.value.until_ms.saturating_add_signed(jump_ms);
+            (*replaced_ms, self.has_changed) = (replaced_ms.saturating_add_signed(jump_ms), true);
+        }
+    }
+
     /// Returns the clients whose bans an update lifts, unless the table knows that already.
     pub(super) fn find_lifted(&self, update: &ClientUpdate, is_own: bool) -> Vec<Cidr> {
         let ClientUpdate::Bans(bans) = update else { return Vec::new() };
-        let is_new = |ban: &Ban| is_own || self.bans.get(&ban.client).is_none_or(|(known, _)| known < ban);
+        let is_new =
+            |ban: &Ban| is_own || self.bans.get(&ban.client).is_none_or(|(of, _)| of.value.rank() < ban.rank());
         bans.iter().filter(|ban| ban.is_removed && is_new(ban)).map(|ban| ban.client).collect()
     }
 
@@ -76,7 +138,8 @@ impl ClientTable {
             ClientUpdate::List(list) => self.add_list(list, change),
         }
         if self.bans.len() > BANS_MAX {
-            let mut ends: Vec<(u64, Cidr)> = self.bans.values().map(|(ban, _)| (ban.until_ms, ban.client)).collect();
+            let mut ends: Vec<(u64, Cidr)> =
+                self.bans.iter().map(|(client, (of, _))| (of.value.until_ms, *client)).collect();
             ends.sort_unstable();
             for (_, client) in &ends[..ends.len() - BANS_MAX] {
                 self.bans.remove(client);
@@ -85,70 +148,127 @@ impl ClientTable {
     }
 
     fn add_ban(&mut self, mut ban: Ban, change: u64) {
-        let known = self.bans.get(&ban.client).map(|(known, _)| known);
-        if let Some(known) = known.filter(|_| change > 0) {
-            // The clock of another peer may be ahead.
-            ban.since_ms = ban.since_ms.max(known.since_ms + 1);
+        let mut longest_ms = ban.until_ms;
+        if let Some((known, replaced_ms)) = self.bans.get_mut(&ban.client) {
+            if change > 0 {
+                // The clock of another peer may be ahead.
+                ban.since_ms = ban.since_ms.max(known.value.since_ms + 1);
+            }
+            if known.value.rank() > ban.rank() {
+                *replaced_ms = longest_ms.max(*replaced_ms);
+            }
+            if known.value.rank() >= ban.rank() {
+                return;
+            }
+            longest_ms = longest_ms.max(*replaced_ms);
         }
-        if known.is_none_or(|known| *known < ban) {
-            self.bans.insert(ban.client, (ban, change));
-            self.has_changed = true;
-        }
+        self.bans.insert(ban.client, (ban.into_entry(change), longest_ms));
+        self.has_changed = true;
     }
 
     fn add_list(&mut self, mut list: ClientList, change: u64) {
-        let known_ms = self.list(&list.name).map(|known| known.read_ms);
-        if let Some(known_ms) = known_ms.filter(|_| change > 0) {
+        let known = self.lists.get(&list.name).map(|(known, _)| (known.value.read_ms, known.hash));
+        if let Some((known_ms, _)) = known.filter(|_| change > 0) {
             list.read_ms = list.read_ms.max(known_ms + 1);
         }
-        if known_ms < Some(list.read_ms) {
+        // Each peer keeps its own first copy until one with a time arrives.
+        let hash = if list.read_ms == 0 { 0 } else { hash(&list) };
+        if known < Some((list.read_ms, hash)) {
             let ranges = Arc::new(list.ranges.iter().copied().collect());
-            self.lists.insert(list.name.clone(), (list, change, ranges));
+            self.lists.insert(list.name.clone(), (Entry { value: list, change, group: 0, hash }, ranges));
             self.has_changed = true;
         }
         // Lists whose sources were removed stay until others need their place.
         if self.lists.len() > 2 * LISTS_MAX {
-            let oldest = self.lists.values().map(|(list, ..)| (list.read_ms, list.name.clone())).min();
+            let oldest = self.lists.iter().map(|(name, (list, _))| (list.value.read_ms, name.clone())).min();
             oldest.iter().for_each(|(_, name)| drop(self.lists.remove(name)));
         }
     }
 
-    /// Removes the bans that have ended. Returns true if any are left.
+    /// Removes the bans that have ended. One that has replaced a longer one becomes its removal. Returns true if any
+    /// are left.
     pub(super) fn expire(&mut self, now_ms: u64) -> bool {
-        let before = self.bans.len();
-        self.bans.retain(|_, (ban, _)| ban.until_ms > now_ms);
-        self.has_changed |= self.bans.len() != before;
+        self.bans.retain(|_, (ban, replaced_ms)| {
+            if ban.value.until_ms <= now_ms {
+                *ban = Ban { is_removed: true, until_ms: *replaced_ms, ..ban.value.clone() }.into_entry(0);
+                self.has_changed = true;
+            }
+            ban.value.until_ms > now_ms
+        });
         !self.bans.is_empty()
     }
 
     pub(super) fn bans(&self) -> impl Iterator<Item = &Ban> {
-        self.bans.values().map(|(ban, _)| ban).filter(|ban| !ban.is_removed)
+        self.bans.values().map(|(ban, _)| &ban.value).filter(|ban| !ban.is_removed)
     }
 
     pub(super) fn ban(&self, client: Cidr) -> Option<&Ban> {
-        self.bans.get(&client).map(|(ban, _)| ban).filter(|ban| !ban.is_removed)
+        self.bans.get(&client).map(|(ban, _)| &ban.value).filter(|ban| !ban.is_removed)
     }
 
     pub(super) fn list(&self, name: &ListName) -> Option<&ClientList> {
-        self.lists.get(name).map(|(list, ..)| list)
+        self.lists.get(name).map(|(list, _)| &list.value)
+    }
+
+    /// Returns true if the table has bans that will end, or a change that is not published.
+    pub(super) fn has_work(&self) -> bool {
+        !self.bans.is_empty() || self.has_changed
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.bans.is_empty() && self.lists.is_empty()
+    }
+
+    fn group_hashes(&self) -> Vec<u64> {
+        let (mut groups, lists) = (vec![0; GROUPS], self.lists.values().map(|(of, _)| (of.group, of.hash)));
+        self.bans.values().map(|(of, _)| (of.group, of.hash)).chain(lists).for_each(|(at, hash)| groups[at] ^= hash);
+        groups
+    }
+
+    /// Returns a hash of the whole table, which is the same at peers that agree.
+    pub(super) fn digest(&self) -> u64 {
+        self.group_hashes().iter().fold(0, |digest, hash| digest ^ hash)
+    }
+
+    /// Describes the table for a peer whose own has this digest.
+    pub(super) fn summarize(&self, digest: Option<u64>, now_ms: u64) -> TableSummary {
+        let differs = digest.is_some_and(|digest| digest != self.digest());
+        TableSummary { now_ms, groups: if differs { self.group_hashes() } else { Vec::new() } }
     }
 
     /// Returns the changes at this peer after the one with this number; `None`: all entries, also those of other peers.
     pub(super) fn updates_after(&self, after: Option<u64>) -> Vec<ClientUpdate> {
-        let is_new = |change: u64| after < Some(change);
-        let bans: Vec<Ban> =
-            self.bans.values().filter(|(_, change)| is_new(*change)).map(|(ban, _)| ban.clone()).collect();
-        let lists = self.lists.values().filter(|(_, change, _)| is_new(*change));
+        self.select(|change, _| after < Some(change), 0)
+    }
+
+    /// Returns the changes at this peer after the one with this number, and the groups in which another table differs.
+    /// The bans end by the clock of its peer.
+    pub(super) fn updates_for(&self, other: &TableSummary, after: u64, now_ms: u64) -> Vec<ClientUpdate> {
+        let own = if other.groups.len() == GROUPS { self.group_hashes() } else { Vec::new() };
+        let differs = |group: usize| own.get(group).is_some_and(|own| *own != other.groups[group]);
+        self.select(|change, group| change > after || differs(group), clock_difference(now_ms, other.now_ms))
+    }
+
+    /// Returns the entries whose change and group meet a condition, and moves the ends of the bans by `shift_ms`.
+    fn select(&self, is_selected: impl Fn(u64, usize) -> bool, shift_ms: i64) -> Vec<ClientUpdate> {
+        let shifted = |ban: &Ban| Ban { until_ms: ban.until_ms.saturating_add_signed(shift_ms), ..ban.clone() };
+        let bans = self.bans.values().filter(|(ban, _)| is_selected(ban.change, ban.group));
+        let bans: Vec<Ban> = bans.map(|(ban, _)| shifted(&ban.value)).collect();
+        let lists = self.lists.values().filter(|(list, _)| is_selected(list.change, list.group));
         let bans = bans.chunks(BANS_PER_UPDATE).map(|bans| ClientUpdate::Bans(bans.to_vec()));
-        bans.chain(lists.map(|(list, ..)| ClientUpdate::List(list.clone()))).collect()
+        bans.chain(lists.map(|(list, _)| ClientUpdate::List(list.value.clone()))).collect()
     }
 
     /// Returns the table in the form in which requests use it. A ban with a `protected` address has no effect.
     pub(super) fn to_lists(&self, protected: &ClientRanges) -> ClientLists {
         ClientLists {
             banned: self.bans().map(|ban| ban.client).filter(|client| !protected.overlaps(*client)).collect(),
-            lists: self.lists.iter().map(|(name, (.., ranges))| (name.clone(), Arc::clone(ranges))).collect(),
-            domains: self.lists.iter().map(|(name, (list, ..))| (name.clone(), Arc::clone(&list.domains))).collect(),
+            lists: self.lists.iter().map(|(name, (_, ranges))| (name.clone(), Arc::clone(ranges))).collect(),
+            domains: self
+                .lists
+                .iter()
+                .map(|(name, (list, _))| (name.clone(), Arc::clone(&list.value.domains)))
+                .collect(),
         }
     }
 }
@@ -180,6 +300,53 @@ mod tests {
             assert_eq!(lists.banned.contains(client.parse().unwrap()), is_banned, "{updates:?}");
             assert!(table.expire(99) && !table.expire(100));
         }
+    }
+
+    fn table_with(bans: impl Iterator<Item = (u32, u64, u64)>) -> ClientTable {
+        let to_ban = |(client, since_ms, until_ms)| {
+            let client = std::net::IpAddr::from(std::net::Ipv4Addr::from_bits(client)).into();
+            Ban { since_ms, is_removed: false, until_ms, client, reason: String::new() }
+        };
+        let mut table = ClientTable::default();
+        table.add(ClientUpdate::Bans(bans.map(to_ban).collect()), false);
+        table
+    }
+
+    /// Sends a table what it lacks, and returns the number of bans that this takes.
+    fn repair((from, from_ms): (&ClientTable, u64), (to, to_ms): (&mut ClientTable, u64)) -> usize {
+        let updates = from.updates_for(&to.summarize(Some(from.digest()), to_ms), 0, from_ms);
+        let count = updates.iter().map(|of| if let ClientUpdate::Bans(bans) = of { bans.len() } else { 0 }).sum();
+        updates.into_iter().for_each(|update| to.add(update, false));
+        count
+    }
+
+    #[test]
+    fn a_repair_sends_one_group_for_one_difference_with_ends_by_the_clock_of_the_receiver() {
+        let [all, mut lacking] = [0, 1].map(|first| table_with((first..10_000).map(|client| (client, 1, 60_000))));
+        assert!((1..80).contains(&repair((&all, 0), (&mut lacking, 3_600_000))));
+        assert_eq!(lacking.bans().next().map(|ban| ban.until_ms), Some(3_660_000));
+        assert_eq!(repair((&all, 0), (&mut lacking, 3_600_000)), 0);
+    }
+
+    #[test]
+    fn a_ban_keeps_its_time_when_the_clock_jumps() {
+        let (mut table, start) = (table_with([(1, 1, 3_660_000)].into_iter()), crate::sys::now());
+        for (seconds, now_ms, is_banned) in
+            [(0, 3_600_000, true), (1, 9_000_000, true), (59, 1_000, true), (60, 2_000, false)]
+        {
+            table.follow_clock(start + std::time::Duration::from_secs(seconds), now_ms);
+            assert_eq!(table.expire(now_ms), is_banned, "{seconds} s");
+        }
+    }
+
+    #[test]
+    fn a_long_ban_does_not_return_after_a_short_one_has_replaced_it() {
+        let (mut away, mut table) =
+            (table_with([(1, 1, 900)].into_iter()), table_with([(1, 1, 900), (1, 2, 50)].into_iter()));
+        assert!(table.expire(50));
+        repair((&away, 50), (&mut table, 50));
+        repair((&table, 50), (&mut away, 50));
+        assert_eq!((table.bans().count(), away.bans().count(), table.expire(900)), (0, 0, false));
     }
 
     #[test]

@@ -5,12 +5,12 @@ use std::fmt;
 use std::hash::RandomState;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
 
-use super::client_table::{Ban, ClientTable, ClientUpdate};
+use super::client_table::{Ban, ClientTable, ClientUpdate, TableSummary};
 use super::ledger::{UseLedger, UseReport};
 use crate::context::PeerContext;
 use crate::link::PeerCall;
@@ -19,17 +19,31 @@ use crate::model::{Cidr, LimitKeySource, ListName, PeerId};
 use crate::problems::Problem;
 use crate::rate_limit::{CounterScope, LimitKey, Limiter};
 use crate::route::ClientRanges;
-use crate::saved::SavedFile;
-use crate::sys;
+use crate::saved::{FileWriter, SavedFile};
+use crate::sys::{self, DataFolder};
 use crate::wire::{Query, read_record, write_record};
 
 /// The file with the bans and lists.
-pub const CLIENTS: SavedFile = SavedFile {
+const CLIENTS: SavedFile = SavedFile {
     name: "clients.json",
     bytes_max: 96 * 1024 * 1024,
     pause: Duration::from_secs(2),
     if_lost: "After a start, this peer has no bans and lists until it gets them from another peer or their sources.",
 };
+
+/// The bans and lists that a peer has saved.
+#[derive(Clone, Debug, Default)]
+pub struct SavedClients {
+    updates: Vec<ClientUpdate>,
+    saved_ms: u64,
+}
+
+impl SavedClients {
+    /// Reads the bans and lists of the last run. Blocks.
+    pub fn load(folder: &DataFolder) -> Self {
+        Self { updates: CLIENTS.load(folder), saved_ms: CLIENTS.saved_ms(folder).unwrap_or_default() }
+    }
+}
 
 /// A message of another peer, in bincode.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -38,10 +52,12 @@ pub enum LimitsRequest {
     Use(UseReport),
     /// Delivers bans or a list.
     Clients(ClientUpdate),
+    /// Asks for the summary of the bans and lists. With the digest of the sender's, it has the groups that differ.
+    Compare(Option<u64>),
 }
 
 impl PeerCall for LimitsRequest {
-    type Response = ();
+    type Response = Option<TableSummary>;
 
     fn query(&self) -> serde_json::Result<Query> {
         write_record::<QUERY_LIST_BYTES_MAX>(self).map(Query::Limits).map_err(serde::ser::Error::custom)
@@ -74,7 +90,8 @@ pub struct LimitsHandle {
     pub(super) protected: ProtectedRanges,
     pub(super) saved: watch::Sender<Arc<Vec<ClientUpdate>>>,
     pub(super) ledger: Arc<Mutex<UseLedger>>,
-    pub(super) table: Arc<Mutex<ClientTable>>,
+    pub(super) writer: Arc<FileWriter<Vec<ClientUpdate>>>,
+    table: Arc<Mutex<ClientTable>>,
     /// The lists that this peer cannot read.
     pub(super) failures: Arc<Mutex<BTreeMap<ListName, Problem>>>,
     wake: mpsc::Sender<()>,
@@ -84,32 +101,63 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Returns the monotonic clock with the seconds that the machine was suspended, which are no jump of the wall clock.
+fn now_with_suspends() -> Instant {
+    sys::now() + Duration::from_secs(sys::suspended_time().as_secs())
+}
+
 impl LimitsHandle {
-    pub(super) fn with_wake(context: &PeerContext, protected: ProtectedRanges, wake: mpsc::Sender<()>) -> Self {
+    pub(super) fn with_wake(
+        context: &PeerContext,
+        protected: ProtectedRanges,
+        (folder, SavedClients { updates, saved_ms }): (&DataFolder, SavedClients),
+        wake: mpsc::Sender<()>,
+    ) -> Self {
+        let (mut table, saved) = (ClientTable::default(), watch::Sender::default());
+        updates.into_iter().for_each(|update| table.add(update, false));
+        // A clock that is behind the file is not set yet. That is a jump, which the setting will undo.
+        table.follow_clock(now_with_suspends(), saved_ms.max(sys::wall_now_ms()));
         Self {
             limiter: Arc::new(Limiter::new(RandomState::new(), sys::now())),
             context: context.clone(),
             protected,
-            saved: watch::Sender::default(),
+            writer: Arc::new(CLIENTS.writer(folder, saved.subscribe())),
+            saved,
             ledger: Arc::default(),
-            table: Arc::default(),
+            table: Arc::new(Mutex::new(table)),
             failures: Arc::default(),
             wake,
         }
     }
 
-    /// Handles the encoded message of a peer; `None`: it cannot be read.
-    pub fn handle_request(&self, from: PeerId, request: &[u8]) -> Option<()> {
+    /// Locks the table of clients, whose times are those of the wall clock as it is now.
+    pub(super) fn lock_table(&self) -> MutexGuard<'_, ClientTable> {
+        let mut table = lock(&self.table);
+        table.follow_clock(now_with_suspends(), sys::wall_now_ms());
+        table
+    }
+
+    /// Responds to the encoded message of a peer; `None`: it cannot be read.
+    pub fn handle_request(&self, from: PeerId, request: &[u8]) -> Option<Option<TableSummary>> {
         match read_record::<LimitsRequest, QUERY_LIST_BYTES_MAX>(request).ok()? {
             LimitsRequest::Use(report) => lock(&self.ledger).receive(&self.limiter, from, report, sys::now()),
             LimitsRequest::Clients(update) => self.add(update, false),
+            LimitsRequest::Compare(digest) => {
+                return Some(Some(self.lock_table().summarize(digest, sys::wall_now_ms())));
+            }
         }
-        Some(())
+        Some(None)
     }
 
     /// Returns the current bans.
     pub fn bans(&self) -> Vec<Ban> {
-        lock(&self.table).bans().cloned().collect()
+        self.lock_table().bans().cloned().collect()
+    }
+
+    /// Saves the bans and lists now. Without this, changes are saved in batches.
+    pub async fn save(&self) -> Result<(), String> {
+        self.publish(false);
+        self.writer.save().await
     }
 
     /// Bans a client at all peers. This replaces an earlier ban of the same range.
@@ -124,7 +172,7 @@ impl LimitsHandle {
 
     /// Ends the ban of a client at all peers, and returns it.
     pub fn remove_ban(&self, client: Cidr) -> Result<Ban, BanError> {
-        let table = lock(&self.table);
+        let table = self.lock_table();
         let wider = || table.bans().find(|ban| ban.client.contains(client.address()));
         let error = || wider().map_or(BanError::NotBanned, |ban| BanError::Within(ban.client));
         let ban = table.ban(client.normalized()).cloned().ok_or_else(error)?;
@@ -140,7 +188,7 @@ impl LimitsHandle {
     }
 
     pub(super) fn add(&self, update: ClientUpdate, is_own: bool) {
-        let mut table = lock(&self.table);
+        let mut table = self.lock_table();
         table.find_lifted(&update, is_own).into_iter().for_each(|client| self.forget_requests(client));
         table.add(update, is_own);
         drop(table);

@@ -10,8 +10,9 @@ use super::handle::{LimitsHandle, lock};
 use super::list_format::{ListEntries, find_private, parse_list};
 use crate::http_client::{SecretUrl, download};
 use crate::model::bounds::LISTS_MAX;
-use crate::model::{ListName, TlsName};
+use crate::model::{ListName, PeerId, TlsName};
 use crate::problems::{Problem, ProblemCode};
+use crate::secrets::Secrets;
 use crate::settings::{FILE, SectionReader, SettingType, Text, duration, parse_text, section};
 use crate::sys::{self, read_bounded, spawn_blocking};
 use crate::tls::NodeTlsCell;
@@ -62,18 +63,18 @@ impl ListSource {
         }
     }
 
-    /// Reads the list at its interval while this peer leads, or has no copy of it.
-    pub(super) async fn run(self, handle: LimitsHandle, tls: NodeTlsCell) {
+    /// Reads the list at its interval while this peer reads for all, or has no copy of it.
+    pub(super) async fn run(self, handle: LimitsHandle, secrets: Secrets, tls: NodeTlsCell) {
         let mut reads_at = sys::now();
         loop {
-            let has_copy = lock(&handle.table).list(&self.name).is_some();
-            if has_copy && handle.context.state.load().election.leads().is_none() {
+            let has_copy = handle.lock_table().list(&self.name).is_some();
+            if has_copy && !reads_for_all(&secrets) {
                 lock(&handle.failures).remove(&self.name);
                 reads_at = sys::now();
             } else if reads_at <= sys::now() {
                 let result = self.read_entries(&tls).await;
                 reads_at = sys::now() + if result.is_ok() { self.interval } else { self.interval.min(RETRY_MAX) };
-                self.publish(&handle, result);
+                self.publish(&handle, result, reads_for_all(&secrets));
             }
             sleep(TICK).await;
         }
@@ -103,12 +104,12 @@ impl ListSource {
     }
 
     /// Replaces the list if it has changed. If it could not be read, the last one stays.
-    fn publish(&self, handle: &LimitsHandle, result: Result<ListEntries, String>) {
+    fn publish(&self, handle: &LimitsHandle, result: Result<ListEntries, String>, is_for_all: bool) {
         let (name, read_ms) = (self.name.clone(), sys::wall_now_ms());
         let failing_since = lock(&handle.failures).remove(&name).and_then(|problem| problem.since_ms);
-        let leads = handle.context.state.load().election.leads().is_some();
         let is_known = |(ranges, domains): &ListEntries| {
-            lock(&handle.table)
+            handle
+                .lock_table()
                 .list(&name)
                 .is_some_and(|list| list.read_ms > 0 && *list.ranges == **ranges && *list.domains == *domains)
         };
@@ -121,11 +122,11 @@ impl ListSource {
                         "A list covers private addresses. If it blocks clients, exempt your own networks with \
                          `not.client` in its route.");
                 }
-                // The copy of another peer only serves until that of a leader arrives.
-                let read_ms = if leads { read_ms } else { 0 };
+                // The copy of another peer only serves until the one for all arrives.
+                let read_ms = if is_for_all { read_ms } else { 0 };
                 handle.add(
                     ClientUpdate::List(ClientList { name, read_ms, ranges: ranges.into(), domains: domains.into() }),
-                    leads,
+                    is_for_all,
                 );
             }
             Err(error) => {
@@ -140,4 +141,14 @@ impl ListSource {
             }
         }
     }
+}
+
+/// Returns true if this peer is the leader, or else the first one with listeners while there is no leader. A witness
+/// may have no lists, so it does not count as one.
+fn reads_for_all(secrets: &Secrets) -> bool {
+    let (state, own) = (secrets.context().state.load(), &secrets.context().own.id);
+    let keepers = secrets.keepers().unwrap_or_default();
+    let is_witness = |leader: &PeerId| state.members.contains(leader) && !keepers.contains(leader);
+    let lacks_leader = state.election.is_leaderless(own, sys::now()) || state.leader().is_some_and(is_witness);
+    state.election.leads().is_some() || lacks_leader && keepers.first() == Some(own)
 }

@@ -3,7 +3,7 @@
 //! ```text
 //! workers --outbox--> part --five reports a second--> other peers --> their counters, their places of nodes
 //!                      |
-//! API, lists --> table of clients --changes--> other peers
+//! API, lists --> table of clients --changes, and groups that differ--> other peers
 //!                      '--> view
 //! ```
 //!
@@ -20,6 +20,6 @@ mod places;
 #[cfg(test)]
 mod released;
 
-pub use client_table::{Ban, ClientUpdate};
-pub use handle::{BanError, CLIENTS, LimitsHandle, LimitsRequest, ProtectedRanges};
+pub use client_table::{Ban, ClientUpdate, TableSummary};
+pub use handle::{BanError, LimitsHandle, LimitsRequest, ProtectedRanges, SavedClients};
 pub use list_source::ListSource;

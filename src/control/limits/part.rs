@@ -5,13 +5,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::client_table::ClientUpdate;
-use super::handle::{CLIENTS, LimitsHandle, LimitsRequest, ProtectedRanges, lock, new_ban};
+use super::handle::{LimitsHandle, LimitsRequest, ProtectedRanges, SavedClients, lock, new_ban};
 use super::ledger::REPORT_INTERVAL;
 use super::list_source::ListSource;
 use crate::context::{PeerContext, living_peers};
+use crate::link::{CallError, PeerRequestError};
 use crate::model::{Actions, Catalog, PeerId};
 use crate::part::{Inbox, Part, Step, follow};
 use crate::rate_limit::Offense;
+use crate::secrets::Secrets;
+use crate::state::State;
 use crate::supervise::ChildSpec;
 use crate::sys::{self, DataFolder};
 use crate::tls::NodeTlsCell;
@@ -20,40 +23,40 @@ use crate::view;
 /// Time after which a report is of no use any more.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(10);
-/// First pause after a peer has not taken an update. It doubles, because the peer may have an earlier release.
+/// First pause after a peer has not taken an update. It doubles up to the interval of comparisons.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(500);
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// Time between two comparisons of bans and lists with the same peer, for each living peer. So the traffic of a peer
+/// does not grow with its cluster.
+const COMPARE_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which bans are compared with the addresses that are never banned, because these change too.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(2);
 
 impl LimitsHandle {
     /// Gives the saved bans and lists to the view, and returns the handle with its children.
     pub fn new(
-        context: &PeerContext,
+        secrets: &Secrets,
         protected: ProtectedRanges,
         (lists, tls): (&[ListSource], &NodeTlsCell),
-        (folder, saved): (&DataFolder, Vec<ClientUpdate>),
+        saved: (&DataFolder, SavedClients),
     ) -> (Self, Vec<ChildSpec>) {
-        let inbox = Inbox::default();
-        let handle = Self::with_wake(context, protected, inbox.add_queue(1, |()| Event::Changed));
-        saved.into_iter().for_each(|update| lock(&handle.table).add(update, false));
+        let (context, inbox) = (secrets.context(), Inbox::default());
+        let handle = Self::with_wake(context, protected, saved, inbox.add_queue(1, |()| Event::Changed));
         // This is the first event of the view, so it applies before the peer accepts traffic.
         handle.publish(false);
         let mut children = vec![
-            CLIENTS.child("clients-file", folder, handle.saved.subscribe()),
+            Arc::clone(&handle.writer).child("clients-file"),
             ChildSpec::part::<LimitsPart>(context, handle.clone(), inbox),
         ];
         children.extend(lists.iter().map(|list| {
-            let setup = (list.clone(), handle.clone(), tls.clone());
-            ChildSpec::task(&format!("list-{}", list.name), setup, |(list, handle, tls)| list.run(handle, tls))
+            let setup = (list.clone(), handle.clone(), secrets.clone(), tls.clone());
+            ChildSpec::task(&format!("list-{}", list.name), setup, |(list, handle, of, tls)| list.run(handle, of, tls))
         }));
         (handle, children)
     }
 
-    /// Ends bans, and gives the table to the view and to its file if it has changed or `is_review` is true. Returns
-    /// true if there is more to do later.
-    fn publish(&self, is_review: bool) -> bool {
-        let mut table = lock(&self.table);
+    /// Ends bans, and gives the table to the view and to its file if it has changed or `is_review` is true.
+    pub(super) fn publish(&self, is_review: bool) {
+        let mut table = self.lock_table();
         let has_bans = table.expire(sys::wall_now_ms());
         if table.has_changed {
             self.saved.send_replace(Arc::new(table.updates_after(None)));
@@ -64,11 +67,10 @@ impl LimitsHandle {
             table.has_changed =
                 !is_known && self.context.view_events.try_send(view::Event::ClientLists(Arc::new(lists))).is_err();
         }
-        has_bans || table.has_changed
     }
 
     fn ban_offenders(&self, mut offenses: Vec<Offense>) {
-        let table = lock(&self.table);
+        let table = self.lock_table();
         offenses.retain(|offense| table.ban(offense.client).is_none());
         drop(table);
         if offenses.is_empty() {
@@ -82,6 +84,26 @@ impl LimitsHandle {
             let ban = |of: Offense| new_ban(of.client, of.ban, format!("exceeded a limit of route {}", of.route));
             self.add(ClientUpdate::Bans(offenses.into_iter().map(ban).collect()), true);
         }
+    }
+
+    /// Sends a peer the changes after the one with this number; `None`: it has got none yet. With `compares`, also
+    /// sends whatever else it lacks. Returns the last change that has arrived.
+    async fn send_updates(&self, peer: &PeerId, after: Option<u64>, compares: bool) -> Option<u64> {
+        let (link, digest) = (self.context.link.as_ref()?, compares.then(|| self.lock_table().digest()));
+        let summary = match link.call(peer, &LimitsRequest::Compare(digest), UPDATE_TIMEOUT).await {
+            // An earlier release does not know the request.
+            Err(CallError::Link(PeerRequestError::NotTaken)) => None,
+            response => response.ok()?,
+        };
+        let (change, updates) = {
+            let table = self.lock_table();
+            let lacking = summary.map(|of| table.updates_for(&of, after.unwrap_or(u64::MAX), sys::wall_now_ms()));
+            (table.own_changes, lacking.unwrap_or_else(|| table.updates_after(after)))
+        };
+        for update in updates {
+            link.call(peer, &LimitsRequest::Clients(update), UPDATE_TIMEOUT).await.ok()?;
+        }
+        Some(change)
     }
 }
 
@@ -98,8 +120,6 @@ struct LimitsPart {
     needs: CatalogNeeds,
     ticks_at: Instant,
     reviews_at: Instant,
-    /// True while the table has bans that will end.
-    has_bans: bool,
     /// The updates that each living peer has got.
     sent: BTreeMap<PeerId, SentUpdates>,
 }
@@ -135,6 +155,7 @@ struct SentUpdates {
     sends_at: Option<Instant>,
     /// The pause before that time.
     pause: Duration,
+    compares_at: Instant,
 }
 
 impl Part for LimitsPart {
@@ -145,7 +166,7 @@ impl Part for LimitsPart {
     async fn start(context: PeerContext, handle: LimitsHandle) -> Result<Self, String> {
         let (catalog, now) = (Arc::clone(&context.state.load().applied.catalog), sys::now());
         let needs = CatalogNeeds::of(&catalog);
-        Ok(Self { handle, catalog, needs, ticks_at: now, reviews_at: now, has_bans: true, sent: BTreeMap::new() })
+        Ok(Self { handle, catalog, needs, ticks_at: now, reviews_at: now, sent: BTreeMap::new() })
     }
 
     fn on_wake(&mut self, step: &mut Step<Event>) {
@@ -166,7 +187,7 @@ impl Part for LimitsPart {
             && let Some(sent) = self.sent.get_mut(&peer).filter(|sent| sent.sends_at.is_none())
         {
             sent.change = change.or(sent.change);
-            let longer = (sent.pause * 2).clamp(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
+            let longer = (sent.pause * 2).min(compare_interval(&step.state)).max(RETRY_PAUSE_MIN);
             sent.pause = if change.is_some() { Duration::ZERO } else { longer };
             sent.sends_at = Some(step.now + sent.pause);
         }
@@ -178,18 +199,23 @@ impl Part for LimitsPart {
             self.ticks_at = step.now + REPORT_INTERVAL;
             self.report(step);
         }
-        if is_tick || lock(&self.handle.table).has_changed {
+        if is_tick || self.handle.lock_table().has_changed {
             let is_review = self.reviews_at <= step.now;
             if is_review {
                 self.reviews_at = step.now + REVIEW_INTERVAL;
             }
-            self.has_bans = self.handle.publish(is_review);
+            self.handle.publish(is_review);
         }
-        let is_sending = self.send_updates(step);
+        let sends_at = self.send_updates(step);
         let CatalogNeeds { counts, places, bans } = self.needs;
-        (counts || self.handle.limiter.has_users() || places || bans || self.has_bans || is_sending)
-            .then_some(self.ticks_at)
+        let has_ticks =
+            counts || self.handle.limiter.has_users() || places || bans || self.handle.lock_table().has_work();
+        has_ticks.then_some(self.ticks_at).into_iter().chain(sends_at).min()
     }
+}
+
+fn compare_interval(state: &State) -> Duration {
+    COMPARE_INTERVAL * u32::try_from(state.members.iter().count()).unwrap_or(1)
 }
 
 impl LimitsPart {
@@ -197,9 +223,7 @@ impl LimitsPart {
     fn report(&self, step: &mut Step<Event>) {
         let LimitsHandle { limiter, context, .. } = &self.handle;
         let mut recent = limiter.take_recent_use();
-        if !lock(&self.handle.ledger).may_count_too_much(step.now) {
-            self.handle.ban_offenders(std::mem::take(&mut recent.offenses));
-        }
+        self.handle.ban_offenders(std::mem::take(&mut recent.offenses));
         if !(self.needs.counts || self.needs.places || limiter.has_users()) {
             return;
         }
@@ -207,38 +231,38 @@ impl LimitsPart {
         if self.needs.places {
             ledger.divide_places(&context.own.id, &context.view.load());
         }
-        let report = LimitsRequest::Use(ledger.report(limiter, recent, step.now));
+        let Some(report) = ledger.report(limiter, recent, step.now).map(LimitsRequest::Use) else { return };
         let calls = context.call_each(&report, living_peers(&step.state.peers), REPORT_TIMEOUT);
         step.perform(async { drop(calls.join_all().await) });
     }
 
-    /// Sends the changes of this peer to the others, and the whole table to a peer that has just started or returned.
-    /// Returns true if a peer still lacks some.
-    fn send_updates(&mut self, step: &mut Step<Event>) -> bool {
-        let (state, table, now) = (Arc::clone(&step.state), lock(&self.handle.table), step.now);
+    /// Sends the changes of this peer to the others. Compares the table with a peer that has just started or returned,
+    /// and with each at an interval. Returns the time at which the next of these is due.
+    fn send_updates(&mut self, step: &mut Step<Event>) -> Option<Instant> {
+        let (state, table, now) = (Arc::clone(&step.state), self.handle.lock_table(), step.now);
         let living = || state.peers.iter().filter(|row| living_peers(std::slice::from_ref(row)).next().is_some());
         self.sent.retain(|peer, sent| {
             sent.sends_at.is_none() || living().any(|row| row.id == *peer && row.incarnation == sent.incarnation)
         });
-        for row in living() {
-            let new =
-                SentUpdates { incarnation: row.incarnation, change: None, sends_at: Some(now), pause: Duration::ZERO };
-            let (sent, change) = (self.sent.entry(row.id.clone()).or_insert(new), table.own_changes);
-            if sent.change == Some(change) || sent.sends_at.is_none_or(|at| now < at) {
+        let mut deadlines = Vec::new();
+        for row in living().filter(|_| !table.is_empty()) {
+            let (incarnation, pause) = (row.incarnation, Duration::ZERO);
+            let new = SentUpdates { incarnation, change: None, sends_at: Some(now), pause, compares_at: now };
+            let sent = self.sent.entry(row.id.clone()).or_insert(new);
+            let Some(sends_at) = sent.sends_at else { continue };
+            let due_at = if sent.change == Some(table.own_changes) { sends_at.max(sent.compares_at) } else { sends_at };
+            if now < due_at {
+                deadlines.push(due_at);
                 continue;
             }
+            let (after, compares) = (sent.change, sent.change.is_none() || sent.compares_at <= now);
             sent.sends_at = None;
-            let (updates, context, peer) =
-                (table.updates_after(sent.change), self.handle.context.clone(), row.id.clone());
-            step.spawn(async move {
-                for update in updates {
-                    if context.call(&peer, LimitsRequest::Clients(update), UPDATE_TIMEOUT).await.is_none() {
-                        return Event::Sent(peer, None);
-                    }
-                }
-                Event::Sent(peer, Some(change))
-            });
+            if compares {
+                sent.compares_at = now + compare_interval(&state);
+            }
+            let (handle, peer) = (self.handle.clone(), row.id.clone());
+            step.spawn(async move { Event::Sent(peer.clone(), handle.send_updates(&peer, after, compares).await) });
         }
-        self.sent.values().any(|sent| sent.change != Some(table.own_changes))
+        deadlines.into_iter().min()
     }
 }

@@ -73,12 +73,11 @@ impl Limiter {
         RecentUse { rates, crowded: content.crowded, offenses: content.offenses.into_values().collect() }
     }
 
-    /// Counts the requests that another peer has let through. Each key uses at most the time `cost_max` of its rate.
-    pub fn charge(&self, counts: &RateCounts, cost_max: Duration, now: Instant) {
+    /// Counts the requests that another peer has let through.
+    pub fn charge(&self, counts: &RateCounts, now: Instant) {
         let (gcra, now) = (counts.gcra.at_one_of(self.peers()), self.nanos_since_start(now));
-        let cost_max = u64::try_from(cost_max.as_nanos()).unwrap_or(u64::MAX);
         for &(key, requests) in &counts.requests {
-            self.rates.charge(self.secret.hash_one(key), gcra, gcra.cost(requests).min(cost_max), now);
+            self.rates.charge(self.secret.hash_one(key), gcra, gcra.cost(requests), now);
         }
     }
 

@@ -48,7 +48,7 @@ impl Peers {
 
     fn send_report(&mut self, from: usize, ms: u64) -> UseReport {
         let (limiter, now) = (&self.limiters[from], self.at(ms));
-        let report = self.ledgers[from].report(limiter, limiter.take_recent_use(), now);
+        let report = self.ledgers[from].report(limiter, limiter.take_recent_use(), now).unwrap_or_default();
         for to in (0..3).filter(|to| *to != from && self.cut_off.is_none_or(|cut| cut != from && cut != *to)) {
             self.ledgers[to].receive(&self.limiters[to], format!("p{from}").parse().unwrap(), report.clone(), now);
         }
@@ -128,20 +128,34 @@ fn no_pattern_exceeds_the_documented_bound() {
 }
 
 #[test]
-fn a_silent_peer_is_assumed_to_go_on_for_ten_seconds() {
+fn each_side_of_a_partition_has_the_whole_limit() {
     let (mut peers, limit) = (Peers::new(), limit("100/s", 100));
     let spread = |ms| PATTERNS[0].1(ms, 5);
     peers.run(&limit, 0..5_000, spread);
-    assert!(!peers.ledgers[0].may_count_too_much(peers.at(5_000)));
     peers.cut_off = Some(2);
-    let passed = peers.run(&limit, 5_000..30_000, spread);
-    assert_eq!([24_000, 25_000].map(|ms| peers.ledgers[0].may_count_too_much(peers.at(ms))), [true, false]);
-    let (assumed, apart) = (in_any(9_000, &passed, 5_000..14_000).1, in_any(10_000, &passed, 20_000..30_000).1);
-    assert!((750..=1_200).contains(&assumed), "{assumed}");
-    assert!((1_600..=2_000).contains(&apart), "each side has the whole limit: {apart}");
+    let apart = in_any(10_000, &peers.run(&limit, 5_000..30_000, spread), 6_000..30_000);
+    assert!(1_600 <= apart.0 && apart.1 <= 2_000, "{apart:?}");
     peers.cut_off = None;
     let passed = peers.run(&limit, 30_000..45_000, spread);
     assert!(in_any(10_000, &passed, 32_000..45_000).1 <= 1_100);
+}
+
+#[test]
+fn the_clients_of_a_dead_peer_lose_no_request_at_another() {
+    let (mut peers, limit) = (Peers::new(), limit("100/s", 100));
+    let at = |peer: u64| move |ms: u64| ms.is_multiple_of(11).then_some(peer);
+    assert_eq!(peers.run(&limit, 0..5_500, at(2)).len(), 500);
+    peers.cut_off = Some(2);
+    assert_eq!(peers.run(&limit, 5_500..16_500, at(0)).len(), 1_000);
+}
+
+#[test]
+fn an_idle_peer_reports_nothing() {
+    let (mut peers, limit) = (Peers::new(), limit("10/s", 10));
+    (0..2).for_each(|_| peers.limiters[0].pass(ROUTE, &limit, client(1), peers.at(1)).unwrap());
+    let (limiter, now) = (Arc::clone(&peers.limiters[0]), peers.at(2));
+    let reports = (0..9).map_while(|_| peers.ledgers[0].report(&limiter, limiter.take_recent_use(), now));
+    assert_eq!(reports.map(|report| report.rates.len()).collect::<Vec<_>>(), [1, 0, 0, 0, 0, 0]);
 }
 
 #[test]
