@@ -4,7 +4,7 @@
 //! standby --nobody holds it--> probing --no answer--> held --another peer can do better--> handover
 //!    |  ^                                              ^ |                                    |
 //!    |  +------ a holder with a higher priority -------|-+------------------------------------+
-//!    +------------------- its holder offers it --------+
+//!    +-- its holder offers it, or is cut off and unfit +
 //! ```
 //!
 //! A handover ends like any conflict: the next holder takes the address with a higher term, and this one releases it.
@@ -72,6 +72,8 @@ pub(super) struct AddressMachine {
     stranger: Option<(HardwareAddress, Instant)>,
     /// The last announcement of another peer.
     announced: Option<(Priority, Instant)>,
+    /// The time since which this peer is fitter than a holder that it knows only from announcements.
+    fitter_since: Option<Instant>,
     term: u32,
     /// True while the command runs, also if the address was lost meanwhile.
     is_routing: bool,
@@ -157,6 +159,7 @@ impl AddressMachine {
             failure: None,
             stranger: None,
             announced: None,
+            fitter_since: None,
             term: 0,
             is_routing: false,
             released: None,
@@ -337,15 +340,23 @@ impl AddressMachine {
         let can_take = self.claim().usable_pools.is_some() && !self.is_routing;
         let terms = peers.other_claims(address).map(|(_, claim)| claim.term);
         self.term = terms.chain(self.announced.map(|(priority, _)| priority.term)).fold(self.term, u32::max);
-        let mut is_held = self.announced.is_some();
+        let mut is_reported = false;
         for (claim, holding) in peers.other_claims(address).filter_map(|(_, of)| Some((of, of.holding.as_ref()?))) {
             let offer = holding.handover.as_ref().filter(|handover| handover.is_offered && handover.to == *peers.own);
             if let Some(offer) = offer.filter(|_| can_take && claim.term == self.term) {
                 return Some(offer.cause);
             }
-            is_held = true;
+            is_reported = true;
         }
-        if is_held {
+        // A holder that is cut off cannot hand the address over. It releases it when a fitter peer announces it.
+        let fitness = self.claim().priority(peers.own).fitness;
+        let is_fitter = can_take && !is_reported && self.announced.is_some_and(|(holder, _)| holder.fitness < fitness);
+        self.fitter_since = self.fitter_since.or(Some(now)).filter(|_| is_fitter);
+        let turn = || if peers.choose_taker(address) == Some(peers.own) { Duration::ZERO } else { TAKER_WAIT_MAX };
+        if self.fitter_since.take_if(|since| now >= *since + BETTER_FOR + turn()).is_some() {
+            return Some(MoveCause::Nodes);
+        }
+        if is_reported || self.announced.is_some() {
             // Until the first report of the holder has arrived, its kernel is a stranger.
             (self.stage, self.stranger) = (Stage::Standby, None);
             return None;
