@@ -517,9 +517,19 @@ fn dns_addresses(dns: &dns::Settings) -> impl PartialEq {
 
 /// Returns the settings of a cluster that take effect only after a restart.
 fn cluster_start_settings(cluster: &ClusterSettings) -> impl PartialEq {
-    let ClusterSettings { name, listen, advertise, seeds, preset, trust: _, cookie_keys: _, protocols, founders } =
-        cluster;
-    (name, listen, advertise, seeds, preset, protocols, founders)
+    let ClusterSettings {
+        name,
+        listen,
+        advertise,
+        seeds,
+        preset,
+        election_timeout,
+        trust: _,
+        cookie_keys: _,
+        protocols,
+        founders,
+    } = cluster;
+    (name, listen, advertise, seeds, preset, election_timeout, protocols, founders)
 }
 
 #[cfg(test)]

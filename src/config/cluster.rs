@@ -7,6 +7,7 @@ mod tests;
 
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU8;
+use std::time::Duration;
 
 use crate::election::Founders;
 use crate::gossip::Seed;
@@ -14,7 +15,9 @@ use crate::link::Protocols;
 use crate::model::bounds::{ELECTORS_MAX, SEEDS_MAX};
 use crate::model::{ClusterName, Electors, LISTEN_ADDRESS, PeerId, Preset};
 use crate::peer::ClusterSettings;
-use crate::settings::{Choice, Custom, ListOf, SectionReader, SettingType, Text, ValueError, inline, integer, section};
+use crate::settings::{
+    Choice, Custom, ListOf, SectionReader, SettingType, Text, ValueError, duration, inline, integer, section,
+};
 use crate::sys;
 use crate::wire::AdvertisedAddress;
 use key_files::KeyFiles;
@@ -50,6 +53,10 @@ section! {
         /// Distance between peers: one machine (`local`), one network (`lan`) or several regions (`wan`). Sets all
         /// timers for connections, gossip and elections.
         preset: Preset = PRESET.default_value(Preset::default()),
+        /// Time without heartbeats after which the electors replace their leader. Raise it on all peers if their
+        /// machines are often short of CPU time. Changes then wait this long after the leader has failed.
+        election_timeout: Option<Duration> =
+            duration("100ms", "1m").optional("`\"100ms\"` for `local`, `\"300ms\"` for `lan`, `\"1500ms\"` for `wan`"),
         files: KeyFiles = inline(KeyFiles::read),
         /// Electors of a new cluster: the peers that elect its leader. Needed if the host name of a seed resolves to
         /// several peers. Must be the same on every peer. Ignored once the cluster has a catalog.
@@ -63,7 +70,8 @@ section! {
 /// Reads the section with its files, for the peer `id`. Returns `None` if it is invalid, which is reported. Without an
 /// id, the peer is in no cluster, and only the keys are checked.
 pub(super) fn read_cluster(s: &mut SectionReader<'_>, id: Option<&PeerId>) -> Option<ClusterSettings> {
-    let ClusterKeys { name, listen, advertise, seeds, preset, files, electors, expect } = ClusterKeys::read(s)?;
+    let ClusterKeys { name, listen, advertise, seeds, preset, election_timeout, files, electors, expect } =
+        ClusterKeys::read(s)?;
     let id = id?;
     let Some(listen) = listen else {
         let hint = format!("write listen = \"10.0.0.1:{PORT}\" in section [cluster], with the address of this machine");
@@ -103,5 +111,16 @@ pub(super) fn read_cluster(s: &mut SectionReader<'_>, id: Option<&PeerId>) -> Op
         s.warn("advertise", message);
     }
     let protocols = Protocols::OWN;
-    Some(ClusterSettings { name, listen, advertise, seeds, preset, trust, cookie_keys, protocols, founders })
+    Some(ClusterSettings {
+        name,
+        listen,
+        advertise,
+        seeds,
+        preset,
+        election_timeout,
+        trust,
+        cookie_keys,
+        protocols,
+        founders,
+    })
 }

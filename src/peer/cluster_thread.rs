@@ -7,8 +7,8 @@ use tokio::sync::oneshot;
 
 use super::start_error::PeerStartError;
 use crate::supervise::{ChildStatusBoard, Supervisor};
-use crate::sys::Rng;
 use crate::sys::simulation::is_simulated;
+use crate::sys::{self, Rng};
 
 /// The running thread for health checks, the view and supervision.
 #[derive(Debug)]
@@ -30,11 +30,13 @@ impl ClusterThread {
             return Ok((Self { alive, runtime: runtime::Handle::current(), thread: None }, supervisor));
         }
         let (started, has_started) = oneshot::channel();
-        let runtime = runtime::Builder::new_current_thread().enable_all().build().map_err(PeerStartError::Thread)?;
+        let runtime = runtime::Builder::new_current_thread().enable_all().on_thread_start(sys::reset_priority).build();
+        let runtime = runtime.map_err(PeerStartError::Thread)?;
         let handle = runtime.handle().clone();
         let thread = thread::Builder::new()
             .name("cluster".to_owned())
             .spawn(move || {
+                sys::raise_priority();
                 runtime.block_on(async {
                     // The caller may have stopped waiting for the start; then `is_alive` ends the thread.
                     let _ = started.send(supervisor.await);

@@ -21,6 +21,7 @@ pub(super) fn build_catalog(
 ) -> (CatalogHandle, CatalogFile) {
     let cluster = settings.cluster.as_ref();
     let timing = ElectionTiming::from_preset(cluster.map_or(Preset::Local, |cluster| cluster.preset));
+    let timing = cluster.and_then(|cluster| timing.with_timeout(cluster.election_timeout?)).unwrap_or(timing);
     let timing = if settings.catalog.pools().is_empty() { timing.yielding_first_election() } else { timing };
     let (elector, election) = election_child(context, timing, Arc::clone(&saved.store), messages);
     let setup = CatalogSetup {

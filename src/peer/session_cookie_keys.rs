@@ -158,6 +158,7 @@ mod tests {
             advertise: None,
             seeds: Vec::new(),
             preset: Preset::Local,
+            election_timeout: None,
             trust: TrustSource::Authority(files),
             cookie_keys: Some(shared.clone()),
             protocols: Protocols::OWN,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde_json::{Map, Value};
 
@@ -85,6 +86,8 @@ pub struct ClusterSettings {
     pub seeds: Vec<Seed>,
     /// Distance between the peers, which determines timeouts.
     pub preset: Preset,
+    /// Time without heartbeats after which a new leader is elected; `None`: that of the preset.
+    pub election_timeout: Option<Duration>,
     /// Keys or certificates that other peers must have.
     pub trust: TrustSource,
     /// Keys that sign session cookies; `None`: keys derived from the cluster keys, if there are any.

@@ -3,12 +3,12 @@
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::thread;
 
 use tokio::sync::oneshot;
 
 use super::worker;
 use super::worker::context::{TrafficPhase, WorkerContext};
+use crate::sys;
 
 /// Starts the worker with this number. The returned future ends with the reason if the worker fails. Dropping it ends
 /// the worker.
@@ -16,7 +16,7 @@ pub fn start_worker(index: usize, shared: WorkerContext) -> io::Result<impl Futu
     let phase = shared.phase.clone();
     let (alive, is_alive) = oneshot::channel();
     let (ended, has_ended) = oneshot::channel();
-    thread::Builder::new().name(format!("worker-{index}")).spawn(move || {
+    sys::spawn_thread(&format!("worker-{index}"), move || {
         let running = RunningWorkerGuard::new(&shared);
         let result = match catch_unwind(AssertUnwindSafe(|| worker::run(index, shared.clone(), is_alive))) {
             Ok(Ok(())) => Ok(()),

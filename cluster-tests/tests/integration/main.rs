@@ -43,6 +43,7 @@ mod openapi;
 mod own_answers;
 mod packages;
 mod postgres_cancel;
+mod priority;
 mod prometheus;
 mod proxy_protocol;
 mod proxying;

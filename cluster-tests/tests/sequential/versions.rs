@@ -68,6 +68,7 @@ impl LaterVersion {
                     advertise: None,
                     seeds: vec![Seed::Address(seed)],
                     preset: evenkeel::model::Preset::Wan,
+                    election_timeout: None,
                     protocols: Protocols::new(1, 2).expect("two versions"),
                     cookie_keys: None,
                     founders: Founders::Expect(NonZeroU8::MIN),

@@ -167,6 +167,7 @@ fn settings(number: u16, nodes: &[SampleNode], folder: &Path) -> Result<config::
                 advertise: None,
                 seeds: Vec::new(),
                 preset: Preset::Local,
+                election_timeout: None,
                 protocols: Protocols::OWN,
                 cookie_keys: None,
                 founders: Founders::Named(founders()?),

@@ -25,6 +25,8 @@ pub enum Event {
     /// The time of [`super::Election::next_deadline`] has come. An early event does no harm, and a late one only costs
     /// time.
     DeadlineReached,
+    /// This peer got no CPU time for a while. If its host is busy, the others may have got none either.
+    Paused,
     /// The ballot with this number is on disk, and so are all earlier ones.
     Persisted(u64),
     /// The ballot with this number could not be written.

@@ -23,6 +23,8 @@ pub(super) struct FollowerState {
 pub(super) struct KnownLeader {
     pub(super) id: PeerId,
     pub(super) heartbeat: Heartbeat,
+    /// Time from the end of the election timeout until this peer campaigns.
+    pub(super) turn: Duration,
 }
 
 /// The content of a heartbeat.
@@ -102,7 +104,8 @@ impl Election {
             self.settings.timing.non_elector_heartbeat_interval()
         };
         let campaign_at = self.held_until + delay;
-        let leader = KnownLeader { id: from.clone(), heartbeat };
+        let leader = KnownLeader { id: from.clone(), heartbeat, turn: delay };
+        self.pauses = 0;
         self.role = ElectionRole::Follower(FollowerState { leader: Some(leader), campaign_at });
         self.accept_or_fetch_values();
         self.send_heartbeat_response();
@@ -119,7 +122,7 @@ impl Election {
     /// Accepts the proposed and the committed value of the last heartbeat, if their bytes are on this peer. Otherwise
     /// fetches them.
     pub(super) fn accept_or_fetch_values(&mut self) {
-        let ElectionRole::Follower(FollowerState { leader: Some(KnownLeader { id, heartbeat }), .. }) = &self.role
+        let ElectionRole::Follower(FollowerState { leader: Some(KnownLeader { id, heartbeat, .. }), .. }) = &self.role
         else {
             return;
         };

@@ -26,8 +26,8 @@ pub(super) struct LeaderState {
     pub(super) undecided: Option<EntryHeader>,
     /// True if something was committed in this term. From then on, this leader may act and accept changes.
     pub(super) has_committed: bool,
-    /// Time of the election. No majority needs to have responded before.
-    since: BootTime,
+    /// Time of the election, or the end of an excused pause. No majority needs to have responded before.
+    pub(super) since: BootTime,
     pub(super) heartbeat_at: Instant,
     /// Position of the newest committed value that was announced to peers that are not electors.
     announced: Option<EntryId>,
@@ -90,10 +90,10 @@ impl Election {
     pub(super) fn send_heartbeat_or_step_down(&mut self, now: ClockReading, rng: &mut Rng) {
         let silence = self.ballots.latest.min_timeout.get();
         let ElectionRole::Leader(leader) = &self.role else { return };
-        let since = leader.since;
-        let last_response =
-            self.acknowledged_heartbeat_sent_at(now.boot_time()).map_or(since, |answered| answered.max(since));
-        if now.boot_time() > last_response.after(silence) {
+        let is_recent = |at: BootTime| now.boot_time() <= at.after(silence);
+        if self.acknowledged_heartbeat_sent_at(now.boot_time()).is_some_and(is_recent) {
+            self.pauses = 0;
+        } else if !is_recent(leader.since) {
             return self.become_follower(now, rng);
         }
         self.send_heartbeat(now);

@@ -13,7 +13,7 @@ use crate::election::leader::LeaderState;
 use crate::election::recovery::Recovery;
 use crate::election::safety_rules::{SafetyRule, SafetyRules};
 use crate::election::settings::{ElectionTiming, Settings};
-use crate::model::bounds::PEERS_MAX;
+use crate::model::bounds::{PAUSES_EXCUSED_MAX, PEERS_MAX};
 use crate::model::{ClusterId, Electors, EntryHeader, PeerId, Term, ValueHash};
 use crate::sys::Rng;
 use crate::wire::{BallotMemory, ElectionMessage, Message};
@@ -47,6 +47,8 @@ pub struct Election {
     /// value may have megabytes, and a full disk often stays full for long.
     unwritten: Option<(u32, Instant)>,
     pub(super) stopping: bool,
+    /// Number of pauses that were excused since this peer heard its leader, or a quorum of its followers.
+    pub(super) pauses: u8,
     strangers: BTreeMap<PeerId, ClusterId>,
     reported_leader: Leadership,
     reported_committed: Option<EntryHeader>,
@@ -108,6 +110,7 @@ impl Election {
             fetch_paused: false,
             unwritten: None,
             stopping: false,
+            pauses: 0,
             strangers: BTreeMap::new(),
             reported_leader: Leadership::Nobody,
             outputs: VecDeque::new(),
@@ -123,6 +126,7 @@ impl Election {
                 self.linked.remove(&peer);
             }
             Event::DeadlineReached => self.on_deadline(now, rng),
+            Event::Paused => self.excuse_pause(now),
             Event::Persisted(number) => {
                 for (to, message) in self.ballots.on_written(number) {
                     self.outputs.push_back(Output::Send { to, message });
@@ -259,6 +263,21 @@ impl Election {
     /// Allows the next fetch after a failed one, unless the disk is likely to be full.
     fn resume_fetches(&mut self, now: ClockReading) {
         self.fetch_paused = self.unwritten.is_some_and(|(_, until)| now.at < until);
+    }
+
+    /// Gives the other peers one more timeout to be heard. It changes no lease, and no promise to withhold votes.
+    fn excuse_pause(&mut self, now: ClockReading) {
+        if self.pauses == PAUSES_EXCUSED_MAX {
+            return;
+        }
+        self.pauses += 1;
+        match &mut self.role {
+            ElectionRole::Follower(FollowerState { leader: Some(leader), campaign_at }) => {
+                *campaign_at = now.at + self.ballots.latest.min_timeout.get() + leader.turn;
+            }
+            ElectionRole::Leader(leader) => leader.since = now.boot_time(),
+            ElectionRole::Follower(_) | ElectionRole::Candidate(_) => {}
+        }
     }
 
     fn on_deadline(&mut self, now: ClockReading, rng: &mut Rng) {

@@ -18,7 +18,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::yield_now;
 
 pub use request::{ElectionRequest, ElectionRequestError};
 use tasks::ElectionTaskResult;
@@ -41,10 +40,6 @@ use crate::sys::{self, Rng, spawn_blocking};
 const REQUESTS_MAX: usize = 64;
 /// Interval at which a peer without a leader asks another one for its committed value.
 const CATCH_UP_INTERVAL: Duration = Duration::from_millis(500);
-/// Delay of a deadline that shows that this peer was paused.
-const PAUSE_MIN: Duration = Duration::from_millis(5);
-/// Number of times that all other tasks may run after a pause. A message passes several tasks of the link.
-const LINK_STEPS: usize = 8;
 
 /// Creates the elector of a peer: the queue for its requests, and its child. `messages` are those of other peers.
 pub fn election_child(
@@ -72,10 +67,9 @@ struct Elector {
     /// The first electors that the machine has got.
     founders: Option<Electors>,
     is_first_step: bool,
-    /// True while the messages from the time of a pause are on their way to this part.
-    is_resuming: bool,
-    /// True in the step in which they have arrived.
-    has_resumed: bool,
+    timing: ElectionTiming,
+    /// The deadline of the next step.
+    steps_at: Instant,
     /// The committed value that is being read.
     reading: Option<EntryHeader>,
     /// True if the last read failed.
@@ -110,7 +104,6 @@ enum ElectorEvent {
     Link(LinkEvent, LinkEvents),
     Request(ElectionRequest),
     Task(ElectionTaskResult),
-    Resumed,
 }
 
 type ElectorStep = Step<ElectorEvent>;
@@ -142,8 +135,8 @@ impl Part for Elector {
             rng,
             founders: None,
             is_first_step: true,
-            is_resuming: false,
-            has_resumed: false,
+            timing,
+            steps_at: sys::now(),
             reading: None,
             is_unreadable: false,
             changing: None,
@@ -164,6 +157,9 @@ impl Part for Elector {
     }
 
     fn on_wake(&mut self, step: &mut ElectorStep) {
+        if step.now > self.steps_at + self.timing.pause_min() {
+            self.handle_event(Event::Paused, step);
+        }
         let is_first_step = std::mem::take(&mut self.is_first_step);
         if is_first_step && let Some(entry) = self.machine.committed().cloned() {
             self.start_read(entry, step);
@@ -187,29 +183,15 @@ impl Part for Elector {
             }
             ElectorEvent::Request(request) => self.on_request(request, step),
             ElectorEvent::Task(done) => self.on_task_result(done, step),
-            ElectorEvent::Resumed => (self.is_resuming, self.has_resumed) = (false, true),
         }
     }
 
     /// Runs after all waiting messages, so that a late heartbeat still counts.
     fn advance(&mut self, step: &mut ElectorStep) -> Option<Instant> {
-        let has_resumed = std::mem::take(&mut self.has_resumed);
-        match self.machine.next_deadline().filter(|at| *at <= sys::now() && !self.is_resuming) {
-            // This peer was paused, and messages may have reached its machine but not this part. Without them, a
-            // follower would campaign although its leader is alive.
-            Some(at) if at + PAUSE_MIN <= sys::now() && !has_resumed => {
-                self.is_resuming = true;
-                step.spawn(async {
-                    for _ in 0..LINK_STEPS {
-                        yield_now().await;
-                    }
-                    ElectorEvent::Resumed
-                });
-            }
-            Some(_) => self.handle_event(Event::DeadlineReached, step),
-            None => {}
+        if self.machine.next_deadline().is_some_and(|at| at <= sys::now()) {
+            self.handle_event(Event::DeadlineReached, step);
         }
-        if self.catch_up_at <= step.now && !self.is_resuming {
+        if self.catch_up_at <= step.now {
             self.catch_up_at = step.now + CATCH_UP_INTERVAL;
             self.handle_event(Event::CatchUp, step);
         }
@@ -220,16 +202,16 @@ impl Part for Elector {
         if let Some((_, reply)) = self.forgetting.take_if(|(number, _)| *number <= written) {
             send_reply(reply, Ok(()));
         }
-        let next = self.machine.next_deadline().map_or(self.catch_up_at, |at| at.min(self.catch_up_at));
-        (!self.is_resuming).then_some(next)
+        // A step that is late shows a pause, so there is one long before each timeout.
+        let next = self.catch_up_at.min(step.now + self.timing.step_interval_max());
+        self.steps_at = self.machine.next_deadline().map_or(next, |at| at.min(next)).max(step.now);
+        Some(self.steps_at)
     }
 }
 
 fn now() -> ClockReading {
     ClockReading { at: sys::now(), asleep: sys::suspended_time() }
 }
-
-impl Elector {}
 
 /// Sends a reply. If the receiver is gone, nothing needs it.
 fn send_reply<T>(sender: oneshot::Sender<T>, reply: T) {

@@ -20,7 +20,7 @@ pub struct Settings {
 
 /// Heartbeat interval and election timeouts. The first follower campaigns soon after the minimum timeout, and the
 /// others only if it fails. The next leader needs two rounds of requests to a majority and two disk writes. A leader
-/// steps down if its process pauses for longer than the minimum timeout.
+/// steps down if no majority responds for the minimum timeout.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct ElectionTiming {
     /// Interval between heartbeats: at most a third of the minimum timeout, so that one may be lost.
@@ -68,6 +68,21 @@ impl ElectionTiming {
         let turn = (min_timeout.get() / TURNS).max(TURN_MIN);
         let retry_delay = (RETRY_DELAY_MIN, RETRY_DELAY_MAX);
         fits.then_some(Self { heartbeat, min_timeout, turn, retry_delay, founding_delay: Duration::ZERO })
+    }
+
+    /// Returns the values of a preset with another minimum timeout; `None` if that is out of range.
+    pub fn with_timeout(self, min_timeout: Duration) -> Option<Self> {
+        Self::new(self.heartbeat.min(min_timeout / 3), min_timeout)
+    }
+
+    /// Returns the delay of a step that counts as a pause of this peer.
+    pub(super) fn pause_min(&self) -> Duration {
+        self.min_timeout.get() / 6
+    }
+
+    /// Returns the longest time between two steps. With it, each pause of two thirds of the timeout is noticed.
+    pub(super) fn step_interval_max(&self) -> Duration {
+        self.min_timeout.get() / 2
     }
 
     /// Returns the same values, but the peer campaigns for the first leader of a new cluster only if no other peer is

@@ -237,6 +237,43 @@ fn a_failed_fetch_is_retried_at_the_next_heartbeat() {
 }
 
 #[test]
+fn a_follower_waits_one_more_timeout_after_each_of_three_pauses_in_a_row() {
+    let ballot = samples::full_ballot();
+    let term = ballot.term;
+    let mut follower = TestPeer::new("a", ballot);
+    for number in 1..=2 {
+        follower.handle_and_persist(0, heartbeat("b", term, number));
+        let timeout = follower.machine.next_deadline().unwrap() - follower.now.at;
+        let waits = [(); 4].map(|()| {
+            follower.handle_and_persist(5_000, Event::Paused);
+            follower.machine.next_deadline().unwrap().saturating_duration_since(follower.now.at)
+        });
+        assert_eq!(waits, [timeout, timeout, timeout, Duration::ZERO]);
+    }
+}
+
+#[test]
+fn a_leader_without_responses_survives_three_pauses_but_has_no_lease() {
+    let ballot = samples::full_ballot();
+    let campaign_term = ballot.term.next().unwrap();
+    let mut leader = TestPeer::new("a", ballot);
+    leader.handle_and_persist(5_000, Event::DeadlineReached);
+    for phase in [VotePhase::PreVote, VotePhase::Vote] {
+        let (run_id, result) = (leader.machine.run_id, VoteResult::Granted);
+        let content = Message::VoteResponse { run_id, phase, campaign_term, result };
+        let message = ElectionMessage { cluster: None, electors: None, term: leader.machine.term(), content };
+        leader.handle_and_persist(1, Event::Received { from: "b".parse().unwrap(), message });
+    }
+    let leads = [(); 4].map(|()| {
+        leader.handle_and_persist(5_000, Event::Paused);
+        leader.handle_and_persist(0, Event::DeadlineReached);
+        assert_eq!(leader.machine.leader_lease(leader.now), None);
+        leader.is_leader()
+    });
+    assert_eq!(leads, [true, true, true, false]);
+}
+
+#[test]
 fn a_peer_that_does_not_vote_forgets_a_silent_leader() {
     let ballot = samples::full_ballot();
     let term = ballot.term;

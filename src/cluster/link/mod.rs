@@ -19,6 +19,7 @@ mod outbox;
 mod protocols;
 mod quic;
 mod rejections;
+mod silence;
 mod table;
 #[cfg(test)]
 mod test_suite;

@@ -5,7 +5,6 @@ use std::hash::RandomState;
 use std::io::{self, IoSliceMut};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -81,7 +80,7 @@ impl DnsServer {
         let (failed, failure) = oneshot::channel();
         let runtime = runtime::Builder::new_current_thread().enable_all().build();
         let started = runtime.and_then(|runtime| {
-            thread::Builder::new().name("dns".to_owned()).spawn(move || {
+            sys::spawn_thread("dns", move || {
                 let error = runtime.block_on(async {
                     tokio::select! {
                         // The other end is dropped with the future.

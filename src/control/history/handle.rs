@@ -2,13 +2,13 @@
 //! are answered.
 
 use std::collections::HashSet;
+use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use std::{io, thread};
 
 use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::{sleep, timeout};
@@ -134,7 +134,7 @@ impl History {
         let (own, events, shared, is_alive) =
             (self.own.clone(), self.events.clone(), Arc::clone(disk), Arc::downgrade(&alive));
         let guard = WriterGuard::new(disk);
-        thread::Builder::new().name("history".to_owned()).spawn(move || {
+        sys::spawn_thread("history", move || {
             let _guards = (guard, ended);
             let writer =
                 HistoryWriter::new(own, Arc::clone(&shared.store), events, Arc::clone(&shared.counts), shared.interval);
@@ -371,7 +371,7 @@ mod tests {
         let (locked, is_locked) = oneshot::channel();
         let (unlock, may_unlock) = oneshot::channel::<()>();
         // The thread waits for an earlier one here, as it would for a slow disk.
-        let earlier = thread::spawn(move || {
+        let earlier = std::thread::spawn(move || {
             let _inbox = disk.inbox.lock().unwrap();
             locked.send(()).unwrap();
             may_unlock.blocking_recv().unwrap();

@@ -1,10 +1,11 @@
 //! A separate thread for each speed test, so that tests and the other work of the peer do not delay each other.
 
 use std::io;
-use std::thread;
 
 use tokio::runtime;
 use tokio::sync::oneshot;
+
+use crate::sys;
 
 /// Runs the future that the function `work` returns, on a thread and a runtime of its own. Returns `None` if `stop`
 /// receives a message or its sender is dropped before the end.
@@ -18,7 +19,7 @@ where
 {
     let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
     let (sender, done) = oneshot::channel();
-    thread::Builder::new().name("speed-test".to_owned()).spawn(move || {
+    sys::spawn_thread("speed-test", move || {
         let done = runtime.block_on(async {
             tokio::select! {
                 biased;
@@ -42,7 +43,8 @@ mod tests {
     #[tokio::test]
     async fn work_runs_on_its_own_thread_and_stops_when_canceled() {
         let (_canceler, stop) = oneshot::channel();
-        let name = run_on_own_thread(|| async { thread::current().name().map(str::to_owned) }, stop).await.unwrap();
+        let name =
+            run_on_own_thread(|| async { std::thread::current().name().map(str::to_owned) }, stop).await.unwrap();
         assert_eq!(name.flatten().as_deref(), Some("speed-test"));
         let (canceler, stop) = oneshot::channel();
         drop(canceler);

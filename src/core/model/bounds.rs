@@ -221,6 +221,8 @@ pub const STALLED_RESPONSES_BYTES_MAX: u64 = 128 * 1024 * 1024;
 pub const REPLAY_BYTES_MAX: usize = 64 * 1024;
 /// Maximum number of peers in a cluster.
 pub const PEERS_MAX: usize = 128;
+/// Maximum number of its own pauses in a row after which a peer waits longer for another one.
+pub const PAUSES_EXCUSED_MAX: u8 = 3;
 /// Maximum number of gossip pages with which a peer reports its observations of nodes.
 pub const HEARD_PAGES_MAX: usize = 128;
 /// Maximum number of nodes in a gossip page with observations.

@@ -22,6 +22,7 @@ use tokio::process::{Child, ChildStderr, ChildStdout, Command};
 use tokio::time::{sleep, sleep_until, timeout};
 
 use super::blocking::spawn_blocking;
+use super::priority::with_usual_priority;
 use crate::model::bounds::{DRIVER_TEXT_BYTES_MAX, DRIVER_TEXTS_MAX};
 use crate::model::{CommandName, sanitize_line};
 use crate::settings::{
@@ -185,7 +186,8 @@ impl Program {
             .stdin(Stdio::from(input))
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
-        let child = command.spawn().map_err(|error| format!("it cannot be started: {error}"))?;
+        let child =
+            with_usual_priority(|| command.spawn()).map_err(|error| format!("it cannot be started: {error}"))?;
         // The command holds a copy of the input file, and with it any lock on that file.
         drop(command);
         Ok(child)

@@ -24,6 +24,7 @@ pub(super) struct Local {
 pub(super) enum PeerStep {
     Receive(u16),
     Timeout,
+    Pause,
     Written,
     Crash,
     Wipe,

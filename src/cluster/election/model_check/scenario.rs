@@ -36,6 +36,8 @@ pub(super) struct Scenario {
     pub(super) steps: u8,
     /// The number of periodic heartbeats.
     pub(super) heartbeats: u8,
+    /// The number of times that a leader notices a pause of its own.
+    pub(super) pauses: u8,
     /// The peers that may ask others for their committed values, at any time.
     pub(super) catch_up: &'static [usize],
     /// Omits events without a lasting effect: candidates win every pre-vote, which allows more elections than there

@@ -37,6 +37,7 @@ pub(super) struct State {
     writes: u8,
     changes: u8,
     heartbeats: u8,
+    pauses: u8,
     pub(super) clock: u8,
 }
 
@@ -44,6 +45,7 @@ pub(super) struct State {
 pub(super) enum Action {
     Deliver { to: usize, message: u16 },
     Timeout(usize),
+    Pause(usize),
     Written(usize),
     Crash(usize),
     Wipe(usize),
@@ -222,6 +224,7 @@ impl Space {
                 Some(Event::Received { from, message })
             }
             PeerStep::Timeout => Some(Event::DeadlineReached),
+            PeerStep::Pause => Some(Event::Paused),
             PeerStep::Written => {
                 let (number, ballot) = local.writing.take().unwrap();
                 self.write_ballot(&mut local, ballot, &mut result);
@@ -395,6 +398,7 @@ impl Model for Space {
             writes: self.scenario.writes,
             changes: u8::try_from(self.scenario.changes.len()).unwrap(),
             heartbeats: self.scenario.heartbeats,
+            pauses: self.scenario.pauses,
             clock: 0,
         };
         for (peer, (_, disk, _)) in self.scenario.peers.iter().enumerate() {
@@ -469,6 +473,10 @@ impl Model for Space {
             if is_due && may_fire {
                 actions.push(Action::Timeout(peer));
             }
+            // A follower that notices a pause does no more than one whose timer is late.
+            if is_due && leads && state.pauses > 0 {
+                actions.push(Action::Pause(peer));
+            }
             if local.writing.is_some() {
                 actions.push(Action::Written(peer));
             }
@@ -502,6 +510,10 @@ impl Model for Space {
                     state.heartbeats -= 1;
                 }
                 self.apply_step(&mut state, peer, &PeerStep::Timeout);
+            }
+            Action::Pause(peer) => {
+                state.pauses -= 1;
+                self.apply_step(&mut state, peer, &PeerStep::Pause);
             }
             Action::Written(peer) => self.apply_step(&mut state, peer, &PeerStep::Written),
             Action::Crash(peer) => {

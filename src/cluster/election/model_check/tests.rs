@@ -30,6 +30,7 @@ fn three_electors() -> Scenario {
         led_by: None,
         steps: 0,
         heartbeats: 0,
+        pauses: 0,
         catch_up: &[],
         omits_redundant: true,
     }
@@ -227,6 +228,11 @@ fn no_second_cluster_is_founded_after_a_commit() {
 #[test]
 fn only_one_leader_has_a_lease_and_only_with_a_quorum() {
     assert_holds(with_clock());
+}
+
+#[test]
+fn an_excused_pause_lengthens_no_lease() {
+    assert_holds(Scenario { name: "a leader is paused", pauses: 1, crashes: 0, steps: 5, ..with_clock() });
 }
 
 #[test]

@@ -331,16 +331,12 @@ impl NetworkState {
                 }
             }
             NetworkEvent::Idle { end } => {
-                let (Some(state), Some(process)) = (self.end_state(end), self.running_peer_at(end)) else { return };
-                let (idle, is_accepted) = (process.timing.idle, state.is_accepted);
-                let silent_until = state.last_received + idle;
-                if silent_until > now {
-                    self.schedule(silent_until, NetworkEvent::Idle { end });
-                } else if is_accepted {
-                    self.remove_end(end, CloseReason::Reset, now);
-                } else {
-                    // The start of a connection has its own timeout.
-                    self.schedule(now + idle, NetworkEvent::Idle { end });
+                let Some(idle) = self.running_peer_at(end).map(|process| process.timing.idle) else { return };
+                let Some(state) = self.end_state_mut(end) else { return };
+                // The start of a connection has its own timeout.
+                match state.silence.look(state.packets, now).or((!state.is_accepted).then_some(now + idle)) {
+                    Some(next) => self.schedule(next, NetworkEvent::Idle { end }),
+                    None => self.remove_end(end, CloseReason::Reset, now),
                 }
             }
             NetworkEvent::GiveUp { end } => {

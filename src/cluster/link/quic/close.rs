@@ -11,7 +11,7 @@ use crate::wire::RejectReason;
 pub(super) const GOODBYE: VarInt = VarInt::from_u32(1);
 /// Another connection has replaced this one.
 pub(super) const RETIRED: VarInt = VarInt::from_u32(2);
-/// A stream was not written or read in time, or its content has no receiver.
+/// A stream was not written or read in time, or its content has no receiver; or a connection was silent.
 pub(super) const DROPPED: VarInt = VarInt::from_u32(3);
 /// Code of the first rejection reason.
 const REFUSED: u32 = 16;

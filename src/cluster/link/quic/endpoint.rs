@@ -14,7 +14,7 @@ use socket2::Type;
 use super::super::trust::{PeerTlsConfig, TrustError};
 use super::super::{Channel, LinkTiming};
 use crate::keys::ResetSecret;
-use crate::model::bounds::{HANDSHAKES_MAX, QUESTIONS_PER_PEER_MAX, STREAMS_PER_PEER_MAX};
+use crate::model::bounds::{HANDSHAKES_MAX, PAUSES_EXCUSED_MAX, QUESTIONS_PER_PEER_MAX, STREAMS_PER_PEER_MAX};
 use crate::sys;
 
 /// Size of the socket buffers. The kernel's default of 208 KiB drops packets when many peers send at once.
@@ -78,7 +78,8 @@ pub(super) fn quic_configs(
 }
 
 fn transport_config(timing: LinkTiming) -> Result<TransportConfig, TrustError> {
-    let idle = IdleTimeout::try_from(timing.idle)
+    // A link ends by its `SilenceTimer`. The timeout of QUIC knows no pauses, so it leaves room for them.
+    let idle = IdleTimeout::try_from(timing.idle * (u32::from(PAUSES_EXCUSED_MAX) + 1))
         .map_err(|_| TrustError::Setup(format!("an idle time of {:?} is too long", timing.idle)))?;
     let requests = VarInt::from_u32(u32::try_from(QUESTIONS_PER_PEER_MAX + STREAMS_OF_THE_LINK).unwrap_or(u32::MAX));
     let mut transport = TransportConfig::default();

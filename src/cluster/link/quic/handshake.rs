@@ -107,7 +107,7 @@ async fn connect(shared: &QuicState, address: SocketAddr) -> Result<(Connection,
         .endpoint
         .connect_with(dialing.config.clone(), address, &dialing.trust.cluster_name.to_str())
         .map_err(|_| GreetingError::Silent)?;
-    let connection = connecting.await?;
+    let connection = timeout(shared.timing.idle, connecting).await.map_err(|_| GreetingError::Silent)??;
     match exchange_hello(&connection, &own).await {
         Some(Ok(HelloResponse::Welcome(hello))) => Ok((connection, hello)),
         Some(Ok(HelloResponse::Refused { reason, by })) => {

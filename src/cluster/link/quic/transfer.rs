@@ -11,10 +11,11 @@ use bytes::Bytes;
 use quinn::{Connection, ReadError, ReadExactError, ReadToEndError, RecvStream, SendStream, VarInt, WriteError};
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, sleep_until, timeout};
 
 use super::super::machine::{ConnectionRetiredError, ConnectionToken};
-use super::super::{Channel, PeerRequestError, ReceivedMessage};
+use super::super::silence::SilenceTimer;
+use super::super::{Channel, LinkTiming, PeerRequestError, ReceivedMessage};
 use super::close;
 use super::endpoint::priority;
 use super::state::QuicState;
@@ -144,8 +145,20 @@ pub(super) async fn transfer_messages(
             connection.close(close::RETIRED, b"retired");
             connection.closed().await
         }
+        () = wait_for_silence(connection, shared.timing) => {
+            connection.close(close::DROPPED, b"silent");
+            connection.closed().await
+        }
     };
     shared.update(|core| core.machine.on_connection_closed(token, close::close_cause(&why), sys::now()));
+}
+
+/// Waits until nothing has arrived for the idle timeout.
+async fn wait_for_silence(connection: &Connection, timing: LinkTiming) {
+    let mut timer = SilenceTimer::new(timing, sys::now());
+    while let Some(next) = timer.look(connection.stats().udp_rx.datagrams, sys::now()) {
+        sleep_until(next.into()).await;
+    }
 }
 
 /// Waits until the connection is retired, and then for data that is still in transit.

@@ -7,6 +7,7 @@ use super::packet::{CloseReason, SimulatedPacket};
 use super::{NetworkEvent, NetworkState, SequenceNumber, SimulatedPeer};
 use crate::link::PeerRequestError;
 use crate::link::machine::{CloseCause, ConnectionToken, DialRefusal};
+use crate::link::silence::SilenceTimer;
 
 /// Time after which a closed connection is removed. It is longer than any packet is sent again.
 const REMOVED_AFTER: Duration = Duration::from_secs(30);
@@ -34,7 +35,7 @@ pub(super) struct SimulatedConnection {
 pub(super) struct EndState {
     pub(super) run: SequenceNumber,
     pub(super) token: ConnectionToken,
-    pub(super) last_received: Instant,
+    pub(super) silence: SilenceTimer,
     pub(super) packets: u64,
     pub(super) is_accepted: bool,
 }
@@ -47,10 +48,10 @@ impl NetworkState {
         let SimulatedPeer { run, timing, .. } = *process;
         if let Some(connection) = self.connections.get_mut(&end.connection) {
             connection.sides[end.side] =
-                Some(EndState { run, token, last_received: now, packets: 0, is_accepted: false });
+                Some(EndState { run, token, silence: SilenceTimer::new(timing, now), packets: 0, is_accepted: false });
         }
         self.schedule(now + timing.keep_alive, NetworkEvent::KeepAlive { end });
-        self.schedule(now + timing.idle, NetworkEvent::Idle { end });
+        self.schedule(now, NetworkEvent::Idle { end });
     }
 
     /// Sends a farewell from one end and removes that end.

@@ -41,7 +41,6 @@ impl NetworkState {
             }
             return;
         };
-        state.last_received = now;
         state.packets += 1;
         let (token, is_accepted) = (state.token, state.is_accepted);
         match packet {

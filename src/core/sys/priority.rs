@@ -1,0 +1,47 @@
+//! The priority of the cluster thread. On a busy machine, its heartbeats must not wait behind the workers.
+//!
+//! On Linux, each thread has its own nice value, and passes it on to the threads and processes that it starts.
+
+use std::cell::Cell;
+use std::io;
+use std::thread::{self, JoinHandle};
+
+use rustix::process::{getpid, getpriority_process, setpriority_process};
+
+/// The nice value of the cluster thread. On a busy core, it gets nine times the share of another thread.
+const NICE: i32 = -10;
+
+thread_local! {
+    static IS_RAISED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Raises the priority of this thread, if the process may: as root, or with `LimitNICE=-10` under systemd.
+pub fn raise_priority() {
+    let is_lower = getpriority_process(None).is_ok_and(|nice| nice > NICE);
+    IS_RAISED.set(is_lower && setpriority_process(None, NICE).is_ok());
+}
+
+/// Gives this thread the priority of the main thread.
+pub fn reset_priority() {
+    // A thread may always lower its priority. If it would have to raise it, it stays as it is.
+    let _ = getpriority_process(Some(getpid())).and_then(|nice| setpriority_process(None, nice));
+}
+
+/// Starts a thread that does not inherit a raised priority.
+pub fn spawn_thread<T: Send + 'static>(
+    name: &str,
+    run: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<JoinHandle<T>> {
+    with_usual_priority(|| thread::Builder::new().name(name.to_owned()).spawn(run))
+}
+
+/// Starts a thread or a process, so that it does not inherit a raised priority.
+pub(super) fn with_usual_priority<T>(start: impl FnOnce() -> T) -> T {
+    if !IS_RAISED.get() {
+        return start();
+    }
+    reset_priority();
+    let started = start();
+    raise_priority();
+    started
+}
