@@ -56,7 +56,7 @@ section! {
         /// Time without heartbeats after which the electors replace their leader. Raise it on all peers if their
         /// machines are often short of CPU time. Changes then wait this long after the leader has failed.
         election_timeout: Option<Duration> =
-            duration("100ms", "1m").optional("`\"100ms\"` for `local`, `\"300ms\"` for `lan`, `\"1500ms\"` for `wan`"),
+            duration("100ms", "1m").optional("\"100ms\" for `local`, \"300ms\" for `lan`, \"1500ms\" for `wan`"),
         files: KeyFiles = inline(KeyFiles::read),
         /// Electors of a new cluster: the peers that elect its leader. Needed if the host name of a seed resolves to
         /// several peers. Must be the same on every peer. Ignored once the cluster has a catalog.

@@ -63,7 +63,7 @@ section! {
         /// Addresses on which the peer answers queries, over UDP and TCP. With `[]` it answers none, but the answers of
         /// other peers contain its `public_addresses`.
         listen: Vec<SocketAddr> = TextOrList(ListOf(LISTEN, 16))
-            .optional("`\"::\"`: all addresses of this machine")
+            .optional("\"::\": all addresses of this machine")
             .map(|listen| listen.unwrap_or_else(|| vec![(Ipv6Addr::UNSPECIFIED, PORT).into()])),
         /// Addresses of this peer in answers. Needed behind NAT, and on most virtual machines of cloud providers. With
         /// `[]`, no answer contains an address of this peer.

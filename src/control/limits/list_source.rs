@@ -45,7 +45,7 @@ section! {
         /// Time between two reads.
         interval: Duration = duration("1s", "7d").derived_default(
             Duration::from_secs(if matches!(url, Some(Some(_))) { 3_600 } else { 5 }),
-            "`\"5s\"` for a file, `\"1h\"` for a URL",
+            "\"5s\" for a file, \"1h\" for a URL",
         ),
     }
     check: Self::check
