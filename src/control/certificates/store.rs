@@ -86,29 +86,59 @@ pub(super) async fn write(
         .await
 }
 
-/// Replaces a certificate or its status. Of changes that did not see each other, the one for the certificate that lasts
-/// longest wins. So a failure on one side of a partition never hides a success on the other.
-async fn write_for(secrets: &Secrets, status: &CertificateStatus, name: String, text: String, scope: SecretScope) {
+/// Returns the change of a certificate or of its status. Of changes that did not see each other, the one for the
+/// certificate that lasts longest wins. So a failure on one side of a partition never hides a success on the other.
+fn change_for(status: &CertificateStatus, name: String, text: String, scope: SecretScope) -> SecretChange {
     let precedence = status.issued.as_ref().map_or(0, |issued| issued.expires_ms);
     // The end of a certificate is read from that of its entry.
     let last_ms = if scope == SecretScope::Public { precedence.max(sys::wall_now_ms()) } else { precedence };
-    let change = SecretChange::new(name, text, (scope, last_ms + KEPT_FOR_MS));
-    secrets.share(vec![SecretChange { precedence, ..change }]).await;
+    SecretChange { precedence, ..SecretChange::new(name, text, (scope, last_ms + KEPT_FOR_MS)) }
+}
+
+fn status_change(wanted: &WantedCertificate, status: &CertificateStatus) -> SecretChange {
+    change_for(status, status_name(wanted), serde_json::to_string(status).unwrap_or_default(), SecretScope::Public)
 }
 
 pub(super) async fn write_status(secrets: &Secrets, wanted: &WantedCertificate, status: &CertificateStatus) {
-    let text = serde_json::to_string(status).unwrap_or_default();
-    write_for(secrets, status, status_name(wanted), text, SecretScope::Public).await;
+    secrets.share(vec![status_change(wanted, status)]).await;
 }
 
-/// Shares a certificate with its key, and then its status: a peer that stops in between causes another order, and not
-/// a status without a certificate.
+/// Shares a certificate with its key and its status in one step. A peer that had only one of them would order again.
 pub(super) async fn write_certificate(
     secrets: &Secrets,
     wanted: &WantedCertificate,
     pem: &str,
     status: &CertificateStatus,
 ) {
-    write_for(secrets, status, certificate_name(wanted), pem.to_owned(), SecretScope::Saved).await;
-    write_status(secrets, wanted, status).await;
+    let certificate = change_for(status, certificate_name(wanted), pem.to_owned(), SecretScope::Saved);
+    secrets.share(vec![certificate, status_change(wanted, status)]).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::task::{Context, Waker};
+
+    use super::super::schedule::IssuedCertificate;
+    use super::*;
+    use crate::catalog::AppliedCatalog;
+    use crate::context::PeerContext;
+    use crate::model::{Member, RegionName};
+    use crate::secrets::load_secrets;
+
+    #[tokio::test]
+    async fn a_new_certificate_is_never_without_its_status() {
+        let own = Member { id: "lb-1".parse().unwrap(), region: RegionName::default() };
+        let (context, _) = PeerContext::new(own, AppliedCatalog::default());
+        let folder = tempfile::tempdir().unwrap();
+        let saved = load_secrets(&sys::DataFolder::open_and_lock(folder.path()).unwrap());
+        let secrets = Secrets::new(&context, saved, Arc::new(|| true));
+        let wanted = WantedCertificate { names: vec!["shop.example.com".parse().unwrap()], challenge: None };
+        let issued = Some(IssuedCertificate { expires_ms: sys::wall_now_ms() + 60_000, ..Default::default() });
+        let status = CertificateStatus { issued, failure: None };
+        // The write runs only until it has to wait for the disk.
+        let mut write = Box::pin(write_certificate(&secrets, &wanted, "chain and key", &status));
+        let _ = write.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        assert_eq!(current_status(&secrets.table(), &wanted), status);
+    }
 }
