@@ -63,6 +63,8 @@ pub struct AcmeWorld {
     pub sections: String,
     /// The peers that start without listeners from now on.
     pub witnesses: Vec<usize>,
+    /// The program with which each peer starts from now on.
+    pub programs: Vec<PathBuf>,
     peers: Vec<Option<Peer>>,
     /// The file of the authority of the proxy's own certificate, and that authority.
     trust: (PathBuf, Authority),
@@ -73,6 +75,12 @@ pub struct AcmeWorld {
 impl AcmeWorld {
     /// Runs a test with this server and a cluster of this many peers, which have no catalog yet.
     pub fn run(kind: ServerKind, peers: usize, test: impl FnOnce(Self) + Send) {
+        Self::run_programs(kind, vec![binary::evenkeel(); peers], test);
+    }
+
+    /// Runs a test like [`Self::run`], with one peer of each of these programs.
+    pub fn run_programs(kind: ServerKind, programs: Vec<PathBuf>, test: impl FnOnce(Self) + Send) {
+        let peers = programs.len();
         let [server, unbound] = [kind.program(), "unbound"].map(need::program);
         let network = Network::of(1);
         network.host(0).within(|| {
@@ -87,6 +95,7 @@ impl AcmeWorld {
                 shared: Loopback::new(peers),
                 sections: String::new(),
                 witnesses: Vec::new(),
+                programs,
                 peers: (0..peers).map(|_| None).collect(),
                 trust: (authority.write(folder.path()), authority),
                 _resolver: start_resolver(&unbound),
@@ -115,7 +124,7 @@ impl AcmeWorld {
         let sections = if self.witnesses.contains(&peer) { API.to_owned() } else { format!("{API}{sections}") };
         let folder = tempfile::tempdir().expect("can create a temporary folder");
         let file = write_settings(folder.path(), &self.shared.toml(peer, &sections));
-        let spawn = spawn_with_resolver(&format!("evenkeel p{}", peer + 1), &binary::evenkeel(), self.folder.path());
+        let spawn = spawn_with_resolver(&format!("evenkeel p{}", peer + 1), &self.programs[peer], self.folder.path());
         spawn.arg("run").arg("--config").arg(file).start(folder)
     }
 

@@ -7,6 +7,7 @@ mod exit_codes;
 mod flags;
 mod json_output;
 mod metrics;
+mod mixed_shared_state;
 mod mixed_versions;
 mod openapi;
 mod released_program;

@@ -20,6 +20,11 @@ pub(super) fn released_programs() -> Vec<(String, PathBuf)> {
     RELEASES.iter().map(|release| ((*release).to_owned(), build(release))).collect()
 }
 
+/// Returns the program of the latest release, or the one that the variable names.
+pub(super) fn latest_released_program() -> PathBuf {
+    variable(BINARY).map_or_else(|| build(RELEASES[RELEASES.len() - 1]), PathBuf::from)
+}
+
 /// Builds the program of a release.
 fn build(release: &str) -> PathBuf {
     let repository = concat!(env!("CARGO_MANIFEST_DIR"), "/..");

@@ -19,7 +19,7 @@ pub(super) const LISTENER: &str =
 const HOST: &str = "wiki.p1.example.com";
 const PASSWORD: &str = "released password";
 /// The hash of [`PASSWORD`], made with `openssl passwd -apr1`.
-const HASH: &str = "$apr1$/NYLdZ9z$GYOv0JyMkn4cgMYab8/eD.";
+pub(super) const HASH: &str = "$apr1$/NYLdZ9z$GYOv0JyMkn4cgMYab8/eD.";
 
 /// Lets a peer order a certificate from Pebble, and gives its secrets to these data folders. Returns the sections of a
 /// catalog with the certificate and a login, and the root certificate of Pebble in PEM.
