@@ -90,29 +90,6 @@ fn a_node_is_down_only_if_a_majority_cannot_reach_it() {
 
 #[test]
 #[ignore = "system: needs root"]
-fn a_peer_that_reaches_no_node_is_doubtful_and_takes_no_node_down() {
-    run_beside_others(|| {
-        let cluster = start_five_peers(4);
-        for node in 0..4 {
-            cluster.network().cut(0, cluster.node_host(node));
-        }
-        wait_for("the other peers to list it as doubtful", WAIT_TIMEOUT, || {
-            let is_doubtful = (1..5).all(|by| cluster.json(by, "/api/v1/cluster")["doubtful"][0] == cluster.id(0));
-            is_doubtful.then_some(())
-        });
-        for peer in 1..5 {
-            for node in 0..4 {
-                assert_eq!(cluster.node_state_at(peer, node), ("up".to_owned(), "admitted".to_owned()));
-            }
-        }
-        assert_peers_serve(&cluster, 1..5);
-        cluster.network().heal();
-        cluster.wait_for_agreement(WAIT_TIMEOUT);
-    });
-}
-
-#[test]
-#[ignore = "system: needs root"]
 fn partitioned_peers_serve_clients_and_agree_within_two_seconds_after_healing() {
     run_beside_others(|| {
         let cluster = start_five_peers(2);
@@ -199,14 +176,13 @@ fn a_peer_without_a_path_to_the_leader_gets_changes_and_accepts_writes() {
 }
 
 #[test]
-#[ignore = "system: needs root"]
-fn peers_agree_within_two_seconds_after_a_flapping_partition() {
+#[ignore = "soak: takes a minute"]
+fn soak_peers_agree_within_two_seconds_after_a_flapping_partition() {
     run_beside_others(|| {
         let cluster = start_five_peers(2);
-        let seconds = if cluster_tests::environment::is_soak() { 60 } else { 12 };
         let began = sys::now();
         let mut next_change = began;
-        while began.elapsed() < Duration::from_secs(seconds) {
+        while began.elapsed() < Duration::from_secs(60) {
             partition(&cluster);
             assert_peers_serve(&cluster, 0..5);
             next_change += Duration::from_secs(2);

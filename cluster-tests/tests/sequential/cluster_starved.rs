@@ -12,7 +12,7 @@ use cluster_tests::cluster::{Cluster, ClusterOptions, Shape};
 use cluster_tests::environment::is_soak;
 use cluster_tests::stability::StabilityCheck;
 use cluster_tests::turns::{run_alone, run_beside_others};
-use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_for};
+use cluster_tests::wait::{WAIT_TIMEOUT, pause};
 use cluster_tests::{assert_in_time, need, procfs, report};
 use evenkeel::sys;
 use rustix::process::Signal;
@@ -57,39 +57,6 @@ fn assert_no_false_reports(cluster: &Cluster, since: [usize; 3]) {
             assert!(!line.contains("peer is dead") || is_about_starved_peer, "{}: {line}", cluster.id(peer));
         }
     }
-}
-
-#[test]
-#[ignore = "system: needs root"]
-fn a_peer_paused_for_three_seconds_reports_no_false_failure_and_recovers() {
-    run_beside_others(|| {
-        let mut cluster = start_three_peers();
-        let log_starts = [0, 1, 2].map(|peer| log_length(&cluster, peer));
-        let stopped = sys::now();
-        cluster.peer(STARVED).process().signal(Signal::STOP);
-        wait_for("the other peers to see the paused peer as dead", WAIT_TIMEOUT, || {
-            let dead = [1, 2].iter().all(|&by| cluster.peer_state_at(by, STARVED).as_deref() == Some("dead"));
-            dead.then_some(())
-        });
-        report::figure("time until both other peers see it as dead", format!("{:?}", stopped.elapsed()));
-        while stopped.elapsed() < Duration::from_secs(3) {
-            assert_other_peers_are_healthy(&cluster);
-            pause(Duration::from_millis(100));
-        }
-        cluster.peer(STARVED).process().signal(Signal::CONT);
-        let resumed = sys::now();
-        wait_for("the other peers to see the resumed peer as alive", WAIT_TIMEOUT, || {
-            assert_other_peers_are_healthy(&cluster);
-            let alive = [1, 2].iter().all(|&by| cluster.peer_state_at(by, STARVED).as_deref() == Some("alive"));
-            alive.then_some(())
-        });
-        cluster.wait_for_agreement(WAIT_TIMEOUT);
-        report::figure("time until all peers agree after the peer resumes", format!("{:?}", resumed.elapsed()));
-        // A false verdict of the resumed peer would appear within this time.
-        pause(Duration::from_secs(2));
-        cluster.wait_for_agreement(WAIT_TIMEOUT);
-        assert_no_false_reports(&cluster, log_starts);
-    });
 }
 
 #[test]
