@@ -142,7 +142,7 @@ impl DiscoveryHandle {
     pub fn handle_request(&self, from: PeerId, request: DiscoveryRequest) -> bool {
         self.change_table(|table| match request {
             DiscoveryRequest::Report(listings) => {
-                table.set_report(from, listings, sys::now());
+                table.receive_report(from, listings, sys::now());
                 true
             }
             DiscoveryRequest::Repeat => {

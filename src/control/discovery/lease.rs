@@ -25,6 +25,10 @@ pub(super) struct LeaseTable {
     peers: BTreeMap<PeerId, PeerLeases>,
     /// The registrations that were ended, each with the time up to which its renewals are void.
     ended: BTreeMap<Source, u64>,
+    /// The registrations that have expired here while their peers were silent, each with its last renewal.
+    expired: BTreeMap<NodeId, u64>,
+    /// Those of them that their peers have reported again without a renewal. These peers have to learn of the end.
+    pub(super) revived: Vec<(NodeId, u64)>,
     /// Number of changes other than renewals.
     pub(super) changes: u64,
     /// Number of the reasons to report the listings of this peer at once.
@@ -64,13 +68,29 @@ pub(super) fn read_ended(table: &SecretTable) -> BTreeMap<Source, u64> {
 impl LeaseTable {
     /// Creates the table from the reports that an earlier process has saved. Their leases begin again.
     pub(super) fn new(own: PeerId, saved: Reports, now: Instant) -> Self {
-        let mut table = Self { own, peers: BTreeMap::new(), ended: BTreeMap::new(), changes: 0, own_changes: 0 };
+        let (peers, ended, expired, revived) = Default::default();
+        let mut table = Self { own, peers, ended, expired, revived, changes: 0, own_changes: 0 };
         saved.into_iter().for_each(|(peer, listings)| table.set_report(peer, listings, now));
         table
     }
 
+    /// Takes the report of another peer. If that has restarted, it cannot know which of its leases have ended since.
+    pub(super) fn receive_report(&mut self, peer: PeerId, listings: Vec<Listing>, now: Instant) {
+        for listing in &listings {
+            if let Source::Registered(id) = &listing.source
+                && let Some(renewed_ms) = self.expired.remove(id)
+                && listing.renewed_ms <= renewed_ms
+                && !is_ended(&self.ended, listing)
+            {
+                self.ended.insert(listing.source.clone(), renewed_ms);
+                self.revived.push((id.clone(), renewed_ms));
+            }
+        }
+        self.set_report(peer, listings, now);
+    }
+
     /// Replaces all listings of a peer.
-    pub(super) fn set_report(&mut self, peer: PeerId, mut listings: Vec<Listing>, now: Instant) {
+    fn set_report(&mut self, peer: PeerId, mut listings: Vec<Listing>, now: Instant) {
         listings.retain(|listing| !is_ended(&self.ended, listing));
         let before = self.peers.remove(&peer).map(|of| of.leases).unwrap_or_default();
         let is_known = |new: &Listing| before.get(&new.source).is_some_and(|(old, _)| old.has_same_content(new));
@@ -159,8 +179,16 @@ impl LeaseTable {
                 listing.instances.retain(|instance| is_silent && passes_checks(&instance.id));
                 listing.servers.clear();
                 changed.extend((listing.size() < size).then_some(is_own));
+                if let (Source::Registered(id), true) = (&listing.source, is_silent && listing.size() == 0) {
+                    self.expired.insert(id.clone(), listing.renewed_ms);
+                }
                 listing.size() > 0
             });
+        }
+        if self.expired.len() > DISCOVERED_MAX {
+            let mut times: Vec<u64> = self.expired.values().copied().collect();
+            let oldest_ms = *times.select_nth_unstable(self.expired.len() - DISCOVERED_MAX - 1).1;
+            self.expired.retain(|_, renewed_ms| *renewed_ms > oldest_ms);
         }
         self.peers.retain(|_, of| !of.leases.is_empty());
         changed.into_iter().for_each(|is_own| self.count_change(is_own));
@@ -240,6 +268,19 @@ mod tests {
         for (renewed_ms, leases) in [(5, 0), (6, 1)] {
             table.set_report(other.clone(), vec![registration(renewed_ms)], now);
             assert_eq!(table.leases(now).len(), leases);
+        }
+    }
+
+    #[test]
+    fn a_returning_peer_revives_no_expired_registration_unless_it_was_renewed() {
+        let (start, other) = (crate::sys::now(), "other".parse::<PeerId>().unwrap());
+        for (renewed_ms, leases, revived) in [(3, 0, vec![("web-1".parse().unwrap(), 5)]), (6, 1, Vec::new())] {
+            let mut table = LeaseTable::new("own".parse().unwrap(), Reports::new(), start);
+            table.receive_report(other.clone(), vec![registration(5)], start);
+            let now = start + Duration::from_secs(31);
+            table.expire(|_| false, now);
+            (0..2).for_each(|_| table.receive_report(other.clone(), vec![registration(renewed_ms)], now));
+            assert_eq!((table.leases(now).len(), &table.revived), (leases, &revived));
         }
     }
 

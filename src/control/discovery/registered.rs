@@ -69,14 +69,13 @@ impl DiscoveryHandle {
         address: SocketAddr,
     ) -> Result<(NodeId, bool, Delivery), RegistrationError> {
         let id = self.registered_id(pool, address)?;
-        let (ended_ms, until) = (self.next_time_ms(&id), (SecretScope::Public, sys::wall_now_ms() + END_KEPT_MS));
-        let end = SecretChange::new(format!("{DEREGISTERED_PREFIX}{id}"), ended_ms.to_string(), until);
+        let end = end_of(&id, self.next_time_ms(&id));
         // The responses say whether there was a lease, and peers of earlier releases know only this request.
         let request = DiscoveryRequest::Deregister(id.clone());
         let own = self.handle_request(self.own.peer.clone(), request.clone());
         let ((responses, _), delivery) = tokio::join!(
             self.context.call_all(&request, |_| true, CALL_TIMEOUT, async { Some(own) }),
-            self.secrets.share(vec![SecretChange { precedence: ended_ms, ..end }])
+            self.secrets.share(vec![end])
         );
         Ok((id, responses.iter().any(|(_, has_existed)| *has_existed), delivery))
     }
@@ -108,4 +107,11 @@ impl DiscoveryHandle {
         let id = to_name(&format!("{pool}-{machine}-{}", address.port())).ok();
         id.filter(|_| !is_special && !ip.is_unspecified() && !ip.is_multicast()).ok_or(RegistrationError::Address(ip))
     }
+}
+
+/// Returns the change of the shared table that voids the renewals of a registration up to this time.
+pub(super) fn end_of(id: &NodeId, ended_ms: u64) -> SecretChange {
+    let until = (SecretScope::Public, sys::wall_now_ms() + END_KEPT_MS);
+    let end = SecretChange::new(format!("{DEREGISTERED_PREFIX}{id}"), ended_ms.to_string(), until);
+    SecretChange { precedence: ended_ms, ..end }
 }
