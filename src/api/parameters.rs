@@ -79,7 +79,7 @@ parameters! {
     FEW = "limit" "Maximum number of items. Default: 10." { "type": "integer", "minimum": 1, "maximum": 100 };
     FORGET = "forget" "Remove the elector on this peer only, to recover from a permanent loss of quorum."
         { "type": "boolean" };
-    FORCE = "force" "Restart although another peer is restarting." { "type": "boolean" };
+    FORCE = "force" "Restart although another peer is restarting, or changes cannot be saved." { "type": "boolean" };
     FOLLOW = "follow" "Send progress and results as lines of JSON while the tests run." { "type": "boolean" };
     OF_POOL = "pool" "Pool to use. Required for a new node. Default: all pools, or the only one that is \
         possible." (name_schema());

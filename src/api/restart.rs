@@ -32,7 +32,7 @@ pub(crate) struct RestartControl {
 /// A request to restart the process.
 #[derive(Debug)]
 pub(crate) struct RestartRequest {
-    /// True if the process restarts although another peer is restarting.
+    /// True if the process restarts although another peer is restarting, or changes cannot be saved.
     pub(crate) force: bool,
     /// Receives the new process once it has checked its settings, or the reason why there is none.
     pub(crate) reply: oneshot::Sender<Result<NewProcess, RestartError>>,

@@ -88,7 +88,7 @@ pub(super) async fn remove(
     QueryParams::from_uri(&uri, &[])?;
     let by = headers.reject_conditions_and_key()?.into_unconditional_author()?;
     let users = handles.agreed.users.list(kind).map_err(to_api_error)?;
-    if !handles.agreed.users.contains(kind, &name) {
+    if !handles.agreed.users.can_remove(kind, &name) {
         return Err(ApiError::unknown("user", &name, users.iter().map(|(known, _)| known.as_str())));
     }
     let delivery = handles.agreed.users.remove(kind, &name).await;

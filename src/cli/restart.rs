@@ -23,7 +23,7 @@ Starts the installed program, which may be a new version. It first checks its se
 process goes on. Waits up to 10 minutes while another peer of the cluster restarts.
 Not for containers: replace the container instead.")]
 pub(super) struct RestartArgs {
-    /// Restart although another peer is restarting
+    /// Restart although another peer is restarting, or changes cannot be saved
     #[arg(long)]
     force: bool,
     #[command(flatten)]

@@ -184,7 +184,7 @@ fn a_change_that_no_disk_has_is_in_effect_and_fails_its_command() {
     // A folder at the path of a temporary file makes the write fail, also for root.
     let obstacles = [user.with_extension("json.new"), data.path().join("clients.json.new")];
     obstacles.iter().for_each(|path| fs::create_dir(path).unwrap());
-    for command in [["users", "remove", "ada"], ["bans", "add", "203.0.113.7"]] {
+    for command in [["users", "remove", "ada"], ["users", "remove", "ada"], ["bans", "add", "203.0.113.7"]] {
         let (code, output) = run(&peer, &command);
         assert!(
             code == Some(1) && output.contains("in effect, but not saved on the disk of lb-1"),
@@ -195,6 +195,8 @@ fn a_change_that_no_disk_has_is_in_effect_and_fails_its_command() {
         ["site-users", "bans"].map(|of| peer.json(&format!("/api/v1/{of}"))["items"].as_array().unwrap().len())
     };
     assert_eq!(counts(&peer), [0, 1]);
+    let (code, output) = run(&peer, &["restart"]);
+    assert!(code == Some(1) && output.contains("would be lost"), "{code:?} {output}");
     wait_health(&peer, 1, &["cannot save changes of users and certificates"]);
     obstacles.iter().for_each(|path| fs::remove_dir(path).unwrap());
     wait_health(&peer, 0, &[]);

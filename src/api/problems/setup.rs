@@ -65,7 +65,11 @@ fn logins_without_users(handles: &Handles, view: &View) -> Vec<Problem> {
 fn unsaved_secrets(handles: &Handles) -> Option<Problem> {
     let error = handles.agreed.certificates.secrets.disk_error().filter(|_| handles.disk_error().is_none())?;
     let message = format!("This peer cannot save changes of users and certificates on its disk: {error}.");
-    Some(Problem::new(ProblemCode::DiskFailing, message, "Free some space on the disk, or replace it."))
+    Some(Problem::new(
+        ProblemCode::DiskFailing,
+        message,
+        "Free some space, correct the permissions, or replace the disk.",
+    ))
 }
 
 /// Describes the saved secrets that this peer could not read, and has not got from another peer.

@@ -55,9 +55,11 @@ impl UsersHandle {
         Ok(read_users(&*self.table()?, kind).into_iter().map(|(user, set_ms)| (user.name, set_ms)).collect())
     }
 
-    /// Returns true if the user exists, also if this peer has heard of the password only from a witness.
-    pub fn contains(&self, kind: UserKind, name: &str) -> bool {
-        self.secrets.table().get(&secret_name(kind, name)).is_some_and(|user| user.expires_ms == u64::MAX)
+    /// Returns true if the user exists, also if this peer has heard of the password only from a witness, or may not
+    /// have saved its removal.
+    pub fn can_remove(&self, kind: UserKind, name: &str) -> bool {
+        let is_unsaved = self.secrets.disk_error().is_some();
+        self.secrets.table().get(&secret_name(kind, name)).is_some_and(|user| user.expires_ms == u64::MAX || is_unsaved)
     }
 
     /// Adds users, or replaces their passwords. A password that this peer has already is a change too, because other

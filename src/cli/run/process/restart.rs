@@ -13,7 +13,7 @@ use crate::cli::outcome::CliError;
 use crate::cli::run::earlier_peers::{EarlierPeers, finish_with_reports};
 use crate::cli::run::successor::{Successor, report_active_requests};
 use crate::config::Setting;
-use crate::peer::ReleasedPeer;
+use crate::peer::{Handles, ReleasedPeer};
 use crate::start::{BoundSockets, FolderRelease, start_on};
 use crate::sys::{self, SharedSockets};
 
@@ -27,6 +27,16 @@ const RELEASE_MAX: Duration = Duration::from_secs(30);
 
 /// What follows a restart: this process goes on with a running peer, or ends.
 type AfterRestart = ControlFlow<Result<(), CliError>, RunningPeer>;
+
+/// Saves the shared state, unless the new process can get it from another peer.
+async fn save_only_copies(handles: &Handles) -> Result<(), String> {
+    let secrets = &handles.agreed.certificates.secrets;
+    if secrets.keepers().is_some_and(|keepers| keepers.iter().any(|peer| *peer != handles.id)) {
+        return Ok(());
+    }
+    secrets.save().await?;
+    handles.agreed.limits.save().await
+}
 
 impl PeerProcess {
     /// Restarts the peer in a new process, if possible. `request`: the request of the API; `None`: a signal asked for
@@ -82,6 +92,11 @@ impl PeerProcess {
         let others = if force { Vec::new() } else { peer.restarting_peers() };
         if !others.is_empty() {
             return Err(RestartError::OtherPeers(others));
+        }
+        if !force && let Err(error) = save_only_copies(running.handles()).await {
+            let reason =
+                format!("changes of users, certificates or bans would be lost, unless they are saved: {error}");
+            return Err(RestartError::Failed(reason));
         }
         let sockets = running.copy_sockets();
         let sockets = sockets.map_err(|error| RestartError::Failed(format!("cannot copy its sockets: {error}")))?;
