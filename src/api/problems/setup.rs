@@ -2,6 +2,7 @@
 
 use std::cell::LazyCell;
 
+use crate::api::timestamp::rfc3339_from_ms;
 use crate::catalog::schema::is_about_empty_pool;
 use crate::login::UserKind;
 use crate::model::TextPattern;
@@ -21,6 +22,7 @@ pub(super) fn setup_problems(handles: &Handles, view: &View) -> Vec<Problem> {
         of_catalog.chain(&handles.catalog_warnings(&applied.catalog)).map(describe_warning).collect();
     found.extend(handles.settings.load().iter().flat_map(|status| status.problems.clone()));
     found.extend(logins_without_users(handles, view));
+    found.extend(missing_passwords(handles));
     found.extend(unreadable_secrets(handles).into_iter().chain(unsaved_secrets(handles)));
     found
 }
@@ -59,6 +61,16 @@ fn logins_without_users(handles: &Handles, view: &View) -> Vec<Problem> {
         Problem { name, ..Problem::new(ProblemCode::LoginWithoutUsers, message, advice) }
     };
     routes.chain(proxies).map(describe).collect()
+}
+
+/// Describes the passwords of which this peer has only heard from a witness. It does not know the names of their users.
+fn missing_passwords(handles: &Handles) -> Option<Problem> {
+    let origins = handles.agreed.users.missing_passwords();
+    let changes = origins.iter().map(|origin| format!("{} at {}", origin.peer, rfc3339_from_ms(origin.at_ms)));
+    let changes = join_names(changes, origins.len());
+    let message = format!("Some users are refused, because this peer lacks the passwords that were set on {changes}.");
+    let advice = "Start a peer that has them. If there is none, set them again with `evenkeel users set`.";
+    (!origins.is_empty()).then(|| Problem::new(ProblemCode::PasswordsMissing, message, advice))
 }
 
 /// Describes the changes that this peer cannot save, unless the election has found its disk failing too.

@@ -74,6 +74,7 @@ pub enum ProblemCode {
     RestartDue,
     SecretsUnreadable,
     LoginWithoutUsers,
+    PasswordsMissing,
     LoginsIgnored,
     LoginWithoutProvider,
     ProviderFailing,
@@ -99,7 +100,7 @@ impl ProblemCode {
                 (Severity::Warning, None)
             }
             Self::NodesDraining | Self::RegionShifted => (Severity::Notice, None),
-            Self::CatalogWarning | Self::RestartDue => (Severity::Notice, None),
+            Self::CatalogWarning | Self::RestartDue | Self::PasswordsMissing => (Severity::Notice, None),
             _ => (Severity::Warning, Some(HealthStatus::Degraded)),
         }
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::login::{Logins, TokenHash, UserKind, UserLine, UserTable};
 use crate::model::bounds::USERS_MAX;
 use crate::model::{Event, EventKind};
-use crate::secrets::{Delivery, Secret, SecretChange, SecretScope, SecretTable, Secrets, USER_PREFIX};
+use crate::secrets::{Delivery, Secret, SecretChange, SecretOrigin, SecretScope, SecretTable, Secrets, USER_PREFIX};
 use crate::supervise::{ChildSpec, next_change};
 use crate::sys;
 
@@ -60,6 +60,14 @@ impl UsersHandle {
     pub fn can_remove(&self, kind: UserKind, name: &str) -> bool {
         let is_unsaved = self.secrets.disk_error().is_some();
         self.secrets.table().get(&secret_name(kind, name)).is_some_and(|user| user.expires_ms == u64::MAX || is_unsaved)
+    }
+
+    /// Returns the origins of the passwords of which this peer has only heard from a witness. Their users are refused.
+    pub fn missing_passwords(&self) -> Vec<SecretOrigin> {
+        let Ok(table) = self.table() else { return Vec::new() };
+        let is_missing = |user: &&Secret| user.expires_ms == u64::MAX && user.value.is_empty();
+        let missing = table.with_prefix(USER_PREFIX).map(|(_, user)| user).filter(is_missing);
+        missing.filter_map(|user| user.origin.clone()).collect()
     }
 
     /// Adds users, or replaces their passwords. A password that this peer has already is a change too, because other
@@ -153,6 +161,20 @@ mod tests {
         let limiter = Arc::new(Limiter::new(RandomState::new(), sys::now()));
         let logins = Logins::new(&limiter, ClientConfigs::trusting([]).unwrap().into());
         UsersHandle::new(Secrets::new(&context, SavedSecrets::default(), Arc::new(|| true)), Arc::new(logins)).0
+    }
+
+    #[tokio::test]
+    async fn a_password_that_only_a_witness_has_told_of_is_missing_until_it_is_set() {
+        let (here, there) = (users_of("lb-1"), users_of("lb-2"));
+        let ada: [UserLine; 1] = [format!("ada:$apr1$salt${:022}", 1).parse().unwrap()];
+        there.set(UserKind::Site, &ada).await.unwrap();
+        let wanted = json!({ "knows_origins": true, "wanted": [secret_name(UserKind::Site, "ada")] });
+        let witness = "witness".parse().unwrap();
+        let response = there.secrets.handle_request(&witness, serde_json::from_value(wanted).unwrap()).await;
+        here.secrets.handle_request(&witness, serde_json::from_value(json!(response)).unwrap()).await;
+        assert_eq!(Vec::from_iter(here.missing_passwords().iter().map(|of| of.peer.as_str())), ["lb-2"]);
+        here.set(UserKind::Site, &ada).await.unwrap();
+        assert_eq!(here.missing_passwords(), []);
     }
 
     #[tokio::test]
