@@ -105,7 +105,10 @@ impl CertificateHandle {
         let Some(acme) = state.applied.catalog.acme() else { return Vec::new() };
         let with_status = |wanted: &WantedCertificate| OrderedCertificate {
             wanted: wanted.clone(),
-            status: store::read_status(&table, wanted),
+            status: match store::certificate_end_ms(&table, wanted) {
+                Some(_) => store::current_status(&table, wanted),
+                None => store::read_status(&table, wanted),
+            },
             directory: Arc::clone(&acme.directory),
         };
         state.applied.catalog.certificates().iter().map(with_status).collect()

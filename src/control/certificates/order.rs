@@ -42,16 +42,14 @@ pub(super) fn find_file<'f>(
     now_ms: u64,
 ) -> Option<&'f Certificate> {
     let current_end_ms = store::certificate_end_ms(table, wanted);
-    if files.is_empty() || (current_end_ms.is_some() && store::read_status(table, wanted).failure.is_none()) {
+    if files.is_empty() || (current_end_ms.is_some() && store::current_status(table, wanted).failure.is_none()) {
         return None;
     }
-    // An order that failed while the file was shared may have replaced its status.
-    let lacks_status = store::current_status(table, wanted).issued.is_none();
     files.iter().find(|file| {
         let (begin_ms, end_ms) = (file.validity().begin_ms(), file.validity().end_ms());
         let lifetime_ms = end_ms.saturating_sub(begin_ms);
         wanted.ordered_names().all(|name| file.lists_name(name.as_str()))
-            && (current_end_ms < Some(end_ms) || (lacks_status && current_end_ms == Some(end_ms)))
+            && current_end_ms < Some(end_ms)
             && lifetime_ms <= FILE_LIFETIME_MAX_MS
             && (begin_ms..end_ms - lifetime_ms / 3).contains(&now_ms)
             && file.issuer_key_and_serial().is_some()
@@ -105,7 +103,7 @@ impl CertificateTask<'_> {
     async fn ask_for_renewal_time(self) {
         let suggestion = self.fetch_suggestion().await;
         // A user may have asked for a renewal meanwhile.
-        let mut status = store::read_status(&self.handle.secrets.table(), self.wanted);
+        let mut status = store::current_status(&self.handle.secrets.table(), self.wanted);
         let now_ms = sys::wall_now_ms();
         if let Some(issued) = &mut status.issued {
             issued.follow_suggestion(suggestion.filter(|_| issued.renew_ms > now_ms), now_ms, &mut Rng::new());

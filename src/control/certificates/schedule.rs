@@ -148,6 +148,24 @@ impl CertificateStatus {
         });
     }
 
+    /// Returns the status for a peer that has got a certificate for this period, or none.
+    pub(super) fn for_certificate(self, period: Option<Range<u64>>) -> Self {
+        let Some(period) = period else { return Self { issued: None, ..self } };
+        let described = self.issued.clone().unwrap_or_default();
+        if described.expires_ms == period.end {
+            return self;
+        }
+        let is_outdated = described.expires_ms > period.end || described.at_ms > period.start;
+        // All peers have to plan the same renewal.
+        let rng = &mut Rng::from_seed(period.end);
+        let issued = IssuedCertificate::new(described.directory.as_deref(), described.issuer, period, rng);
+        // If this certificate was replaced by one that is lost, its renewal is due since then.
+        let renew_ms = if is_outdated { issued.renew_ms.min(described.at_ms) } else { issued.renew_ms };
+        // The request for renewal information is due, so that the peer that orders shares this status.
+        let issued = Some(IssuedCertificate { renew_ms, ask_ms: issued.at_ms, ..issued });
+        Self { issued, failure: self.failure.filter(|_| is_outdated) }
+    }
+
     /// Ends the wait after a failure that lies in the future, because the clock that has planned it was wrong.
     pub(super) fn distrust_future_failure(&mut self, now_ms: u64) {
         if let Some(failure) = self.failure.as_mut().filter(|failure| failure.at_ms > now_ms + CLOCK_ERROR_MAX_MS) {
@@ -317,5 +335,27 @@ mod tests {
         for (leader, expected) in [(Some(&b), &b), (Some(&witness), &a), (None, &a)] {
             assert_eq!(choose_orderer(leader, &[b.clone(), a.clone()]), Some(expected));
         }
+    }
+
+    #[test]
+    fn a_status_of_another_certificate_describes_the_one_that_the_peer_has() {
+        const DAY_MS: u64 = 24 * HOUR_MS;
+        let period = |day: u64| day * DAY_MS..(day + 90) * DAY_MS;
+        let issued = Some(IssuedCertificate::new(Some("ca"), None, period(110), &mut Rng::from_seed(1)));
+        let status = CertificateStatus { issued, failure: Some(OrderFailure::default()) };
+        assert_eq!(status.clone().for_certificate(Some(period(110))), status);
+        assert_eq!(status.clone().for_certificate(None).issued, None);
+
+        let older = status.clone().for_certificate(Some(period(100)));
+        assert!(older.is_valid(190 * DAY_MS - 1) && !older.is_valid(190 * DAY_MS) && older.failure.is_some());
+        assert_eq!(older.next_order("ca"), (NextStep::Renew, 110 * DAY_MS));
+
+        let newer = status.for_certificate(Some(period(120)));
+        let (step, at_ms) = newer.next_order("ca");
+        assert!(step == NextStep::Renew && (177 * DAY_MS..=180 * DAY_MS).contains(&at_ms), "{step:?} at {at_ms}");
+        assert_eq!(newer.failure, None);
+
+        let without_status = CertificateStatus::default().for_certificate(Some(period(120)));
+        assert_eq!(without_status.next_step("ca"), (NextStep::Ask, 120 * DAY_MS));
     }
 }

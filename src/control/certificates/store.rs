@@ -6,7 +6,7 @@ use zeroize::Zeroizing;
 
 use super::schedule::CertificateStatus;
 use crate::model::{SiteName, ValueHash, WantedCertificate};
-use crate::secrets::{Delivery, SecretChange, SecretScope, SecretTable, Secrets};
+use crate::secrets::{Delivery, Secret, SecretChange, SecretScope, SecretTable, Secrets};
 use crate::sys;
 
 /// The beginning of the names of certificates: the chain and the key, in PEM.
@@ -67,11 +67,12 @@ pub(super) fn certificate_end_ms(table: &SecretTable, wanted: &WantedCertificate
     table.get(&certificate_name(wanted)).map(|secret| secret.expires_ms.saturating_sub(KEPT_FOR_MS))
 }
 
-/// Returns the status for a peer that keeps secrets. If it lacks the certificate that the status describes, none is
-/// issued: the only peer that had it may be gone, and a witness may have passed on its status.
+/// Returns the status for a peer that keeps secrets. The shared one may describe another certificate than this peer has:
+/// the only peer that had it may be gone, and a witness may have passed on its status.
 pub(super) fn current_status(table: &SecretTable, wanted: &WantedCertificate) -> CertificateStatus {
-    let (status, end_ms) = (read_status(table, wanted), certificate_end_ms(table, wanted));
-    CertificateStatus { issued: status.issued.filter(|issued| end_ms == Some(issued.expires_ms)), ..status }
+    let begin_ms = table.get(&certificate_name(wanted)).map(Secret::changed_ms);
+    let period = begin_ms.zip(certificate_end_ms(table, wanted)).map(|(begin_ms, end_ms)| begin_ms..end_ms);
+    read_status(table, wanted).for_certificate(period)
 }
 
 /// Replaces an entry by a value in JSON, with this scope and expiry.
