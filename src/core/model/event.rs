@@ -300,7 +300,7 @@ pub struct ShiftEvent {
 
 impl EventKind {
     /// The names of all kinds of events.
-    pub const KINDS: [&str; 25] = [
+    pub const KINDS: [&str; 26] = [
         "plan_begun",
         "plan_step",
         "plan_ended",
@@ -326,6 +326,7 @@ impl EventKind {
         "history_failing",
         "history_back",
         "address_moved",
+        "user_change_lost",
     ];
 
     /// Returns the name of this kind of event.
@@ -545,6 +546,17 @@ impl fmt::Display for EventKind {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn filters_accept_every_kind() {
+        // The error lists all variants.
+        let error = serde_json::from_str::<EventKind>(r#"{"kind": "?"}"#).unwrap_err().to_string();
+        let mut variants: Vec<&str> = error.split('`').skip(3).step_by(2).collect();
+        let mut kinds = EventKind::KINDS;
+        variants.sort_unstable();
+        kinds.sort_unstable();
+        assert_eq!(variants, kinds);
+    }
 
     #[test]
     fn a_change_of_the_catalog_names_its_author_or_else_the_leader() {
