@@ -227,6 +227,9 @@ impl ApiError {
             None if kind == "address" => {
                 "`evenkeel addresses` or GET /api/v1/addresses lists all floating addresses.".to_owned()
             }
+            None if kind == "user" => {
+                "`evenkeel users` lists those of sites, and with --proxy those of proxies.".to_owned()
+            }
             None if kind == "plan" => "`evenkeel failover` or GET /api/v1/failover lists all plans.".to_owned(),
             None if kind == "receiver" => {
                 "Use the name of a [[webhook]] or [[command]] from the settings of a running peer.".to_owned()

@@ -76,7 +76,7 @@ pub(super) fn bans(args: &BansArgs, color: bool) -> Result<(), CliError> {
         Some(BansCommand::Remove(BanArgs { client, request })) => {
             let path = format!("{BANS}?client={}", percent_encode(&client.to_string()));
             let ban = send_change(request, Method::DELETE, &path, RequestContent::default())?;
-            print_result(request, &ban, || format!("{client} is no longer banned\n"))
+            print_result(request, &ban, || format!("The ban of {client} is removed\n"))
         }
     }
 }

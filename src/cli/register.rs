@@ -102,7 +102,7 @@ pub(super) fn register(args: &RegisterArgs) -> Result<(), CliError> {
         }
         let removed = args.deregister().await;
         let Some(mut app) = app else { return removed };
-        removed.unwrap_or_else(|error| report(&format!("The node may stay until its lease ends: {error}")));
+        removed.unwrap_or_else(|error| report(&format!("The node may stay or return until its lease ends: {error}")));
         let status = match ended {
             Some(status) => status,
             None => app.stop(&mut signals).await?,

@@ -218,7 +218,7 @@ fn a_ban_applies_at_all_peers_and_never_to_their_own_addresses() {
         ("bans add 192.0.2.0/24", "it includes a peer, a node, a loopback address or a trusted proxy"),
         ("bans add 198.18.0.1 --for 1y", "Invalid value for \"duration\""),
         ("bans remove 2001:db8::1", "it is a part of the ban of 2001:db8::/64"),
-        ("bans remove 203.0.113.7", "203.0.113.7 is no longer banned"),
+        ("bans remove 203.0.113.7", "The ban of 203.0.113.7 is removed"),
         ("bans add 198.18.0.1 --for 1s", "is banned until"),
     ] {
         let line = format!("{arguments} --api {}", peers[1].api());

@@ -23,7 +23,10 @@ pub fn no_leader(state: &State, now: Now) -> Problem {
         None => (Severity::Critical, "Failover, scaling and changes are unavailable"),
     };
     let reason = missing_leader_reason(state);
-    let message = format!("No leader is known. {consequence}; traffic is not affected. Waiting: {reason}");
+    let message = format!(
+        "No leader is known. {consequence}; traffic is not affected. Waiting: {}.",
+        reason.trim_end_matches('.')
+    );
     let problem = Problem::new(ProblemCode::NobodyLeads, message, "To see the electors, run `evenkeel leader`.");
     Problem { severity, since_ms: Some(now.ms_at(state.election.since)), ..problem }
 }
