@@ -432,6 +432,10 @@ impl AddressMachine {
         }
         if (now < held.announces_until || !around.is_heard) && is_due(held.announced) {
             held.announced = Some(now);
+            if !around.is_heard {
+                // This one may be lost too, and a peer that had the clients meanwhile may have forgotten that.
+                held.announces_until = held.announces_until.max(now + 2 * RENEWAL_INTERVAL);
+            }
             effects.operations.push((address, KernelOperation::Announce(self.claim().priority(peers.own))));
         }
     }

@@ -215,6 +215,8 @@ fn one_peer_holds_the_address_after_each_change() {
         // The old holder hears only the third peer, which knows the term of the new one.
         (&[Unplug(0), Wait(5_000), Heal, CutLink(1), Wait(3_000)], (1, MoveCause::Failure)),
         (&[Move(1), Wait(3_000), Unplug(1), Wait(5_000), Heal, CutLink(0), Wait(3_000)], (0, MoveCause::Failure)),
+        // No living peer knows that another one had the clients.
+        (&[Unplug(0), Wait(5_000), Kill(1), Kill(2), Wait(3_100), Start(1), Heal, Wait(500)], (0, MoveCause::Start)),
         (&[Unplug(1), Wait(1_500), Heal, Wait(100)], (0, MoveCause::Start)),
         (&[Unplug(2), Wait(1_500), Heal, Wait(100)], (0, MoveCause::Start)),
         (&[Unplug(1), Pools(1, Some(0)), Wait(5_000), Heal, Wait(100)], (0, MoveCause::Start)),
