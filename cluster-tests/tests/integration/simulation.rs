@@ -58,7 +58,7 @@ fn the_same_seed_gives_the_same_trace() {
 
 #[test]
 fn shared_state_survives_faults_of_peers_disks_clocks_and_links() {
-    for (peers, fixed) in [(2, &[2, 7, 9][..]), (3, &[3, 13]), (5, &[1])] {
+    for (peers, fixed) in [(2, &[2, 7, 100_837][..]), (3, &[3, 100_619]), (5, &[1])] {
         for seed in seeds(fixed, 700) {
             let minutes = minutes(0.1, 1.0);
             assert_simulation(&format!("--seed {seed} --peers {peers} --minutes {minutes} --scenario shared-state"));
