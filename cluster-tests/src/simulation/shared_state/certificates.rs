@@ -1,5 +1,6 @@
 //! All peers have the same valid certificate, and no fault postpones its next order until after its expiry.
 
+use evenkeel_control::certificates::OrderedCertificate;
 use serde_json::{Value, json};
 
 use super::{Phase, Subject, World};
@@ -8,7 +9,7 @@ use crate::simulation::process::Process;
 
 #[derive(Default)]
 pub(super) struct Certificates {
-    /// True once an operator has asked for a first certificate again, after the faults of this round.
+    /// True once an operator has asked for a failed order again, after the faults of this round.
     has_hurried: bool,
 }
 
@@ -32,11 +33,15 @@ impl Subject for Certificates {
     }
 
     fn act(&mut self, world: &mut World<'_>) -> Result<(), String> {
-        // The first order may begin before any peer holds the address, and the wait after a failure is long.
-        let has_failed =
-            |(_, of): (usize, &Process)| of.parts.certificates.list().iter().any(|of| of.failure().is_some());
-        let is_first = world.phase == Phase::Healed && !self.has_hurried && world.peers.authority.issued() == 0;
-        if is_first && world.peers.segment.client_target(world.peers.now()).is_some() && world.serving().any(has_failed)
+        // The first order may begin before any peer holds the address. After three failures, the wait is longer than
+        // a round, and that is right. An earlier failure has to be repeated without help.
+        let failures_min = if world.peers.authority.issued() == 0 { 1 } else { 3 };
+        let waits = |of: &OrderedCertificate| of.failure().is_some_and(|failure| failure.count >= failures_min);
+        let has_failed = |(_, of): (usize, &Process)| of.parts.certificates.list().iter().any(waits);
+        let may_hurry = world.phase == Phase::Healed && !self.has_hurried;
+        if may_hurry
+            && world.peers.segment.client_target(world.peers.now()).is_some()
+            && world.serving().any(has_failed)
         {
             self.has_hurried = true;
             renew(world);
@@ -62,5 +67,9 @@ impl Subject for Certificates {
             }
         }
         Ok(())
+    }
+
+    fn begin_round(&mut self, _world: &mut World<'_>) {
+        self.has_hurried = false;
     }
 }
