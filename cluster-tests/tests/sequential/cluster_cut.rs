@@ -203,11 +203,10 @@ fn soak_peers_agree_within_two_seconds_after_a_flapping_partition() {
 }
 
 #[test]
-#[ignore = "system: needs root"]
-fn ten_percent_packet_loss_marks_no_peer_dead() {
+#[ignore = "soak: the simulation has these faults"]
+fn soak_ten_percent_packet_loss_marks_no_peer_dead() {
     run_beside_others(|| {
         let cluster = start_five_peers(2);
-        let seconds = if cluster_tests::environment::is_soak() { 60 } else { 15 };
         // Peers that start at the same time may miss each other for a moment.
         let log_lengths: Vec<usize> = (0..5).map(|peer| cluster.log(peer).len()).collect();
         for one in 0..5 {
@@ -217,7 +216,7 @@ fn ten_percent_packet_loss_marks_no_peer_dead() {
         }
         let began = sys::now();
         let mut checks = 0;
-        while began.elapsed() < Duration::from_secs(seconds) {
+        while began.elapsed() < Duration::from_secs(60) {
             for observer in 0..5 {
                 for peer in 0..5 {
                     assert_ne!(
