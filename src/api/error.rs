@@ -58,7 +58,8 @@ impl ApiError {
         }
         let disks: Vec<String> = unsaved.iter().map(|(peer, error)| format!("{peer} ({error})")).collect();
         let message = format!("The change is in effect, but not saved on the disk of {}", disks.join(", "));
-        let hint = "Free some space there or correct the permissions, and the peer saves it. Until then, restarts may undo the change.";
+        let hint =
+            "Free some space there, or correct the permissions. Until it is saved, restarts may undo the change.";
         let code = ServerErrorCode::NotSaved;
         Err(Self::new(code.status(), code.as_str(), message, hint).with_detail("unsaved", json!(unsaved)))
     }

@@ -67,8 +67,8 @@ pub(super) fn certificate_end_ms(table: &SecretTable, wanted: &WantedCertificate
     table.get(&certificate_name(wanted)).map(|secret| secret.expires_ms.saturating_sub(KEPT_FOR_MS))
 }
 
-/// Returns the status for a peer that keeps secrets. The shared one may describe another certificate than this peer has:
-/// the only peer that had it may be gone, and a witness may have passed on its status.
+/// Returns the status for a peer that keeps secrets. The shared one may describe another certificate than this peer
+/// has: the only peer that had it may be gone, and a witness may have passed on its status.
 pub(super) fn current_status(table: &SecretTable, wanted: &WantedCertificate) -> CertificateStatus {
     let begin_ms = table.get(&certificate_name(wanted)).map(Secret::changed_ms);
     let period = begin_ms.zip(certificate_end_ms(table, wanted)).map(|(begin_ms, end_ms)| begin_ms..end_ms);

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use super::instance::{Listing, Reports, Source};
 use crate::model::bounds::{DISCOVERED_MAX, NODES_MAX, PEERS_MAX};
 use crate::model::{NodeId, PeerId};
-use crate::secrets::{DEREGISTERED_PREFIX, Secret, SecretTable};
+use crate::secrets::{DEREGISTERED_PREFIX, Secret, SecretChange, SecretScope, SecretTable};
 
 /// Interval at which a peer repeats its report.
 pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(2);
@@ -17,6 +17,9 @@ pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 const SILENCE_MAX: Duration = Duration::from_secs(7);
 /// Time for which the lists of a silent peer stay complete, so that its containers keep their hosts during a reboot.
 const LIST_TTL: Duration = Duration::from_secs(600);
+/// Time for which the end of a registration is kept. A peer that was down for longer lists the instance again, until
+/// its lease ends.
+const END_KEPT_MS: u64 = 7 * 24 * 3_600 * 1_000;
 
 /// The listings of all peers.
 #[derive(Debug)]
@@ -55,6 +58,13 @@ pub(super) struct Lease<'a> {
     pub(super) listing: &'a Listing,
     /// The end of the lease; `None`: the listing counts until its source replaces it.
     pub(super) until: Option<Instant>,
+}
+
+/// Returns the change of the shared table that voids the renewals of a registration up to `ended_ms`.
+pub(super) fn end_of(id: &NodeId, ended_ms: u64, now_ms: u64) -> SecretChange {
+    let until = (SecretScope::Public, now_ms + END_KEPT_MS);
+    let end = SecretChange::new(format!("{DEREGISTERED_PREFIX}{id}"), ended_ms.to_string(), until);
+    SecretChange { precedence: ended_ms, ..end }
 }
 
 /// Returns the registrations that were ended, each with the time of its end.

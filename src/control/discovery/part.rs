@@ -5,9 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::handle::{DiscoveryHandle, DiscoveryRequest};
-use super::lease::{REPORT_INTERVAL, read_ended};
+use super::lease::{REPORT_INTERVAL, end_of, read_ended};
 use super::merge::merge;
-use super::registered::end_of;
 use crate::catalog::Discovered;
 use crate::context::{PeerContext, living_peers};
 use crate::model::{NodeId, PeerId, PeerState};
@@ -82,7 +81,8 @@ impl Part for DiscoveryPart {
         let (handle, now) = (self.handle.clone(), step.now);
         let mut table = handle.lock_table();
         if !table.revived.is_empty() {
-            let ends = table.revived.drain(..).map(|(id, renewed_ms)| end_of(&id, renewed_ms)).collect();
+            let now_ms = crate::sys::wall_now_ms();
+            let ends = table.revived.drain(..).map(|(id, renewed_ms)| end_of(&id, renewed_ms, now_ms)).collect();
             let secrets = handle.secrets.clone();
             step.perform(async move { drop(secrets.share(ends).await) });
         }

@@ -5,16 +5,13 @@ use std::time::Duration;
 
 use super::handle::{DiscoveryHandle, DiscoveryRequest};
 use super::instance::{ListedInstance, Listing, Place, Source, to_name};
-use super::lease::TableFullError;
+use super::lease::{TableFullError, end_of};
 use crate::model::{NodeId, PoolName, RegionName, Weight};
-use crate::secrets::{DEREGISTERED_PREFIX, Delivery, SecretChange, SecretScope};
+use crate::secrets::{DEREGISTERED_PREFIX, Delivery};
 use crate::sys;
 
 /// Time for the response of another peer to the end of a registration.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
-/// Time for which the end of a registration is kept. A peer that was down for longer lists the instance again, until
-/// its lease ends.
-const END_KEPT_MS: u64 = 7 * 24 * 3_600 * 1_000;
 
 /// The request of an instance for a lease.
 #[derive(Clone, Debug)]
@@ -69,7 +66,7 @@ impl DiscoveryHandle {
         address: SocketAddr,
     ) -> Result<(NodeId, bool, Delivery), RegistrationError> {
         let id = self.registered_id(pool, address)?;
-        let end = end_of(&id, self.next_time_ms(&id));
+        let end = end_of(&id, self.next_time_ms(&id), sys::wall_now_ms());
         // The responses say whether there was a lease, and peers of earlier releases know only this request.
         let request = DiscoveryRequest::Deregister(id.clone());
         let own = self.handle_request(self.own.peer.clone(), request.clone());
@@ -107,11 +104,4 @@ impl DiscoveryHandle {
         let id = to_name(&format!("{pool}-{machine}-{}", address.port())).ok();
         id.filter(|_| !is_special && !ip.is_unspecified() && !ip.is_multicast()).ok_or(RegistrationError::Address(ip))
     }
-}
-
-/// Returns the change of the shared table that voids the renewals of a registration up to this time.
-pub(super) fn end_of(id: &NodeId, ended_ms: u64) -> SecretChange {
-    let until = (SecretScope::Public, sys::wall_now_ms() + END_KEPT_MS);
-    let end = SecretChange::new(format!("{DEREGISTERED_PREFIX}{id}"), ended_ms.to_string(), until);
-    SecretChange { precedence: ended_ms, ..end }
 }
