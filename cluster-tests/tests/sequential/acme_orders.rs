@@ -109,8 +109,8 @@ fn no_attempt_is_lost_if_the_authority_lacks_a_challenge_or_refuses_a_replacemen
 }
 
 #[test]
-#[ignore = "soak: the simulation has these faults"]
-fn soak_the_next_leader_gets_the_certificate_if_the_leader_is_killed_at_any_step() {
+#[ignore = "system: needs pebble"]
+fn the_next_leader_gets_the_certificate_if_the_leader_is_killed_at_any_step() {
     run_beside_others(|| {
         AcmeWorld::run(PEBBLE, 3, |mut world| {
             world.apply("");

@@ -161,8 +161,8 @@ fn day_and_hour(cluster: &Cluster, peer: usize) -> String {
 }
 
 #[test]
-#[ignore = "soak: the simulation has these faults"]
-fn soak_wall_clock_changes_do_not_disturb_the_cluster() {
+#[ignore = "system: needs cc"]
+fn wall_clock_changes_do_not_disturb_the_cluster() {
     run_beside_others(|| {
         let folder = tempfile::tempdir().unwrap();
         let library = build_clock_library(folder.path());

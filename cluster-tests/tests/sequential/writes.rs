@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use cluster_tests::api::{Api, ApiResponse, Request};
 use cluster_tests::cluster::{Cluster, Shape};
+use cluster_tests::environment::is_soak;
 use cluster_tests::report;
 use cluster_tests::turns::run_alone;
 use cluster_tests::wait::{StopOnDrop, WAIT_TIMEOUT, pause, wait_for};
@@ -21,7 +22,8 @@ const CLIENTS: usize = 5;
 /// Minimum number of kills and cuts.
 const FAULTS_MIN: usize = 4;
 /// Minimum number of acknowledged writes.
-const WRITES: usize = 1_000;
+const WRITES: usize = 100;
+const WRITES_SOAK: usize = 1_000;
 /// Resource that all clients increment: a region, of which each client reads the capacity and writes the next number.
 const COUNTER: &str = "/api/v1/regions/counter";
 /// Time limit of a request, because a peer may be cut off or dead.
@@ -125,8 +127,8 @@ fn disturb_peers(cluster: &mut Cluster, apis: &Apis, is_over: impl Fn() -> bool)
 }
 
 #[test]
-#[ignore = "soak: the simulation has these faults"]
-fn soak_no_conditional_write_is_lost_or_repeated_while_peers_are_killed_and_cut_off() {
+#[ignore = "system: needs root"]
+fn no_conditional_write_is_lost_or_repeated_while_peers_are_killed_and_cut_off() {
     run_alone(|| {
         let mut cluster = Cluster::start(Shape { peers: PEERS, nodes: 1, preset: "lan", health: None });
         let response = cluster.send(0, &Request::write("PUT", COUNTER, json!({ "capacity": "1/s" })));
@@ -134,6 +136,7 @@ fn soak_no_conditional_write_is_lost_or_repeated_while_peers_are_killed_and_cut_
         let apis: Apis = RwLock::new((0..usize::from(PEERS)).map(|peer| Some(cluster.api(peer))).collect());
         let acknowledged = Mutex::new(Vec::new());
         let (count, stop) = (AtomicUsize::new(0), AtomicBool::new(false));
+        let writes = if is_soak() { WRITES_SOAK } else { WRITES };
         let began_at = sys::now();
         let (kills, cuts) = std::thread::scope(|scope| {
             let stopping = StopOnDrop(&stop);
@@ -152,7 +155,7 @@ fn soak_no_conditional_write_is_lost_or_repeated_while_peers_are_killed_and_cut_
                 })
                 .collect();
             // Only a client that has panicked is finished.
-            let is_over = || count.load(SeqCst) >= WRITES || clients.iter().any(ScopedJoinHandle::is_finished);
+            let is_over = || count.load(SeqCst) >= writes || clients.iter().any(ScopedJoinHandle::is_finished);
             // Runs on this thread because a process ends with the thread that started it.
             let counts = disturb_peers(&mut cluster, &apis, is_over);
             drop(stopping);
