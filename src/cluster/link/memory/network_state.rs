@@ -142,6 +142,7 @@ impl NetworkState {
         let run = self.next_number();
         let (inbox_senders, inboxes) = InboxSenders::new();
         let address = own.advertised.get();
+        self.kill(address);
         let process = SimulatedPeer {
             run,
             machine: LinkMachine::new(own, Rng::from_seed(self.rng.bits())),
@@ -188,8 +189,11 @@ impl NetworkState {
         self.execute_outputs(address, now);
     }
 
+    /// Removes a peer with the ends of its connections, so that their timers do not reach its successor.
     pub(super) fn kill(&mut self, address: SocketAddr) {
-        self.peers.remove(&address);
+        for end in self.peers.remove(&address).into_iter().flat_map(|process| process.ends.into_values()) {
+            self.take_end(end, sys::now());
+        }
     }
 
     pub(super) fn trace_hash(&self) -> u64 {
@@ -430,11 +434,10 @@ impl NetworkState {
         self.paths.get(&(from, to)).copied().unwrap_or(self.usual_path)
     }
 
-    /// Returns the peer at an end, if the end belongs to its current start.
+    /// Returns the peer at an end, if the end still exists.
     fn running_peer_at(&self, end: SimulatedEnd) -> Option<&SimulatedPeer> {
-        let connection = self.connections.get(&end.connection)?;
-        let run = connection.sides[end.side].as_ref()?.run;
-        self.peers.get(&connection.addresses[end.side]).filter(|process| process.run == run)
+        self.end_state(end)?;
+        self.peers.get(&self.connections.get(&end.connection)?.addresses[end.side])
     }
 
     fn update_counts(

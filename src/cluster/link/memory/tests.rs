@@ -197,3 +197,19 @@ async fn messages_of_a_dead_peer_are_not_counted_for_its_successor() {
     let gossip = successor.link.known().counts.channels[Channel::Gossip as usize];
     assert_eq!((gossip.sent, gossip.late), (0, 0));
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_timers_of_a_dead_peer_close_no_link_of_its_successor() {
+    let simulation = Simulation::new();
+    let dial = |from: &Peer, to: &Peer| from.link.send(MessageTarget::Address(to.address), Channel::Hint, Bytes::new());
+    let (ams, waw) = (simulation.start("ams", 1, None), simulation.start("waw", 1, None));
+    // One of the two connections is retired, and closed a second later.
+    dial(&ams, &waw);
+    dial(&waw, &ams);
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    let mut successor = simulation.start("waw", 2, Some(simulation.kill(waw)));
+    dial(&successor, &ams);
+    assert!(matches!(successor.next().await, LinkEvent::Up { .. }));
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    assert_eq!(successor.events.try_next(), None);
+}

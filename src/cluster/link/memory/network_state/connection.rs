@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use super::packet::{CloseReason, SimulatedPacket};
-use super::{NetworkEvent, NetworkState, SequenceNumber, SimulatedPeer};
+use super::{NetworkEvent, NetworkState, SequenceNumber};
 use crate::link::PeerRequestError;
 use crate::link::machine::{CloseCause, ConnectionToken, DialRefusal};
 use crate::link::silence::SilenceTimer;
@@ -33,7 +33,6 @@ pub(super) struct SimulatedConnection {
 
 /// The state of one end of a connection.
 pub(super) struct EndState {
-    pub(super) run: SequenceNumber,
     pub(super) token: ConnectionToken,
     pub(super) silence: SilenceTimer,
     pub(super) packets: u64,
@@ -45,10 +44,10 @@ impl NetworkState {
     pub(super) fn open_end(&mut self, end: SimulatedEnd, address: SocketAddr, token: ConnectionToken, now: Instant) {
         let Some(process) = self.peers.get_mut(&address) else { return };
         process.ends.insert(token, end);
-        let SimulatedPeer { run, timing, .. } = *process;
+        let timing = process.timing;
         if let Some(connection) = self.connections.get_mut(&end.connection) {
             connection.sides[end.side] =
-                Some(EndState { run, token, silence: SilenceTimer::new(timing, now), packets: 0, is_accepted: false });
+                Some(EndState { token, silence: SilenceTimer::new(timing, now), packets: 0, is_accepted: false });
         }
         self.schedule(now + timing.keep_alive, NetworkEvent::KeepAlive { end });
         self.schedule(now, NetworkEvent::Idle { end });
@@ -103,7 +102,7 @@ impl NetworkState {
         let state = connection.sides[end.side].take()?;
         let address = connection.addresses[end.side];
         self.schedule(now + REMOVED_AFTER, NetworkEvent::RemoveConnection { connection: end.connection });
-        if let Some(process) = self.peers.get_mut(&address).filter(|process| process.run == state.run) {
+        if let Some(process) = self.peers.get_mut(&address) {
             process.ends.remove(&state.token);
         }
         Some(state)

@@ -24,17 +24,16 @@ impl NetworkState {
 
         let Some(connection) = self.connections.get(&at.connection) else { return };
         let address = connection.addresses[at.side];
-        let Some(process) = self.peers.get_mut(&address) else { return };
+        if !self.peers.contains_key(&address) {
+            return;
+        }
         if let SimulatedPacket::Hello(bytes) = &packet
             && connection.sides[at.side].is_none()
         {
             self.on_hello(at, bytes, now);
             return;
         }
-        let run = process.run;
-        let receiver =
-            self.connections.get_mut(&at.connection).and_then(|connection| connection.sides[at.side].as_mut());
-        let Some(state) = receiver.filter(|state| state.run == run) else {
+        let Some(state) = self.end_state_mut(at) else {
             // The connection was closed here, or belongs to a previous process. A reset has no response.
             if !matches!(packet, SimulatedPacket::Close(_)) {
                 self.send_packet(at, SimulatedPacket::Close(CloseReason::Reset), now);
