@@ -144,9 +144,6 @@ impl SimulatedMachine for Machine {
         file.set_modified(modified)?;
         state.sync_until(now);
         let time = random_time(&mut state.rng, if is_slow { SLOW_SYNC_MS } else { SYNC_MS });
-        // The earlier write of a file has returned inline, but on a real thread this one would begin after its sync.
-        let earlier = state.unsynced.iter().filter(|(_, other, _)| other == path).map(|(at, ..)| *at - now).max();
-        state.sync_time = state.sync_time.max(earlier.unwrap_or_default());
         state.sync_time += if is_starting { Duration::ZERO } else { time };
         let synced_at = now + state.sync_time;
         state.unsynced.push((synced_at, path.to_owned(), bytes.to_vec()));

@@ -31,8 +31,9 @@ pub async fn write_in_turn<T: Send + 'static>(
 ) -> Result<(), String> {
     let writing = async {
         let mut turn = Arc::clone(turn).lock_owned().await;
-        let written = spawn_blocking(move || write(&mut turn)).await;
-        written.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+        // On a simulated disk, the time of a write passes after the closure has returned.
+        let written = spawn_blocking(move || (write(&mut turn), turn)).await;
+        written.map_err(|error| error.to_string())?.0.map_err(|error| error.to_string())
     };
     timeout(WRITE_TIMEOUT, writing).await.unwrap_or_else(|_| Err("it does not respond".to_owned()))
 }
