@@ -7,6 +7,7 @@ use evenkeel::sys::Rng;
 
 use super::nodes::NodeCondition;
 use super::peers::Peers;
+use super::setup::SEEDS;
 use super::trace::Trace;
 use super::{choose, random_time};
 
@@ -139,6 +140,10 @@ impl FaultInjector {
             !matches!(fault, Killed(_) | Left(_) | Node(..) | PowerCut(_) | Clock(..) | Stranded(_))
                 || rng.below(2) == 0
         });
+        // Without a seed, the other peers cannot find each other after a restart.
+        if peers.count() > SEEDS && (0..SEEDS).all(|seed| !peers.is_running(seed) || self.is_stranded(seed)) {
+            self.end_if(peers, trace, |_, fault| matches!(fault, Killed(0) | Left(0) | PowerCut(0) | Stranded(0)));
+        }
     }
 
     /// Ends all active faults.

@@ -11,7 +11,7 @@ use super::machine::Machine;
 use super::nodes;
 
 /// Number of peers that are the seeds of all peers.
-const SEEDS: usize = 3;
+pub(super) const SEEDS: usize = 3;
 
 /// The settings in which simulations differ.
 #[derive(Clone, Debug, Default)]
