@@ -40,5 +40,7 @@ pub fn run_again_fixed(seed: u64) -> io::Result<ExitStatus> {
     let mut command = Command::new(std::env::current_exe()?);
     // The loader splits a path at spaces and colons, which the path of the folder may have.
     command.current_dir(folder.path()).env("LD_PRELOAD", "./system.so");
+    // The names of temporary folders come from the seed too, and finding one taken would use up random numbers.
+    command.env("TMPDIR", folder.path());
     command.args(arguments).env(SEED_VARIABLE, seed.to_string()).status()
 }
