@@ -11,7 +11,7 @@ use crate::{environment, need, report, time_limit};
 /// Greatest number of runs of one test.
 const RUNS_MAX: usize = 4;
 /// Number of tests of one program that run at the same time. They mostly wait.
-const PLACES: usize = 3;
+const PLACES: usize = 4;
 
 /// The state of the test scheduler.
 #[derive(Debug)]
@@ -60,7 +60,7 @@ impl Drop for Turn {
     }
 }
 
-/// Runs a test beside up to two others of this program.
+/// Runs a test beside up to three others of this program.
 pub fn run_beside_others(test: impl Fn()) {
     run(1, test);
 }
