@@ -1,6 +1,8 @@
 //! Facts about the cluster on which a leader bases its decisions.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Instant;
 
 use crate::catalog::ManagedState;
 use crate::driver::ContainerAddresses;
@@ -148,6 +150,8 @@ impl RegionFacts {
 pub struct ExecutorFacts {
     /// Region of the peer that has the drivers.
     pub region: RegionName,
+    /// The period up to its last report in which the peer has seen that region healthy without a break.
+    pub region_healthy: Option<Range<Instant>>,
     /// Working drivers of the peer, each with the nodes that it runs.
     pub drivers: BTreeMap<DriverName, BTreeSet<NodeId>>,
     /// Drivers of the peer that do not work at the moment, each with its error.

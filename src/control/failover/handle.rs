@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use super::facts::RequestCounts;
 use super::operation::{Operation, OperationError, OperationResponse};
-use super::report::{PeerReport, ReportRequest};
+use super::report::{PeerReport, ReportRequest, own_region_healthy_for};
 use crate::catalog::CatalogHandle;
 use crate::context::PeerContext;
 use crate::driver::{DriverList, Executor, ExecutorRequest, ExecutorResponse};
@@ -104,7 +104,8 @@ impl FailoverHandle {
                 requests.entry(pool).or_default().insert(region, traffic.tries);
             }
         }
-        PeerReport { executor, regions: self.context().traffic.count_by_region(&view), requests }
+        let regions = self.context().traffic.count_by_region(&view);
+        PeerReport { executor, regions, requests, region_healthy_for: own_region_healthy_for(&view, sys::now()) }
     }
 
     /// Returns the failover report of a peer, which may be this one; `None`: it does not respond.

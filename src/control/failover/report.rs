@@ -1,7 +1,7 @@
 //! Reports that each peer sends to the leader, as JSON, and the facts that follow from them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
@@ -9,7 +9,7 @@ use super::facts::{ExecutorFacts, NodeFacts, RegionFacts, RequestCounts};
 use crate::catalog::ManagedState;
 use crate::driver::{ContainerAddresses, DriverList, DriverStatus, NodeUsage};
 use crate::link::PeerCall;
-use crate::model::{Members, Node, NodeId, PeerId, Pool, RegionName, ResourceUsage, Verdict};
+use crate::model::{AdminState, Members, Node, NodeId, PeerId, Pool, RegionName, ResourceUsage, Verdict};
 use crate::report::{Counters, Traffic};
 use crate::view::View;
 use crate::wire::Query;
@@ -26,6 +26,9 @@ pub struct PeerReport {
     /// Requests and new connections of the peer to the nodes of scaled pools.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub requests: RequestCounts,
+    /// Time for which the region of the peer has been healthy without a break, as the peer sees it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub region_healthy_for: Option<Duration>,
 }
 
 /// A request for the failover report of a peer.
@@ -56,6 +59,18 @@ pub(super) fn region_facts(
         facts.traffic = tally.regions.get(region).copied().unwrap_or_default();
     }
     regions
+}
+
+/// Returns the time for which half of the nodes in the region of this peer have been usable.
+pub(super) fn own_region_healthy_for(view: &View, now: Instant) -> Option<Duration> {
+    let is_counted = |node: &Node| {
+        !node.backup && node.admin == AdminState::Enabled && *view.region_of(node) == view.members().own().region
+    };
+    let nodes = view.pools().flat_map(|pool| &pool.nodes).filter(|node| is_counted(&node.node));
+    let mut times: Vec<Option<Duration>> =
+        nodes.map(|node| node.usable_since.map(|since| now.saturating_duration_since(since))).collect();
+    times.sort_unstable();
+    *times.get(times.len() / 2)?
 }
 
 /// Returns the facts about the nodes of pools that have failover, scaling, or a plan in progress. The function
@@ -111,8 +126,8 @@ pub(super) fn executor_facts(
     reports: &BTreeMap<PeerId, (Instant, PeerReport)>,
     members: &Members,
 ) -> BTreeMap<PeerId, ExecutorFacts> {
-    let living = members.iter().filter_map(|member| Some((member, &reports.get(&member.id)?.1)));
-    let facts = living.map(|(member, report)| {
+    let living = members.iter().filter_map(|member| Some((member, reports.get(&member.id)?)));
+    let facts = living.map(|(member, (at, report))| {
         let working = report.executor.drivers.iter().filter(|driver| driver.failing.is_none());
         let drivers = working.map(|driver| {
             let nodes: BTreeSet<NodeId> = driver.nodes.iter().map(|usage| usage.node.clone()).collect();
@@ -126,6 +141,7 @@ pub(super) fn executor_facts(
         };
         let facts = ExecutorFacts {
             region: member.region.clone(),
+            region_healthy: report.region_healthy_for.and_then(|time| Some(at.checked_sub(time)?..*at)),
             drivers: drivers.collect(),
             failing,
             cannot_locate: names_of(|driver| driver.cannot_locate),

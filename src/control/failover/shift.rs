@@ -2,7 +2,8 @@
 //! been healthy for a while, the traffic returns step by step.
 //!
 //! Spillover to other regions happens on each peer at once, without a leader. A shift is for a region that fails
-//! repeatedly: it gets its traffic back only after it has been healthy for a while.
+//! repeatedly: it gets its traffic back only after it has been healthy for a while. A region that was only cut off
+//! from the leader gets it back at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -245,6 +246,9 @@ impl ShiftTracker {
                     return None;
                 }
             }
+            ShiftKind::Lost if self.well_since.contains_key(name) && was_only_cut_off(name, shift, facts, now) => {
+                return Some(end());
+            }
             ShiftKind::Operator | ShiftKind::Lost => {}
         }
         let well_for = self.well_since.get(name).map(|since| now.saturating_duration_since(*since));
@@ -283,6 +287,13 @@ pub fn can_shift(region: &RegionName, pools: &[Pool], peer_regions: &BTreeSet<&R
         let is_inside = |node: &Node| node.region.as_ref().unwrap_or(own) == region;
         pools.iter().any(|pool| pool.nodes.iter().any(is_inside) && !pool.nodes.iter().all(is_inside))
     })
+}
+
+/// Returns whether a peer in a region saw it healthy when its traffic was shifted away, and ever since.
+fn was_only_cut_off(region: &RegionName, shift: &ManagedShift, facts: &Facts<'_>, now: Instant) -> bool {
+    let shifted_for = Duration::from_millis(facts.wall_now_ms.saturating_sub(shift.at_ms));
+    let mut periods = facts.executors.values().filter(|peer| peer.region == *region).flat_map(|of| &of.region_healthy);
+    now.checked_sub(shifted_for).is_some_and(|shifted_at| periods.any(|healthy| healthy.contains(&shifted_at)))
 }
 
 fn update_timer(since: &mut BTreeMap<RegionName, Instant>, name: &RegionName, holds: bool, now: Instant) {

@@ -2,8 +2,9 @@
 //! part that stays.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
-use super::node_view::NodeView;
+use super::node_view::{LocalStatus, NodeView};
 use super::pick::{Affinity, AttemptedNodes, PickRequest, PickedNode};
 use super::snapshot::{PoolView, View};
 use crate::model::{RegionChoice, RetainedShare, Shift};
@@ -27,7 +28,8 @@ impl View {
         // The request was already counted for its first choice. As a retry it is not counted again.
         let mut around = attempted.clone();
         around.add(&picked);
-        self.pick_elsewhere(shift, unshifted, request, &around, rng).unwrap_or(picked)
+        let elsewhere = self.pick_elsewhere(shift, unshifted, request, &around, rng);
+        elsewhere.filter(|elsewhere| is_worth_leaving_for(elsewhere.node(), attempted)).unwrap_or(picked)
     }
 
     /// Picks a node in another region for a session whose node is full, if traffic is shifted away from the region of
@@ -42,7 +44,8 @@ impl View {
     ) -> Option<PickedNode> {
         let node = &pool.instances[self.find_session_node(pool, request, attempted)?];
         let shift = self.shift_of_request(node, request, rng)?;
-        self.pick_elsewhere(shift, unshifted, request, attempted, rng)
+        let elsewhere = self.pick_elsewhere(shift, unshifted, request, attempted, rng);
+        elsewhere.filter(|elsewhere| is_worth_leaving_for(elsewhere.node(), attempted))
     }
 
     /// Returns whether [`Self::redirect_from_full_node`] may pick another node for a session whose node is full.
@@ -60,7 +63,7 @@ impl View {
         (!stays).then_some(shift)
     }
 
-    /// Picks a usable node in a region that traffic is not shifted away from.
+    /// Picks a node in a region that traffic is not shifted away from.
     fn pick_elsewhere(
         &self,
         shift: &Shift,
@@ -78,9 +81,7 @@ impl View {
             }
             Affinity::Free | Affinity::Node(_) => None,
         };
-        let elsewhere = at_home.unwrap_or_else(|| unshifted.pick_by_region(&self.regions, &request, attempted, rng));
-        // A node that is down is no improvement.
-        elsewhere.ok().filter(|elsewhere| elsewhere.node().is_usable())
+        at_home.unwrap_or_else(|| unshifted.pick_by_region(&self.regions, &request, attempted, rng)).ok()
     }
 
     /// Returns whether all traffic is shifted away from the region of a node, so that its sessions move to other
@@ -90,6 +91,14 @@ impl View {
         let is_whole = |shift: &Shift| shift.region == *region && shift.stays == RetainedShare::NONE;
         pool.away.is_some() && self.regions.shifts().iter().any(is_whole)
     }
+}
+
+/// Returns whether a request leaves a shifted region for this node. The verdict of the cluster does not tell whether
+/// this peer can reach the node. So after a failed attempt, a request leaves only for one that it has reached before.
+fn is_worth_leaving_for(node: &NodeView, attempted: &AttemptedNodes) -> bool {
+    let has_responded = || node.live.last_response().is_some() || node.live.counts.bytes_received.load(Relaxed) > 0;
+    let was_reached = || node.observation.reached_before || has_responded();
+    node.is_usable() && node.local() == LocalStatus::Admitted && (attempted.is_empty() || was_reached())
 }
 
 /// Returns whether a request stays in a region that traffic is shifted away from. The result must be the same for all

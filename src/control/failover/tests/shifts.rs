@@ -338,3 +338,22 @@ fn a_region_can_be_shifted_if_a_pool_has_nodes_there_and_elsewhere() {
     assert!(!can_shift(&[pool(&[Some("us"), None])], &[&us]));
     assert!(can_shift(&[pool(&[Some("us"), None])], &[&us, &eu]));
 }
+
+#[test]
+fn a_region_that_was_only_cut_off_gets_its_traffic_back_at_once() {
+    // The outage lasts from second 10 to 50. The third report is from before it.
+    for (region, (from, to), ends_at) in
+        [("us", (0, 50), 50), ("us", (49, 50), 590), ("us", (0, 10), 590), ("eu", (0, 50), 590)]
+    {
+        let mut world = start_world();
+        let healthy = world.now + Duration::from_secs(from)..world.now + Duration::from_secs(to);
+        world.run(Duration::from_secs(10));
+        set_lost(&mut world, true);
+        world.run(Duration::from_secs(40));
+        set_lost(&mut world, false);
+        (world.executor_region, world.executor_region_healthy) = (region.parse().unwrap(), Some(healthy));
+        world.run(Duration::from_secs(600));
+        let events = shift_events(&world);
+        assert_eq!((events[0], events.last()), (("begun", 0, 25), Some(&("ended", 100, ends_at))), "{region} {to}");
+    }
+}

@@ -94,6 +94,7 @@ pub(super) struct World {
     pub(super) own_region: RegionName,
     /// The region of the peers that have the driver.
     pub(super) executor_region: RegionName,
+    pub(super) executor_region_healthy: Option<std::ops::Range<Instant>>,
     /// True if the driver starts nodes of all regions on the machine of its peer.
     pub(super) ignores_regions: bool,
     /// Responses and errors by region.
@@ -143,6 +144,7 @@ impl World {
             requests: RequestCounts::new(),
             own_region: RegionName::default(),
             executor_region: "us".parse().expect("a name"),
+            executor_region_healthy: None,
             ignores_regions: true,
             traffic: BTreeMap::new(),
             traffic_at_election: BTreeMap::new(),
@@ -204,6 +206,7 @@ impl World {
         let driver: DriverName = "vpn".parse().expect("a name");
         let executor = |containers: &BTreeMap<String, ContainerAddresses>| ExecutorFacts {
             region: self.executor_region.clone(),
+            region_healthy: self.executor_region_healthy.clone(),
             drivers: [(driver.clone(), containers.keys().filter(|_| self.lists_nodes).map(|id| node(id)).collect())]
                 .into(),
             ignoring_regions: self.ignores_regions.then(|| driver.clone()).into_iter().collect(),
