@@ -64,6 +64,7 @@ pub(super) fn in_cluster() -> Handles {
             since: now,
             dropped: 2,
             rtt: Some(Duration::from_micros(1_250)),
+            min_rtt: None,
             bytes_sent: 10,
             bytes_received: 20,
             datagrams_received: 3,

@@ -9,6 +9,7 @@
 mod announcer;
 mod budget;
 mod connection_counts;
+mod distances;
 mod exact_values;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzzing;

@@ -17,6 +17,7 @@ use tokio::sync::{Mutex, Notify, OwnedMutexGuard, mpsc};
 use chitchat_settings::chitchat_config;
 
 use super::announcer::Announcer;
+use super::distances::measure_distances;
 use super::membership::{OtherPeerStates, PeerStateChange};
 use super::metrics::GossipCounters;
 use super::peer_info::PeerRow;
@@ -60,7 +61,8 @@ pub struct GossipSetup {
 /// Returns the child that gossips with the other peers.
 pub fn gossip_child(context: &PeerContext, setup: GossipSetup) -> ChildSpec {
     let membership = OtherPeerStates::new(context.own.id.clone(), setup.settings.timing.detection_time());
-    let memory = GossipMemory { membership, reader: GossipReader::default(), unsent: VecDeque::new() };
+    let (reader, distances, unsent) = Default::default();
+    let memory = GossipMemory { membership, reader, distances, unsent };
     ChildSpec::part::<Gossip>(context, (Arc::new(setup), Arc::new(Mutex::new(memory))), Inbox::default()).critical()
 }
 
@@ -68,6 +70,8 @@ pub fn gossip_child(context: &PeerContext, setup: GossipSetup) -> ChildSpec {
 struct GossipMemory {
     membership: OtherPeerStates,
     reader: GossipReader,
+    /// The distances to other regions that the view has got.
+    distances: view::Distances,
     /// Events for which the queue of the view had no room. Nothing more is read until they are sent.
     unsent: VecDeque<view::Event>,
 }
@@ -230,7 +234,12 @@ impl Gossip {
         self.memory.membership.expect_timer_by(self.tick_at + interval * LATE_INTERVALS);
         self.is_list_due = true;
         let links = self.setup.link.known();
-        let GossipMemory { membership, reader, .. } = &mut *self.memory;
+        let GossipMemory { membership, reader, distances, unsent } = &mut *self.memory;
+        let measured = measure_distances(&links.peers, distances);
+        if measured != *distances && unsent.is_empty() {
+            distances.clone_from(&measured);
+            unsent.push_back(view::Event::Distances(measured));
+        }
         if let Some(cluster) = links.cluster_id {
             self.publisher.set_cluster_id(cluster);
             reader.set_cluster_id(cluster);

@@ -254,6 +254,7 @@ mod tests {
             since: sys::now(),
             dropped: 0,
             rtt: None,
+            min_rtt: None,
             bytes_sent: 0,
             bytes_received: 0,
             datagrams_received: 0,

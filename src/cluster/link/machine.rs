@@ -422,6 +422,7 @@ impl LinkMachine {
                 since: peer.since,
                 dropped: peer.dropped,
                 rtt: None,
+                min_rtt: None,
                 bytes_sent: 0,
                 bytes_received: 0,
                 datagrams_received: 0,

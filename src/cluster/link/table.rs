@@ -41,6 +41,8 @@ pub struct PeerLink {
     pub dropped: u64,
     /// Round-trip time, while the link is up.
     pub rtt: Option<Duration>,
+    /// The shortest round-trip time of the current connection. Busy peers and full queues do not change it.
+    pub min_rtt: Option<Duration>,
     /// Bytes sent on the current connection, including overhead.
     pub bytes_sent: u64,
     /// Bytes received on the current connection, including overhead.

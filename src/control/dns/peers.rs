@@ -173,6 +173,7 @@ mod tests {
             since: now,
             dropped: 0,
             rtt: Some(Duration::from_millis(30)),
+            min_rtt: None,
             bytes_sent: 0,
             bytes_received: 0,
             datagrams_received,

@@ -61,8 +61,8 @@ impl Default for RegionWeight {
 /// The strategy that selects a region for a request, before a node in it is selected.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
 pub enum RegionStrategy {
-    /// The nearest region: that of the client, then those that it prefers, then that of the peer, then any. If the
-    /// client's region prefers none, those that the peer's region prefers come before any other.
+    /// The nearest region: that of the client, then those that it prefers, then that of the peer, then the others by
+    /// their distance. If the client's region prefers none, those that the peer's region prefers come before these.
     #[default]
     Nearest,
     /// Each region in turn.

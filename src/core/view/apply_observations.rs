@@ -42,6 +42,9 @@ impl ViewDraft<'_> {
             self.has_moved_nodes |= has_moved;
         }
         self.next.members = changes.members.unwrap_or_else(|| Arc::clone(&self.previous.members));
+        if let Some(distances) = changes.distances {
+            Arc::make_mut(&mut self.next.regions).distances = distances;
+        }
         if let Some(lists) = changes.client_lists {
             self.next.client_lists = lists;
         }

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use super::regions::Distances;
 use crate::model::{
     Catalog, Instance, Members, NodeHealthReport, NodeKey, Observation, PeerId, RequestRates, Revision,
 };
@@ -105,6 +106,8 @@ pub enum Event {
         /// Time since which the drain has been known, by the clock of this peer.
         since: Instant,
     },
+    /// The distances from this peer to other regions have changed.
+    Distances(Distances),
     /// Bans or lists of clients have changed.
     ClientLists(Arc<crate::route::ClientLists>),
     /// Another peer was restarted, or has left for good. None of its earlier reports count.

@@ -60,7 +60,7 @@ pub use overflow::RegionLoad;
 pub use pending_changes::ViewChanges;
 pub use pick::{Affinity, AttemptedNodes, PickContext, PickRequest, PickedNode, PreferredNode, UnavailableError};
 pub use rebalance::{RebalanceRun, RebalanceScope};
-pub use regions::Regions;
+pub use regions::{Distances, Regions};
 pub use roles::ConnectionClosure;
 pub use snapshot::{PeerObservation, PoolView, View};
 pub use tiers::NodeRank;

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use super::event::Event;
 use super::peer_reports::{FRESH_MIN, NodePosition, OWN, PeerDemand, PeerLoad};
+use super::regions::Distances;
 use super::snapshot::View;
 use crate::model::bounds::{
     ADDRESSES_PER_NODE_MAX, HEARD_PAGES_MAX, NODES_MAX, OBSERVATIONS_PER_PAGE_MAX, PEERS_MAX, REGIONS_MAX,
@@ -25,6 +26,7 @@ pub struct ViewChanges {
     pub(super) peers: BTreeMap<PeerId, PeerChange>,
     pub(super) own_swept: Option<Instant>,
     pub(super) members: Option<Arc<Members>>,
+    pub(super) distances: Option<Distances>,
     pub(super) client_lists: Option<Arc<crate::route::ClientLists>>,
     pub(super) dropped: u64,
 }
@@ -94,6 +96,7 @@ impl ViewChanges {
             | Event::Share { .. } => self.dropped += 1,
             Event::OwnSwept { at } => self.own_swept = self.own_swept.max(Some(at)),
             Event::Members(members) => self.members = Some(members),
+            Event::Distances(distances) => self.distances = Some(distances),
             Event::ClientLists(lists) => self.client_lists = Some(lists),
             Event::Heard { page, nodes, .. } if usize::from(page) >= HEARD_PAGES_MAX => {
                 self.dropped += nodes.len().max(1) as u64;
@@ -136,6 +139,7 @@ impl ViewChanges {
             && self.peers.is_empty()
             && self.own_swept.is_none()
             && self.members.is_none()
+            && self.distances.is_none()
             && self.client_lists.is_none()
     }
 
@@ -177,7 +181,7 @@ impl View {
     pub fn affects_picks(&self, event: &Event) -> bool {
         let find_node = |key: &NodeKey| self.node_by_key(*key).map(|(_, node)| node);
         match event {
-            Event::Catalog(_) | Event::ClientLists(_) => true,
+            Event::Catalog(_) | Event::Distances(_) | Event::ClientLists(_) => true,
             Event::Observed { node, observation } => find_node(node).is_some_and(|current| {
                 let before = &current.observation;
                 observation.vote != before.vote

@@ -414,7 +414,7 @@ impl PoolView {
             return Ok(picked);
         }
         if self.pool.region_strategy == RegionStrategy::Nearest {
-            for name in regions.order(request.client_region.unwrap_or(regions.own())) {
+            for name in by_region.nearest_first(regions, request.client_region) {
                 if let Some(picked) = take_in(name, rng) {
                     return Ok(picked);
                 }
@@ -427,7 +427,7 @@ impl PoolView {
     pub(super) fn region_order<'a>(&'a self, regions: &'a Regions, request: &PickRequest<'a>) -> Vec<&'a RegionName> {
         let Some(by_region) = &self.tiers.regions else { return Vec::new() };
         match (self.pool.region_strategy, &by_region.chooser) {
-            (RegionStrategy::Nearest, _) => regions.order(request.client_region.unwrap_or(regions.own())).collect(),
+            (RegionStrategy::Nearest, _) => by_region.nearest_first(regions, request.client_region).collect(),
             (_, RegionChooser::One(at)) => by_region.names.get(*at).into_iter().collect(),
             _ => Vec::new(),
         }

@@ -1,10 +1,13 @@
-//! Chooses a region, for the region strategies that do not go by the client's location.
+//! Chooses a region where the client's location does not decide.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use crate::model::{RegionName, RegionStrategy};
 use crate::sys::Rng;
+
+/// Difference of two round-trip times below which regions count as equally far.
+const EQUALLY_FAR: Duration = Duration::from_millis(10);
 
 /// Properties of a region that a region strategy compares.
 pub(super) struct RegionStats {
@@ -76,6 +79,20 @@ impl RegionChooser {
             Self::Nobody => None,
         }
     }
+}
+
+/// Returns the regions that are clearly nearer than the farthest one, the nearest first. A region without a measurement
+/// may be far away. The regions that are left out share the requests that these cannot serve.
+pub(super) fn nearer_regions(
+    names: &[RegionName],
+    distance: impl Fn(&RegionName) -> Option<Duration>,
+) -> Vec<RegionName> {
+    let mut regions: Vec<(Duration, &RegionName)> =
+        names.iter().map(|name| (distance(name).unwrap_or(Duration::MAX), name)).collect();
+    regions.sort_unstable();
+    let farthest = regions.last().map_or(Duration::ZERO, |(distance, _)| *distance);
+    let nearer = regions.into_iter().filter(|(distance, _)| farthest.saturating_sub(*distance) >= EQUALLY_FAR);
+    nearer.map(|(_, name)| name.clone()).collect()
 }
 
 /// Returns the lower median of these times; `None` if the list is empty.

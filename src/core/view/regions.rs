@@ -3,11 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::overflow::{RateMeter, RegionCounters};
 use crate::model::{Continent, Country, GeoLocation, Pool, Region, RegionName, RegionWeight, Shift};
 use crate::route::ClientRanges;
+
+/// The round-trip time from this peer to the peers of each region.
+pub type Distances = BTreeMap<RegionName, Duration>;
 
 /// Regions of a catalog, as seen by one peer, with their limits and the traffic shifts.
 #[derive(Clone, Debug, Default)]
@@ -25,6 +28,7 @@ pub struct Regions {
     live: BTreeMap<RegionName, Arc<RegionCounters>>,
     /// Meter of guests: requests that this peer tried to send to another region than their first choice.
     guests: Arc<RateMeter>,
+    pub(super) distances: Distances,
 }
 
 impl Regions {
@@ -37,12 +41,12 @@ impl Regions {
             region.continents.iter().for_each(|continent| _ = by_continent.entry(*continent).or_insert(at));
         }
         let clients = ClientRanges::from_regions(written);
-        let (live, guests) = (BTreeMap::new(), Arc::default());
+        let (live, guests, distances) = Default::default();
         let (written, shifts) = (written.to_vec(), shifts.to_vec());
-        Self { own, clients, by_name, by_country, by_continent, written, shifts, live, guests }
+        Self { own, clients, by_name, by_country, by_continent, written, shifts, live, guests, distances }
     }
 
-    /// Adds counters for the regions in which `pools` have nodes. Counters that `previous` has are kept.
+    /// Adds counters for the regions in which `pools` have nodes. The counters and distances of `previous` are kept.
     pub(super) fn with_counters(mut self, pools: &[Pool], previous: &Self, now: Instant) -> Self {
         let live = |name: RegionName| {
             let live = previous.live.get(&name).map_or_else(|| Arc::new(RegionCounters::new(now)), Arc::clone);
@@ -50,6 +54,7 @@ impl Regions {
         };
         self.live = self.regions_to_count(pools).into_iter().map(live).collect();
         self.guests = Arc::clone(&previous.guests);
+        self.distances.clone_from(&previous.distances);
         self
     }
 

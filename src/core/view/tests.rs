@@ -1,9 +1,10 @@
 //! Tests of how views are built and how nodes are picked, with small pools.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::num::NonZeroU32;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use super::*;
@@ -11,8 +12,8 @@ use crate::balance::hash;
 use crate::model::{
     Actions, AdminState, Catalog, CatalogParts, Check, CheckKind, Conditions, Fallback, FinalAction, Forward,
     ForwardTarget, HashKey, Health, Member, Members, Node, NodeId, NodeKey, Observation, PanicMode, Pool, PoolName,
-    RegionChoice, RegionName, RegionStrategy, ResourceUsage, Revision, Route, StatusRange, Sticky, Strategy, Verdict,
-    Weight,
+    RegionChoice, RegionName, RegionStrategy, ResourceUsage, RetainedShare, Revision, Route, Shift, StatusRange,
+    Sticky, Strategy, Verdict, Weight,
 };
 use crate::sys::{self, Rng};
 
@@ -357,6 +358,57 @@ fn a_route_can_name_regions_although_the_pool_treats_all_alike() {
     let without_eu = after(&view, observed(&id("a"), Some(Health::Down)), sys::now());
     assert_eq!(picked(&without_eu, Some(&in_eu(false))).as_deref(), Ok("b c"));
     assert_eq!(picked(&without_eu, Some(&in_eu(true))).as_deref(), Ok("a"), "the only one that is allowed");
+}
+
+/// Returns the nodes that are picked for 100 requests of clients in the region `home`.
+fn picked_for_home(view: &View, attempted: &AttemptedNodes) -> String {
+    let (home, mut rng) = ("home".parse().unwrap(), Rng::from_seed(1));
+    let request =
+        PickRequest { client_region: Some(&home), ..PickRequest::one_of(&view.pools[0].pool.name, client(1)) };
+    let pick = |_| view.pick_node(&request, attempted, &mut rng).unwrap().node().node.id.to_string();
+    Vec::from_iter((0..100).map(pick).collect::<BTreeSet<String>>()).join(" ")
+}
+
+#[test]
+fn requests_that_leave_their_region_go_to_the_nearest_one() {
+    let together = view_of(pool_with(Strategy::Random), &[("a", "D"), ("b", "U"), ("c", "U"), ("d", "U")]);
+    for (distances, down, expected) in [
+        (&[][..], "a", "b c d"),
+        (&[("ap", 210), ("eu", 95), ("us", 30)], "a", "d"),
+        (&[("ap", 210), ("eu", 95), ("us", 30)], "d", "c"),
+        (&[("ap", 33), ("eu", 36), ("us", 30)], "a", "b c d"),
+        (&[("ap", 210)], "a", "b"),
+    ] {
+        let distances = distances.iter().map(|(name, ms)| (name.parse().unwrap(), Duration::from_millis(*ms)));
+        let measured = after(&together, Event::Distances(distances.collect()), sys::now());
+        let view = with_regions(&measured, RegionStrategy::Nearest, &["home", "ap", "eu", "us"]);
+        let view = after(&view, observed(&id(down), Some(Health::Down)), sys::now());
+        assert_eq!(picked_for_home(&view, &AttemptedNodes::default()), expected);
+    }
+}
+
+#[test]
+fn a_shift_sends_no_request_to_nodes_that_this_peer_cannot_reach() {
+    let together = view_of(pool_with(Strategy::Random), &[("a", "U"), ("b", "U"), ("c", "U")]);
+    let mut view = with_regions(&together, RegionStrategy::Nearest, &["home", "eu", "eu"]);
+    let shift = Shift { region: "home".parse().unwrap(), to: None, stays: RetainedShare::NONE };
+    let parts =
+        CatalogParts { pools: vec![Pool::clone(&view.pools[0].pool)], shifts: vec![shift], ..Default::default() };
+    view = after(&view, Event::Catalog(Arc::new(Catalog::of(parts).unwrap())), sys::now());
+    let observation = Observation { vote: Some(Health::Up), ..Observation::default() };
+    view = after(&view, Event::Observed { node: key("c"), observation }, sys::now());
+    let (first, mut retry) = (AttemptedNodes::default(), AttemptedNodes::default());
+    let at_b = PickRequest {
+        node: Some(PreferredNode { id: &id("b"), strict: true }),
+        ..PickRequest::one_of(&view.pools[0].pool.name, client(1))
+    };
+    retry.add(&view.pick_node(&at_b, &first, &mut Rng::from_seed(1)).unwrap());
+    assert_eq!(picked_for_home(&view, &first), "b c");
+    assert_eq!(picked_for_home(&view, &retry), "a", "this peer has never reached c");
+    view.pools[0].nodes[2].live.counts.bytes_received.store(1, Relaxed);
+    assert_eq!(picked_for_home(&view, &retry), "c");
+    view.pools[0].nodes[1..].iter().for_each(|node| assert!(node.live.suspect()));
+    assert_eq!(picked_for_home(&view, &first), "a");
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicUsize;
 use super::instances::Instances;
 use super::node_view::NodeView;
 use super::peer_reports::NearbyObservers;
-use super::region_strategy::{RegionChooser, RegionStats, median};
+use super::region_strategy::{RegionChooser, RegionStats, median, nearer_regions};
 use super::regions::Regions;
 use super::session_hash::{HashCandidate, SessionTables};
 use crate::balance::{CachePadded, PickCandidate, Picker, hash};
@@ -41,6 +41,8 @@ pub(super) struct RegionTiers {
     pub(super) of_node: HashMap<u64, RegionName>,
     /// Regions with usable nodes, among which the region strategy chooses.
     pub(super) names: Vec<RegionName>,
+    /// Those of them that `nearest` tries when the preferred ones fail, the nearest first.
+    nearer: Vec<RegionName>,
     pub(super) chooser: RegionChooser,
     /// Regions among which the strategy would choose if all nodes were usable.
     all: Vec<RegionName>,
@@ -57,10 +59,20 @@ impl RegionTiers {
         self.tiers.len() == other.tiers.len()
             && self.tiers.iter().all(is_same)
             && self.names == other.names
+            && self.nearer == other.nearer
             && self.of_node == other.of_node
             && self.chooser == other.chooser
             && self.all == other.all
             && self.intended == other.intended
+    }
+
+    /// Returns the regions in the order in which `nearest` tries them for a client. All others follow.
+    pub(super) fn nearest_first<'a>(
+        &'a self,
+        regions: &'a Regions,
+        client: Option<&'a RegionName>,
+    ) -> impl Iterator<Item = &'a RegionName> {
+        regions.order(client.unwrap_or(regions.own())).chain(&self.nearer)
     }
 
     /// Returns the region that would be chosen if all nodes were usable and, if that region has no usable node, its
@@ -197,20 +209,23 @@ impl TierBuilder<'_> {
         let tiers: HashMap<RegionName, Arc<Tier>> = names.iter().map(|&name| (name.clone(), in_region(name))).collect();
         let usable: Vec<RegionName> =
             names.iter().filter(|&&name| !tiers[name].positions.is_empty()).map(|&name| name.clone()).collect();
-        let chooser = RegionChooser::new(pool.region_strategy, &usable, |name| {
+        let latency = |name: &RegionName| {
             let nodes = tiers[name].positions.iter().map(|&at| &nodes[at as usize]);
             let of_peers = |node: &NodeView| node.latency.filter(|_| !near.is_measured_elsewhere(name));
             // The distance of the node from here, and the path through it.
             let measured_here =
                 |node: &NodeView| Some(node.observation.latency? + node.latency_through.unwrap_or_default());
             let latencies = nodes.filter_map(|node| measured_here(node).or_else(|| of_peers(node)));
-            RegionStats { weight: regions.weight(name), latency: median(latencies.collect()) }
-        });
+            median(latencies.collect())
+        };
+        let stats = |name: &RegionName| RegionStats { weight: regions.weight(name), latency: latency(name) };
+        let chooser = RegionChooser::new(pool.region_strategy, &usable, stats);
+        let nearer = nearer_regions(&usable, |name| regions.distances.get(name).copied().or_else(|| latency(name)));
         let residents = nodes.iter().filter(|node| !node.node.backup).map(|node| self.region_of(node));
         let all: Vec<RegionName> = residents.collect::<BTreeSet<_>>().into_iter().cloned().collect();
         let intended = self.chooser_if_all_usable(&all, (&usable, &chooser), previous.map(Arc::as_ref));
         let turns = previous.map_or_else(Arc::default, |previous| Arc::clone(&previous.turns));
-        let made = RegionTiers { tiers, names: usable, chooser, all, intended, of_node, turns };
+        let made = RegionTiers { tiers, names: usable, nearer, chooser, all, intended, of_node, turns };
         previous.filter(|previous| made.is_same_as(previous)).map_or_else(|| Arc::new(made), Arc::clone)
     }
 

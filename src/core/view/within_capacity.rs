@@ -107,7 +107,7 @@ impl PoolView {
         let preferred = request.regions.map(|choice| &choice.prefer[..]).unwrap_or_default();
         let strict = request.regions.filter(|choice| choice.strict);
         let is_nearest = self.pool.region_strategy == RegionStrategy::Nearest;
-        let near = is_nearest.then(|| regions.order(request.client_region.unwrap_or(regions.own())));
+        let near = is_nearest.then(|| by_region.nearest_first(regions, request.client_region));
         // A region without a usable node is chosen all the same: the region that replaces it gets the request as a
         // guest.
         let chosen = if is_nearest { [None; 2] } else { by_region.choose_region_and_substitute(rng) };

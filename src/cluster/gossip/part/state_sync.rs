@@ -30,7 +30,7 @@ impl Gossip {
         if !self.send_to_view() {
             return false;
         }
-        let GossipMemory { reader, membership, unsent } = &mut *self.memory;
+        let GossipMemory { reader, membership, unsent, .. } = &mut *self.memory;
         let GossipUpdate { sightings, events, speeds, containers } =
             reader.read(&self.own, chitchat.node_states(), &live, now);
         log_changes(&membership.update_sightings(sightings, now));

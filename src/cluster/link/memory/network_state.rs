@@ -244,6 +244,7 @@ impl NetworkState {
             link.datagrams_received = state.map_or(0, |state| state.packets);
             let there = self.path_between(address, link.address).delay;
             link.rtt = Some(there + self.path_between(link.address, address).delay);
+            link.min_rtt = link.rtt;
         })
     }
 

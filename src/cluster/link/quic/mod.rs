@@ -177,7 +177,7 @@ impl Link for QuicLink {
         core.machine.snapshot(sys::now(), |token, link| {
             if let Some(peer_connection) = core.connections.get(&token) {
                 let stats = peer_connection.connection.stats();
-                link.rtt = Some(stats.path.rtt);
+                (link.rtt, link.min_rtt) = (Some(stats.path.rtt), Some(stats.path.min_rtt));
                 link.bytes_sent = stats.udp_tx.bytes;
                 link.bytes_received = stats.udp_rx.bytes;
                 link.datagrams_received = stats.udp_rx.datagrams;
