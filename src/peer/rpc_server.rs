@@ -50,7 +50,7 @@ impl QueryKind {
             Query::Measure(_) => Self::Measurement,
             Query::History(_) => Self::History,
             Query::Speed(_) => Self::Speed,
-            Query::Check(_) | Query::Rebalance(_) => Self::Check,
+            Query::Check(_) | Query::CheckAddress(_) | Query::Rebalance(_) => Self::Check,
             Query::Traffic | Query::Notice(_) => Self::Alert,
             Query::Secrets(_) => Self::Secrets,
             Query::Addresses(_) => Self::Addresses,
@@ -149,6 +149,7 @@ async fn answer(agreed: ConsensusHandles, checker: ManualChecker, from: PeerId, 
         }
         Query::Speed(ask) => speed.handle_peer_request(from, &ask).await.map(QueryResponse::Outcome),
         Query::Check(which) => encode_outcome(&checker.check_nodes(&context.view.load(), &parse_json(&which)?).await),
+        Query::CheckAddress(check) => encode_outcome(&failover.check_here(&parse_json(&check)?).await),
         Query::Rebalance(spread) => encode_outcome(&context.rebalance_local(&parse_json(&spread)?).await),
         Query::Secrets(request) => {
             encode_outcome(&certificates.secrets.handle_request(&from, parse_json(&request)?).await)

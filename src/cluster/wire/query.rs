@@ -56,6 +56,8 @@ pub enum Query {
     Discovery(Vec<u8>),
     /// Reports the use of shared limits, or delivers bans and lists; the request is bincode.
     Limits(Vec<u8>),
+    /// Runs the checks of a pool at an address that no node has yet; the request is JSON.
+    CheckAddress(Vec<u8>),
 }
 
 /// A change of the list of electors, the peers that vote in elections.
@@ -133,6 +135,7 @@ pub(super) mod samples {
             Query::Addresses(b"{}".to_vec()),
             Query::Discovery(b"{}".to_vec()),
             Query::Limits(vec![0, 0, 0, 0]),
+            Query::CheckAddress(b"{}".to_vec()),
         ]
     }
 

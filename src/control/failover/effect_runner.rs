@@ -1,6 +1,5 @@
 //! Carries out the outputs of the machine. Each one runs in a task of its own, and ends within a time limit.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,14 +7,12 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use super::address_check::AddressCheck;
 use super::handle::{FailoverHandle, OrderRequest};
 use super::output::{FailoverWrite, FailoverWriteError, Input, Output, ProbeMethod, ServerProbe};
 use crate::catalog::{CatalogChange, CatalogWriteError, ContainerAddressChange};
 use crate::driver::{Effect, ExecutorRequest, ExecutorResponse};
-use crate::model::{Check, CheckTarget, DriverName, Host, Node, NodeAddress, PeerId, Pool, PoolName, ServerId, Term};
-use crate::probe;
-use crate::sys::NameResolver;
-use crate::tls::NodeTlsCell;
+use crate::model::{DriverName, PeerId, ServerId, Term};
 
 /// Timeout for the response of an executor to an order. Executors respond before their work is done.
 const ORDER_LIMIT: Duration = Duration::from_secs(3);
@@ -33,8 +30,6 @@ const EFFECT_AGAIN_AFTER: Duration = Duration::from_millis(100);
 pub(super) struct EffectRunner {
     /// Handle of this peer's failover.
     pub(super) handle: FailoverHandle,
-    /// TLS configurations for connections to nodes.
-    pub(super) tls: NodeTlsCell,
 }
 
 /// Drops the revision from the result of a write. The machine reads the result from the catalog in any case.
@@ -112,8 +107,9 @@ impl EffectRunner {
             Output::CountDrain { intent, node } => {
                 Some(Input::Drained { intent, left: self.handle.context().drain_left(&node).await })
             }
-            Output::Verify { intent, pool, address } => {
-                Some(Input::Verified { intent, found: self.check_address(&pool, &address).await })
+            Output::Verify { intent, pool, address, region } => {
+                let found = self.handle.check_in(&region, AddressCheck { pool, address }).await;
+                Some(Input::Verified { intent, found })
             }
             Output::Tell(_) | Output::Reply { .. } => None,
         }
@@ -166,8 +162,8 @@ impl EffectRunner {
             ProbeMethod::Check(addresses) => {
                 let mut checking = JoinSet::new();
                 for (server, address) in servers.into_iter().zip(addresses) {
-                    let (hands, pool) = (self.clone(), pool.clone());
-                    checking.spawn(async move { (server.id, hands.check_address(&pool, &address).await) });
+                    let (handle, check) = (self.handle.clone(), AddressCheck { pool: pool.clone(), address });
+                    checking.spawn(async move { (server.id, handle.check_in(&server.region, check).await) });
                 }
                 Ok(checking.join_all().await)
             }
@@ -239,55 +235,5 @@ impl EffectRunner {
                 }
             }
         }
-    }
-
-    /// Checks an address from this peer with the critical checks of the pool.
-    async fn check_address(&self, pool: &PoolName, address: &NodeAddress) -> Result<String, String> {
-        /// Maximum number of addresses to check. A further address hardly improves the chance of a response.
-        const ADDRESSES_MAX: usize = 2;
-        let pool = self.handle.context().view.load().pool(pool).map(|pool| Arc::clone(&pool.pool));
-        let pool = pool.ok_or_else(|| "its pool no longer exists".to_owned())?;
-        let ips = match &address.host {
-            Host::Ip(ip) => vec![*ip],
-            Host::Name(name) => {
-                NameResolver::from_system_files().resolve(name).await.map_err(|error| error.to_string())?.addresses
-            }
-        };
-        let mut failures = Vec::new();
-        for ip in ips.into_iter().take(ADDRESSES_MAX) {
-            match self.check_socket_address(&pool, address, SocketAddr::new(ip, address.port)).await {
-                Ok(found) => return Ok(found),
-                Err(why) => failures.push(why),
-            }
-        }
-        Err(failures.join("; "))
-    }
-
-    async fn check_socket_address(&self, pool: &Pool, address: &NodeAddress, at: SocketAddr) -> Result<String, String> {
-        // If nodes have a port of their own for the first check, the port of this node is unknown.
-        let check_port = pool.nodes.iter().find_map(|node| node.check_port);
-        let node = Node::new("probed".parse().map_err(|_| String::new())?, address.clone());
-        let node = Node { check_port, ..node };
-        let is_known = |check: &Arc<Check>| check_port.is_none() || check.name != pool.checks.first().name;
-        let is_done = |check: &&Arc<Check>| check.critical && check.kind.connects() && is_known(check);
-        let mut found = Vec::new();
-        for check in pool.checks_of(&node).iter().filter(is_done) {
-            let target = CheckTarget {
-                node: node.id.clone(),
-                address: check.target_address(at),
-                transport: pool.transport_of(&node, check),
-                proxy_protocol: check.proxy_protocol,
-                host: address.host.clone(),
-                authority: check.authority(address).into(),
-            };
-            let report = probe::run_check(&target, check, &self.tls.load()).await;
-            match &report.outcome {
-                Ok(_) => found.push(report.to_string()),
-                // The server responds. It cannot have the id of a node that is not there yet.
-                Err(error) if error.is_other_server() => found.push("it responds".to_owned()),
-                Err(_) => return Err(report.to_string()),
-            }
-        }
-        Ok(found.join("; "))
     }
 }

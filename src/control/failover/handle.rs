@@ -15,6 +15,7 @@ use crate::driver::{DriverList, Executor, ExecutorRequest, ExecutorResponse};
 use crate::link::{CallError, PeerCall};
 use crate::model::{Event, EventKind, PeerId, PoolName};
 use crate::sys;
+use crate::tls::NodeTlsCell;
 use crate::wire::Query;
 
 /// Timeout of an operator's request to the leader, which probes servers first and commits the plan.
@@ -43,6 +44,8 @@ impl PeerCall for OrderRequest {
 pub struct FailoverHandle {
     pub(super) catalog: CatalogHandle,
     pub(super) executor: Executor,
+    /// TLS configurations for checks of addresses.
+    pub(super) tls: NodeTlsCell,
     pub(super) requests: mpsc::Sender<(Operation, oneshot::Sender<OperationResponse>)>,
 }
 

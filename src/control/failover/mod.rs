@@ -13,6 +13,7 @@
 //! forwards requests of operators to the leader. Everything that outlasts a leader is in the catalog
 //! (`catalog/managed/`). `view/shifts.rs` keeps the traffic away from a shifted region.
 
+mod address_check;
 mod condition_timers;
 mod constraint;
 mod container_addresses;
@@ -58,6 +59,7 @@ use crate::part::Inbox;
 use crate::supervise::ChildSpec;
 use crate::tls::NodeTlsCell;
 
+pub use address_check::AddressCheck;
 pub use events::events_between;
 pub use facts::{ExecutorFacts, Facts, NodeFacts, RegionFacts, RequestCounts};
 pub use handle::{FailoverHandle, OrderRequest};
@@ -72,7 +74,7 @@ pub use shift::can_shift;
 pub fn failover_child(catalog: &CatalogHandle, executor: Executor, tls: NodeTlsCell) -> (FailoverHandle, ChildSpec) {
     let inbox = Inbox::default();
     let requests = inbox.add_queue(OPERATIONS_WAITING_MAX, part::FailoverEvent::Operate);
-    let handle = FailoverHandle { catalog: catalog.clone(), executor, requests };
-    let runner = effect_runner::EffectRunner { handle: handle.clone(), tls };
+    let handle = FailoverHandle { catalog: catalog.clone(), executor, tls, requests };
+    let runner = effect_runner::EffectRunner { handle: handle.clone() };
     (handle, ChildSpec::part::<part::Failover>(catalog.context(), runner, inbox))
 }

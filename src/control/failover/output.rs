@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::catalog::{ContainerAddressChange, DrillChange, NodeContainer, PlanChange, ShiftChange};
 use crate::driver::{DriverAction, Effect, ExecutorResponse};
 use crate::model::{
-    DrainProgress, DriverName, EventKind, NodeAddress, NodeId, PeerId, PlanId, PoolName, Server, ServerId,
+    DrainProgress, DriverName, EventKind, NodeAddress, NodeId, PeerId, PlanId, PoolName, RegionName, Server, ServerId,
 };
 
 use super::operation::{Operation, OperationResponse};
@@ -65,6 +65,8 @@ pub enum Output {
         pool: PoolName,
         /// Address at which the node should respond after its move or start.
         address: NodeAddress,
+        /// Region of the server with that address.
+        region: RegionName,
     },
     /// Records an event.
     Tell(EventKind),

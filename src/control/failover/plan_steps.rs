@@ -262,7 +262,9 @@ impl PlanExecution {
             return self.enter_step(id, PlanStep::Undo, facts, None, Some(failure));
         }
         self.not_before = now + VERIFY_EVERY;
-        Some(self.wait_for_result_of(Output::Verify { intent: id, pool: intent.pool.clone(), address }))
+        let server = facts.catalog.servers().iter().find(|server| Some(&server.id) == intent.to.as_ref());
+        let region = server.map_or(&intent.region, |server| &server.region).clone();
+        Some(self.wait_for_result_of(Output::Verify { intent: id, pool: intent.pool.clone(), address, region }))
     }
 
     fn request_action(
