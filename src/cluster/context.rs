@@ -3,21 +3,28 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use crate::catalog::AppliedCatalog;
 use crate::gossip::PeerRow;
-use crate::link::{Link, PeerCall};
+use crate::link::{CallError, Link, LinkState, PeerCall, PeerRequestError, Relayed};
 use crate::model::bounds::VIEW_EVENTS_MAX;
 use crate::model::{Member, Members, PeerId, PeerState};
 use crate::readiness::Readiness;
 use crate::state::StateCell;
 use crate::supervise::next_change;
-use crate::sys;
+use crate::sys::{self, Rng};
 use crate::telemetry::events::EventLog;
 use crate::tls::SharedTls;
 use crate::view::{self, TrafficCounter, ViewCell};
+use crate::wire::QueryResponse;
+
+/// Maximum number of peers that are asked in turn to pass on a request. It may have the size of a catalog.
+const FORWARDERS_MAX: usize = 3;
+/// Timeout of a request that this peer passes on. Its sender may give up earlier.
+const FORWARD_LIMIT: Duration = Duration::from_secs(15);
 
 /// The responses of the peers that received a request, and the peers that did not respond. Both are sorted by peer.
 pub type Responses<T> = (Vec<(PeerId, T)>, Vec<PeerId>);
@@ -72,15 +79,57 @@ impl PeerContext {
         }
     }
 
-    /// Sends a request to another peer; `None`: it does not respond in time.
+    /// Sends a request to another peer; `None`: it does not respond in time. If the peer is alive and has no link to
+    /// this one, as when both are behind NAT, a third peer carries [some requests](crate::wire::Query::may_be_relayed).
     pub fn call<C: PeerCall + Send + Sync + 'static>(
         &self,
         peer: &PeerId,
         request: C,
         limit: Duration,
     ) -> impl Future<Output = Option<C::Response>> + Send + use<C> {
-        let (link, peer) = (self.link.clone(), peer.clone());
-        async move { link?.call(&peer, &request, limit).await.ok() }
+        let (context, peer) = (self.clone(), peer.clone());
+        async move {
+            match context.link.as_ref()?.call(&peer, &request, limit).await {
+                Err(CallError::Link(PeerRequestError::NotLinked)) => {}
+                response => return response.ok(),
+            }
+            let is_living = living_peers(&context.state.load().peers).any(|id| *id == peer);
+            if !is_living || !request.query().ok()?.may_be_relayed() {
+                return None;
+            }
+            context.call_any(&Relayed { from: &context.own.id, to: &peer, request: &request }, limit).await?.ok()
+        }
+    }
+
+    /// Asks linked peers in turn to pass on a request, until one takes it; `None`: the request had no effect.
+    pub(crate) async fn call_any<C: PeerCall>(
+        &self,
+        request: &C,
+        limit: Duration,
+    ) -> Option<Result<C::Response, CallError>> {
+        let link = self.link.as_ref()?;
+        // Gossip notices a partition before the link does. A request that is sent into one has an unknown outcome.
+        let (mut peers, state) = (link.known().peers, self.state.load());
+        let is_failing = |id: &PeerId| state.peers.iter().any(|row| row.id == *id && row.state != PeerState::Alive);
+        peers.retain(|peer| peer.state == LinkState::Up && !is_failing(&peer.id));
+        let first = Rng::new().below(peers.len().max(1));
+        for peer in peers.iter().cycle().skip(first).take(FORWARDERS_MAX.min(peers.len())) {
+            match link.call(&peer.id, request, limit).await {
+                Err(CallError::Link(error)) if CallError::Link(error).had_no_effect() => {}
+                response => return Some(response),
+            }
+        }
+        None
+    }
+
+    /// Passes on the encoded request of another peer. Returns `None` if it certainly had no effect.
+    pub async fn pass_on(&self, to: PeerId, request: Bytes) -> Option<QueryResponse> {
+        let response = match self.link.as_ref()?.ask(to, request, FORWARD_LIMIT).await {
+            Err(error) if CallError::Link(error).had_no_effect() => return None,
+            response => response.ok().and_then(|response| QueryResponse::decode(&response).ok()),
+        };
+        // An empty response is invalid for every request, so its sender does not know the outcome.
+        Some(response.unwrap_or(QueryResponse::Outcome(Vec::new())))
     }
 
     /// Adds the peers that are gone without a shutdown to those that did not respond to a request.

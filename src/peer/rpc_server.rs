@@ -18,7 +18,7 @@ use crate::model::PeerId;
 use crate::model::bounds::QUESTIONS_OF_A_KIND_MAX;
 use crate::part::{Inbox, Part, Step, catch_panic};
 use crate::supervise::ChildSpec;
-use crate::wire::{Query, QueryResponse};
+use crate::wire::{Kind, Query, QueryResponse, WireError};
 
 /// A kind of query from another peer. Each kind has its own concurrency limit, so that slow queries do not block
 /// others: a write waits for a majority, which may first have to read the new value from this peer, and a measurement
@@ -38,6 +38,7 @@ enum QueryKind {
     Addresses,
     Discovery,
     Limits,
+    Relay,
 }
 
 impl QueryKind {
@@ -56,6 +57,7 @@ impl QueryKind {
             Query::Addresses(_) => Self::Addresses,
             Query::Discovery(_) => Self::Discovery,
             Query::Limits(_) => Self::Limits,
+            Query::Relay { .. } => Self::Relay,
         }
     }
 }
@@ -98,8 +100,8 @@ impl Part for QueryServer {
             Event::Asked(request) => request,
             Event::Answered(kind) => return *self.running.entry(kind).or_default() -= 1,
         };
-        let query = match Query::decode(&bytes) {
-            Ok(query) => query,
+        let (from, query) = match read_query(&bytes, &from, &self.agreed.catalog.context().own.id) {
+            Ok(read) => read,
             Err(error) => return tracing::debug!(peer = %from, %error, "Cannot decode a request from another peer"),
         };
         let kind = QueryKind::from_query(&query);
@@ -124,6 +126,19 @@ impl Part for QueryServer {
     }
 }
 
+/// Returns a query with the peer that has asked, which may have sent it through the peer `sender`.
+fn read_query(bytes: &[u8], sender: &PeerId, own: &PeerId) -> Result<(PeerId, Query), WireError> {
+    let unexpected = WireError::KindUnexpected(Kind::Query);
+    match Query::decode(bytes)? {
+        Query::Relay { from, to, query } if to == *own => {
+            Ok((from, Some(Query::decode(&query)?).filter(Query::may_be_relayed).ok_or(unexpected)?))
+        }
+        // A query is relayed only once.
+        Query::Relay { from, .. } if from != *sender => Err(unexpected),
+        query => Ok((sender.clone(), query)),
+    }
+}
+
 /// Returns the response to a query of another peer; `None`: the query cannot be read or has no response, and the
 /// other peer does not wait for one.
 async fn answer(agreed: ConsensusHandles, checker: ManualChecker, from: PeerId, query: Query) -> Option<QueryResponse> {
@@ -134,6 +149,7 @@ async fn answer(agreed: ConsensusHandles, checker: ManualChecker, from: PeerId, 
         Query::Desired(etag) => Some(QueryResponse::Bytes(catalog.read_saved_desired(Etag::new(etag)).await)),
         Query::Write(write) => catalog.handle_forwarded_write(write).await.map(QueryResponse::Outcome),
         Query::Forward(request) => catalog.forward_to_leader(request).await,
+        Query::Relay { ref to, .. } => context.pass_on(to.clone(), query.encode().ok()?.into()).await,
         Query::Electors(change) => encode_outcome(&catalog.change_electors_as_leader(change).await),
         Query::Drain(node) => Some(QueryResponse::Drain(context.local_drain_status(&node))),
         Query::Order(order) => encode_outcome(&failover.handle_order(parse_json(&order)?).await),
@@ -188,6 +204,19 @@ mod tests {
     use crate::supervise::{ChildStatusBoard, Supervisor};
     use crate::sys::Rng;
     use crate::tls::ClientConfigs;
+
+    #[test]
+    fn a_query_is_relayed_once_and_never_with_secrets() {
+        let [home, cloud, cellar] = ["home", "cloud", "cellar"].map(|id| id.parse::<PeerId>().unwrap());
+        let relay =
+            |query: Query| Query::Relay { from: home.clone(), to: cellar.clone(), query: query.encode().unwrap() };
+        let read = |query: Query, sender, own| read_query(&relay(query).encode().unwrap(), sender, own).ok();
+        assert_eq!(read(Query::Events, &home, &cloud), Some((home.clone(), relay(Query::Events))));
+        assert_eq!(read(Query::Events, &cloud, &cellar), Some((home.clone(), Query::Events)));
+        assert_eq!(read(Query::Events, &cellar, &cloud), None);
+        assert_eq!(read(Query::Secrets(b"{}".to_vec()), &cloud, &cellar), None);
+        assert_eq!(read(relay(Query::Events), &cloud, &cellar), None);
+    }
 
     /// Sends requests to a peer whose catalog completes no writes.
     #[tokio::test(start_paused = true)]

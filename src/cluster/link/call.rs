@@ -47,6 +47,29 @@ impl<C: PeerCall> PeerCall for Forwarded<'_, C> {
     }
 }
 
+/// A request that another peer carries, because this peer has no link to its receiver.
+pub struct Relayed<'a, C> {
+    /// This peer.
+    pub from: &'a PeerId,
+    /// The receiver.
+    pub to: &'a PeerId,
+    /// The request.
+    pub request: &'a C,
+}
+
+impl<C: PeerCall> PeerCall for Relayed<'_, C> {
+    type Response = C::Response;
+
+    fn query(&self) -> serde_json::Result<Query> {
+        let query = self.request.query()?.encode().map_err(serde::de::Error::custom)?;
+        Ok(Query::Relay { from: self.from.clone(), to: self.to.clone(), query })
+    }
+
+    fn read_response(response: QueryResponse) -> Option<Self::Response> {
+        C::read_response(response)
+    }
+}
+
 impl PeerCall for RebalanceScope {
     /// Number of connections that closed in the rebalance.
     type Response = u32;

@@ -41,7 +41,7 @@ use crate::model::bounds::{
 use crate::model::{ClusterId, ClusterName, PeerId, RegionName};
 use crate::wire::{AdvertisedAddress, Hello, SoftwareVersion};
 
-pub use call::{CallError, Forwarded, PeerCall};
+pub use call::{CallError, Forwarded, PeerCall, Relayed};
 pub use events::{LinkEvent, LinkEvents};
 pub use protocols::Protocols;
 pub use quic::{LinkStartError, QuicLink};

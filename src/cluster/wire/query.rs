@@ -58,6 +58,15 @@ pub enum Query {
     Limits(Vec<u8>),
     /// Runs the checks of a pool at an address that no node has yet; the request is JSON.
     CheckAddress(Vec<u8>),
+    /// Carries a query between two peers that have no link to each other, by way of a third one.
+    Relay {
+        /// The peer that asks.
+        from: PeerId,
+        /// The peer that responds.
+        to: PeerId,
+        /// The encoded query.
+        query: Vec<u8>,
+    },
 }
 
 /// A change of the list of electors, the peers that vote in elections.
@@ -81,6 +90,13 @@ pub enum QueryResponse {
 }
 
 impl Query {
+    /// Returns whether a third peer may carry the query. Secrets must not pass a witness, and most other queries are
+    /// meant to fail without a link.
+    pub fn may_be_relayed(&self) -> bool {
+        let is_for_operator = matches!(self, Self::Events | Self::History(_) | Self::Check(_) | Self::Rebalance(_));
+        is_for_operator || matches!(self, Self::Drain(_) | Self::Traffic | Self::Discovery(_) | Self::CheckAddress(_))
+    }
+
     /// Encodes the query.
     pub fn encode(&self) -> Result<Vec<u8>, WireError> {
         Ok(Kind::Query.encode_message(&encode::<BODY_BYTES_MAX>(self)?))
@@ -117,7 +133,7 @@ pub(super) mod samples {
             Query::Desired([7; 16]),
             Query::Write(b"{}".to_vec()),
             Query::Electors(ElectorsChange::Add(peer.clone())),
-            Query::Electors(ElectorsChange::Remove(peer)),
+            Query::Electors(ElectorsChange::Remove(peer.clone())),
             Query::Drain("web-1".parse().expect("the sample is valid")),
             Query::Order(b"{}".to_vec()),
             Query::Operate(b"{}".to_vec()),
@@ -136,6 +152,7 @@ pub(super) mod samples {
             Query::Discovery(b"{}".to_vec()),
             Query::Limits(vec![0, 0, 0, 0]),
             Query::CheckAddress(b"{}".to_vec()),
+            Query::Relay { from: peer.clone(), to: peer, query: vec![0, 5, 8] },
         ]
     }
 
