@@ -84,6 +84,7 @@ impl ClusterLink {
             advertise,
             api,
             public_addresses: settings.dns.as_ref().map(|dns| dns.public_addresses.clone()).unwrap_or_default(),
+            setup: gossip::PeerSetup { preset, has_pools: !settings.catalog.pools().is_empty() },
             seeds: cluster.seeds.clone(),
             timing: GossipTiming::from_preset(preset),
         };

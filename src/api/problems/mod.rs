@@ -112,8 +112,11 @@ fn find_problems(handles: &Handles, alerts: &[ActiveAlert], now: Now) -> Vec<Pro
     found.extend(own::listener_problems(handles, &view, now));
     found.extend(providers::provider_problems(handles));
     found.extend(problems::peer_problems(&state, now));
-    if handles.cluster.is_some() && state.leader().is_none() {
-        found.push(problems::no_leader(&state, now));
+    if let Some(cluster) = &handles.cluster {
+        found.extend(state.leader().is_none().then(|| problems::no_leader(&state, now)));
+        let links = cluster.link.known().peers;
+        let farthest = links.iter().filter_map(|link| Some((link.min_rtt?, &link.id))).max();
+        found.extend(problems::unsuitable_preset(cluster.preset, &state.peers, farthest));
     }
     found.extend(handles.disk_error().map(|error| problems::disk_failing(&error)));
     found.extend(handles.children.children().iter().filter_map(own::failed_child));

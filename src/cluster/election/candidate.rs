@@ -224,6 +224,17 @@ impl Election {
         ElectionTiming::random_election_timeout(self.patience(), rng) + founding_delay
     }
 
+    /// Ends the additional time before a campaign for the first leader.
+    pub(super) fn stop_yielding(&mut self, now: ClockReading, rng: &mut Rng) {
+        if std::mem::take(&mut self.settings.timing.founding_delay).is_zero() || !self.ballots.latest.is_founding() {
+            return;
+        }
+        let campaign_at = now.at + self.random_election_timeout(rng);
+        if let ElectionRole::Follower(follower) = &mut self.role {
+            follower.campaign_at = follower.campaign_at.min(campaign_at);
+        }
+    }
+
     /// Returns the number of electors that must agree: all of them, until this peer knows that a value was committed.
     pub(super) fn required_quorum(&self) -> QuorumSize {
         let ballot = &self.ballots.latest;

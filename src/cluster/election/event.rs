@@ -41,6 +41,8 @@ pub enum Event {
     CatchUp,
     /// The first electors of a new cluster according to the settings; `None` while they are not known.
     FirstElectors(Option<Electors>),
+    /// No other founder has pools, so this peer has nobody to leave the first election to.
+    NoFounderHasPools,
     /// A new value is proposed. Its bytes are on disk.
     Propose {
         /// Revision of the committed value that it was made from.

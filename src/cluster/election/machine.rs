@@ -161,6 +161,7 @@ impl Election {
             }
             Event::CatchUp => self.catch_up(rng),
             Event::FirstElectors(first_electors) => self.set_first_electors(first_electors, now, rng),
+            Event::NoFounderHasPools => self.stop_yielding(now, rng),
             Event::Propose { on, value } => self.propose(on, value, rng),
             Event::Change(change) => self.change_electors(change, now),
             Event::Forget(peer) => self.forget_elector(&peer, now),

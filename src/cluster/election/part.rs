@@ -30,6 +30,7 @@ use crate::election::machine::Election;
 use crate::election::settings::{ElectionTiming, Settings};
 use crate::election::status::ElectionStatus;
 use crate::election::store::{ElectionStore, ValuePin};
+use crate::gossip::PeerRow;
 use crate::link::{LinkEvent, LinkEvents, ReceivedMessage};
 use crate::model::{Electors, EntryHeader, PeerId, Term, ValueHash};
 use crate::part::{Inbox, Part, Step};
@@ -108,6 +109,13 @@ enum ElectorEvent {
 
 type ElectorStep = Step<ElectorEvent>;
 
+impl Elector {
+    fn other_founders_have_no_pools(&self, peers: &[PeerRow]) -> bool {
+        let is_empty = |id: &PeerId| peers.iter().any(|row| row.id == *id && row.setup.is_some_and(|of| !of.has_pools));
+        self.founders.as_ref().is_some_and(|founders| founders.others(&self.context.own.id).all(is_empty))
+    }
+}
+
 impl Part for Elector {
     const NAME: &'static str = "election";
     type Setup = (ElectionTiming, Arc<ElectionStore>);
@@ -167,6 +175,9 @@ impl Part for Elector {
         if is_first_step || self.founders != step.state.founders {
             self.founders.clone_from(&step.state.founders);
             self.handle_event(Event::FirstElectors(self.founders.clone()), step);
+        }
+        if self.machine.committed().is_none() && self.other_founders_have_no_pools(&step.state.peers) {
+            self.handle_event(Event::NoFounderHasPools, step);
         }
         if is_first_step && let Some(link) = &self.context.link {
             step.spawn(link.events().into_next(ElectorEvent::Link));

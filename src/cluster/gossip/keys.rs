@@ -9,8 +9,8 @@ pub(super) const REGION: &str = "region";
 pub(super) const API: &str = "api";
 /// Name and version of its software, for display.
 pub(super) const SOFTWARE: &str = "software";
-/// The level of the catalog that the peer understands. Version 0.1 reads only whether the key is present, and then
-/// takes it that the peer knows routes with a login.
+/// The level of the catalog that the peer understands, followed by its [`super::PeerSetup`]. Version 0.1 reads only
+/// whether the key is present, and then takes it that the peer knows routes with a login.
 pub(super) const LEVEL: &str = "logins";
 /// Id of the cluster to which the peer belongs. It is missing until the peer knows it.
 pub(super) const CLUSTER: &str = "cluster";

@@ -42,7 +42,7 @@ mod value_pages;
 
 pub use metrics::{GossipCounters, GossipCounts};
 pub use part::{GossipSetup, gossip_child};
-pub use peer_info::{ABSENCE_MAX, ElectionReport, PeerRow, leader_known_elsewhere, lost_peers};
+pub use peer_info::{ABSENCE_MAX, ElectionReport, PeerRow, PeerSetup, leader_known_elsewhere, lost_peers};
 pub use peer_levels::PeerLevels;
 pub use reported_containers::{ContainerReport, ReportedContainers};
 pub use settings::{GossipTiming, Seed, Settings};

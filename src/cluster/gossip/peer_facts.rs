@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use super::peer_info::PeerSetup;
 use super::{keys, public_addresses};
 use crate::model::Revision;
 use crate::settings::CatalogLevel;
@@ -12,6 +13,7 @@ pub(super) struct PeerFacts {
     pub(super) api: Option<String>,
     pub(super) software: Option<String>,
     level: Option<CatalogLevel>,
+    pub(super) setup: Option<PeerSetup>,
     /// The addresses at which clients reach the peer.
     pub(super) public_addresses: Vec<IpAddr>,
     pub(super) catalog: Option<Revision>,
@@ -24,7 +26,11 @@ impl PeerFacts {
         match key {
             keys::API => self.api = displayable_text(text),
             keys::SOFTWARE => self.software = displayable_text(text),
-            keys::LEVEL => return Some(text.parse().map(|level| self.level = Some(level)).is_ok()),
+            keys::LEVEL => {
+                let (level, setup) = text.split_once(' ').unwrap_or((text, ""));
+                self.setup = PeerSetup::parse(setup);
+                return Some(level.parse().map(|level| self.level = Some(level)).is_ok());
+            }
             keys::CATALOG => {
                 let revision = text.parse().ok().and_then(Revision::new);
                 self.catalog = revision.or(self.catalog);
@@ -62,7 +68,7 @@ mod tests {
             (vec![("logins", "1")], None),
             (vec![software], Some(0)),
             (vec![("logins", "1"), software], Some(1)),
-            (vec![software, ("logins", "7")], Some(7)),
+            (vec![software, ("logins", "7 wan empty later")], Some(7)),
         ] {
             let mut facts = PeerFacts::default();
             values.iter().for_each(|(key, text)| assert_eq!(facts.read(key, text), Some(true)));

@@ -5,7 +5,7 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use crate::model::{Electors, PeerId, PeerState, RegionName, Revision};
+use crate::model::{Electors, PeerId, PeerState, Preset, RegionName, Revision};
 use crate::settings::CatalogLevel;
 use crate::wire::BallotMemory;
 
@@ -29,6 +29,8 @@ pub struct PeerRow {
     pub software: Option<String>,
     /// The level of the catalog that it understands, while gossip has that.
     pub level: Option<CatalogLevel>,
+    /// Its setup, once published. Peers of earlier releases do not publish it.
+    pub setup: Option<PeerSetup>,
     /// Addresses at which clients reach it; empty: DNS answers do not name it.
     pub public_addresses: Vec<IpAddr>,
     /// The catalog revision that it serves, once published.
@@ -43,6 +45,29 @@ pub struct PeerRow {
     pub restarting: bool,
     /// Its part in elections, once published. Peers of earlier releases do not publish it.
     pub election: Option<ElectionReport>,
+}
+
+/// The settings of a peer that matter to the others, as it publishes them: `wan pools`, or `lan empty`.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct PeerSetup {
+    /// The preset of its timers.
+    pub preset: Preset,
+    /// True if its settings file has pools for the catalog of a new cluster.
+    pub has_pools: bool,
+}
+
+impl fmt::Display for PeerSetup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.preset.name(), if self.has_pools { "pools" } else { "empty" })
+    }
+}
+
+impl PeerSetup {
+    /// Reads the text that a peer has published; `None` if this version does not know its form.
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let mut words = text.split(' ');
+        Some(Self { preset: words.next()?.parse().ok()?, has_pools: words.next()? != "empty" })
+    }
 }
 
 /// The part of a peer in elections, as it publishes it: `complete ams-1`, or `lost` without a known leader.
@@ -87,6 +112,7 @@ impl PeerRow {
             api: None,
             software: None,
             level: None,
+            setup: None,
             public_addresses: Vec::new(),
             catalog: None,
             incarnation: 1,

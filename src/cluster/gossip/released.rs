@@ -97,6 +97,7 @@ fn sample_state() -> NodeState {
         advertise: ([192, 0, 2, 7], 7_940).into(),
         api: "192.0.2.7:7900".to_owned(),
         public_addresses: PUBLIC_ADDRESSES.to_vec(),
+        setup: super::PeerSetup::default(),
         seeds: Vec::new(),
         timing: GossipTiming::from_preset(Preset::Lan),
     };

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use super::peer_info::PeerSetup;
 use crate::model::bounds::GOSSIP_BYTES_PER_SECOND_MAX;
 use crate::model::{ClusterName, PeerId, Preset, RegionName};
 
@@ -21,6 +22,8 @@ pub struct Settings {
     pub api: String,
     /// Addresses at which clients reach this peer, for DNS answers; empty: answers do not name it.
     pub public_addresses: Vec<IpAddr>,
+    /// The settings that matter to other peers.
+    pub setup: PeerSetup,
     /// Addresses of the peers to contact first.
     pub seeds: Vec<Seed>,
     /// Interval, failure detection and traffic limit.

@@ -6,7 +6,7 @@ use crate::settings::CatalogLevel;
 
 /// Returns the keys and values that are published from the start and never change.
 pub(super) fn static_values(settings: &Settings) -> Vec<(String, String)> {
-    let level = CatalogLevel::OWN.to_string();
+    let level = format!("{} {}", CatalogLevel::OWN, settings.setup);
     let texts = [
         (keys::REGION, settings.region.as_str()),
         (keys::API, settings.api.as_str()),

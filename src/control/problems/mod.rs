@@ -1,7 +1,7 @@
 //! Everything that is wrong: what, why, since when, and what to do. The health report, the dashboard, the commands and
 //! the alerts take their words from here. Pure.
 //!
-//! `pools.rs`, `nodes.rs`, `regions.rs`, `peers.rs` and `leader.rs` find and describe the problems of their subject.
+//! Files such as `pools.rs`, `nodes.rs` and `peers.rs` find and describe the problems of their subject.
 //! `start_times.rs` notes since when a peer has seen each. An alert is a problem that has lasted long enough to notify
 //! somebody; problems that only the leader can measure, such as error rates, are known only from their alerts.
 
@@ -12,6 +12,7 @@ mod nodes;
 mod now;
 mod peers;
 mod pools;
+mod preset;
 mod problem;
 mod regions;
 mod start_times;
@@ -22,6 +23,7 @@ pub use nodes::{addresses_down, is_enabled, is_full, is_unexpectedly_down, node_
 pub use now::Now;
 pub use peers::{disk_failing, peer_problems, peers_missing};
 pub use pools::{no_primary, pool_full, pool_outage, rival_primaries};
+pub use preset::unsuitable_preset;
 pub use problem::{HealthStatus, Problem, ProblemCode, RaisedAlert, Severity};
 pub use regions::{OtherRegionsStatus, region_problems};
 pub use start_times::StartTimes;

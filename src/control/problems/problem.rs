@@ -52,6 +52,7 @@ pub enum ProblemCode {
     PeersMissing,
     NobodyLeads,
     FewElectors,
+    PresetUnsuitable,
     VotesLost,
     DiskFailing,
     CatalogBehind,
@@ -99,7 +100,7 @@ impl ProblemCode {
             Self::NodesFull | Self::PoolFull | Self::RegionFull | Self::CertificateLate | Self::Alert => {
                 (Severity::Warning, None)
             }
-            Self::NodesDraining | Self::RegionShifted => (Severity::Notice, None),
+            Self::NodesDraining | Self::RegionShifted | Self::PresetUnsuitable => (Severity::Notice, None),
             Self::CatalogWarning | Self::RestartDue | Self::PasswordsMissing => (Severity::Notice, None),
             _ => (Severity::Warning, Some(HealthStatus::Degraded)),
         }

@@ -48,7 +48,7 @@ mod tests {
     use tokio::time::sleep;
 
     use super::*;
-    use crate::gossip::{GossipTiming, fuzzing};
+    use crate::gossip::{GossipTiming, PeerSetup, fuzzing};
     use crate::model::Preset;
     use crate::model::RegionName;
     use crate::sys;
@@ -86,6 +86,7 @@ mod tests {
             advertise: "10.77.0.9:7940".parse().unwrap(),
             api: String::new(),
             public_addresses: Vec::new(),
+            setup: PeerSetup::default(),
             seeds: Vec::new(),
             timing: GossipTiming::from_preset(Preset::Lan),
         };

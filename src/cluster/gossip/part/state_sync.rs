@@ -84,6 +84,7 @@ impl Gossip {
                     state: peer.state,
                     address: peer.sighting.address,
                     level: facts.level(),
+                    setup: facts.setup,
                     api: facts.api,
                     software: facts.software,
                     public_addresses: facts.public_addresses,

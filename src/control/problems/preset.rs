@@ -1,0 +1,59 @@
+//! A preset that does not suit the distance between the peers, or that differs between them.
+
+use std::time::Duration;
+
+use super::names::join_names;
+use super::problem::{Problem, ProblemCode};
+use crate::gossip::PeerRow;
+use crate::model::{PeerId, PeerState, Preset};
+
+/// The longest round trip for presets other than `wan`. With `lan`, a heartbeat that has to be sent again over a longer
+/// one takes most of the election timeout.
+const ROUND_TRIP_MAX: Duration = Duration::from_millis(50);
+
+/// Finds out whether the preset of this peer is wrong. `farthest`: the peer with the longest round trip.
+pub fn unsuitable_preset(own: Preset, peers: &[PeerRow], farthest: Option<(Duration, &PeerId)>) -> Option<Problem> {
+    let name = own.name();
+    if let Some((round_trip, peer)) = farthest.filter(|(time, _)| own != Preset::Wan && *time > ROUND_TRIP_MAX) {
+        let message = format!(
+            "Peer {peer} is {} ms away, too far for the preset `{name}`: a lost packet can cause an election.",
+            round_trip.as_millis()
+        );
+        let advice = "Set `preset = \"wan\"` in `[cluster]` on all peers, and restart them.";
+        return Some(Problem::new(ProblemCode::PresetUnsuitable, message, advice));
+    }
+    let others = peers.iter().filter(|row| row.state != PeerState::Dead).filter_map(|row| {
+        let preset = row.setup.map(|setup| setup.preset).filter(|preset| *preset != own)?;
+        Some(format!("{} has `{}`", row.id, preset.name()))
+    });
+    let others: Vec<String> = others.collect();
+    (!others.is_empty()).then(|| {
+        let others = join_names(&others, others.len());
+        let message =
+            format!("This peer has the preset `{name}`, but {others}, so peers may take each other for dead.");
+        Problem::new(ProblemCode::PresetUnsuitable, message, "Set the same `preset` in `[cluster]` on all peers.")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::gossip::PeerSetup;
+    use crate::sys;
+
+    #[test]
+    fn a_preset_has_to_suit_the_distance_and_the_other_peers() {
+        let id: PeerId = "sin".parse().unwrap();
+        for (own, other, round_trip_ms, expected) in [
+            (Preset::Lan, Some(Preset::Lan), 12, None),
+            (Preset::Wan, None, 170, None),
+            (Preset::Lan, Some(Preset::Lan), 170, Some("Peer sin is 170 ms away, too far for the preset `lan`")),
+            (Preset::Wan, Some(Preset::Lan), 170, Some("This peer has the preset `wan`, but sin has `lan`")),
+        ] {
+            let setup = other.map(|preset| PeerSetup { preset, has_pools: true });
+            let row = PeerRow { setup, ..PeerRow::new(id.clone(), ([192, 0, 2, 9], 7_940).into(), sys::now()) };
+            let found = unsuitable_preset(own, &[row], Some((Duration::from_millis(round_trip_ms), &id)));
+            assert_eq!(found.as_ref().map(|problem| &problem.message[..expected.map_or(0, str::len)]), expected);
+        }
+    }
+}
