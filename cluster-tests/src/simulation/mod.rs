@@ -8,6 +8,7 @@
 //! | `system.rs` | makes random numbers and clocks of the process deterministic |
 //! | `faults.rs` | injects random faults |
 //! | `scenario.rs`, `invariants.rs`, `catalogs.rs` | scenarios and invariants for gossip and health checks |
+//! | `regions.rs` | the scenario for peers that are far from each other |
 //! | `shared_state/` | clients and invariants for everything else that peers share |
 
 mod authority;
@@ -19,6 +20,7 @@ mod machine;
 mod nodes;
 mod peers;
 mod process;
+mod regions;
 pub mod scenario;
 mod segment;
 mod setup;

@@ -275,6 +275,15 @@ impl Peers {
         self.on_network(|network| if is_cut { network.cut(from, to) } else { network.heal(from, to) });
     }
 
+    /// Sets the round-trip time between two peers.
+    pub(super) fn set_distance(&self, one: usize, other: usize, round_trip: Duration) {
+        let (one, other) = (peer_address(one), peer_address(other));
+        let path = NetworkPath { delay: round_trip / 2, ..NetworkPath::default() };
+        self.on_network(|network| {
+            [(one, other), (other, one)].into_iter().for_each(|(a, b)| network.set_path(a, b, path));
+        });
+    }
+
     /// Sets the share of packets that are lost between peers.
     pub(super) fn set_loss(&self, loss: f64) {
         self.on_network(|network| network.set_default_path(NetworkPath { loss, ..NetworkPath::default() }));

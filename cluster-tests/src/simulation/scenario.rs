@@ -10,7 +10,7 @@ use super::invariants::{InvariantChecker, Rules};
 use super::peers::{Peers, STEP};
 use super::setup::Setup;
 use super::trace::Trace;
-use super::{Violation, catalogs, random_time, shared_state};
+use super::{Violation, catalogs, random_time, regions, shared_state};
 
 /// Time limit after the last fault for all peers to agree on which peers are alive and on every node.
 const AGREED_WITHIN: Duration = Duration::from_secs(2);
@@ -45,6 +45,9 @@ pub enum Scenario {
     /// Clients change users, bans, instances, certificates and the catalog, while peers, disks, clocks and the network
     /// fail. It has nodes of its own.
     SharedState,
+    /// Five peers in three distant regions with private addresses: two peers have no link, a node fails, and a region
+    /// is cut off. It has peers and nodes of its own.
+    Regions,
 }
 
 /// The parameters of a simulation.
@@ -78,6 +81,7 @@ pub fn simulate(plan: &Plan, trace: &mut Trace) -> Result<u64, Violation> {
     match plan.scenario {
         Scenario::Catalogs => return catalogs::simulate(plan, trace),
         Scenario::SharedState => return shared_state::simulate(plan, trace),
+        Scenario::Regions => return regions::simulate(plan.seed, trace),
         _ => {}
     }
     let mut rng = Rng::from_seed(plan.seed);
@@ -91,7 +95,7 @@ pub fn simulate(plan: &Plan, trace: &mut Trace) -> Result<u64, Violation> {
         Scenario::Starved => run.starved(end)?,
         Scenario::Doubtful => run.doubtful(end)?,
         Scenario::Crowd => run.crowd(end)?,
-        Scenario::Catalogs | Scenario::SharedState => {}
+        Scenario::Catalogs | Scenario::SharedState | Scenario::Regions => {}
     }
     if let Some(restarted) = run.peers.restarted_part() {
         return Err(Violation(restarted));

@@ -24,6 +24,8 @@ pub(super) struct Setup {
     /// The sections that a witness lacks.
     pub(super) serving: String,
     pub(super) witness: Option<usize>,
+    /// The region of each peer. With regions, the peers have the preset `wan`.
+    pub(super) regions: Vec<&'static str>,
 }
 
 impl Setup {
@@ -36,9 +38,10 @@ impl Setup {
         let (id, folder) = (peer_id(peer), machine.data_folder());
         let common = self.common.replace("LIST_FILE", &format!("{:?}", machine.list_file()));
         let serving = if self.witness == Some(peer) { "" } else { &self.serving };
+        let (region, preset) = self.regions.get(peer).map_or(("default", "lan"), |region| (region, "wan"));
         let text = format!(
-            "[peer]\nid = \"{id}\"\ndata_dir = {folder:?}\nannounce = \"0s\"\n\
-             [cluster]\nlisten = \"127.0.0.1:7940\"\npreset = \"lan\"\n{}\n{common}\n{serving}",
+            "[peer]\nid = \"{id}\"\ndata_dir = {folder:?}\nannounce = \"0s\"\nregion = \"{region}\"\n\
+             [cluster]\nlisten = \"127.0.0.1:7940\"\npreset = \"{preset}\"\n{}\n{common}\n{serving}",
             self.cluster
         );
         let loaded = config::load_text(&text, &SettingsSources::default());

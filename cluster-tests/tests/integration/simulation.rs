@@ -81,6 +81,13 @@ fn peers_with_delayed_catalogs_reach_the_same_verdicts() {
 }
 
 #[test]
+fn distant_regions_with_private_addresses_form_one_cluster() {
+    for seed in seeds(&[1], 100) {
+        assert_simulation(&format!("--seed {seed} --scenario regions"));
+    }
+}
+
+#[test]
 fn ten_percent_packet_loss_marks_no_peer_dead() {
     assert_simulation(&format!("--minutes {} --scenario loss", minutes(0.5, 30.0)));
 }

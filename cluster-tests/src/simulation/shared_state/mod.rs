@@ -325,5 +325,6 @@ fn setup(peers: usize, witness: Option<usize>) -> Setup {
         [[address]]
         address = "10.2.0.1/24"
         "#;
-    Setup { peers, cluster: format!("electors = {electors:?}"), common, serving: serving.to_owned(), witness }
+    let (cluster, serving) = (format!("electors = {electors:?}"), serving.to_owned());
+    Setup { peers, cluster, common, serving, witness, regions: Vec::new() }
 }
