@@ -38,10 +38,11 @@ impl Subject for Certificates {
         let failures_min = if world.peers.authority.issued() == 0 { 1 } else { 3 };
         let waits = |of: &OrderedCertificate| of.failure().is_some_and(|failure| failure.count >= failures_min);
         let has_failed = |(_, of): (usize, &Process)| of.parts.certificates.list().iter().any(waits);
+        // A request at a peer that has not seen the failure may lose against it.
         let may_hurry = world.phase == Phase::Healed && !self.has_hurried;
         if may_hurry
             && world.peers.segment.client_target(world.peers.now()).is_some()
-            && world.serving().any(has_failed)
+            && world.serving().all(has_failed)
         {
             self.has_hurried = true;
             renew(world);

@@ -38,8 +38,9 @@ const AGREED_WITHIN: Duration = Duration::from_secs(30);
 const HEALTHY_WITHIN: Duration = Duration::from_secs(90);
 /// Time in which all peers save what they have agreed on.
 const SAVED_WITHIN: Duration = Duration::from_secs(4);
-/// A pause of all peers at once, which is longer than the election timeout.
-const PAUSE_MS: (usize, usize) = (400, 1_500);
+/// A pause of all peers at once, which is longer than the election timeout. After 1.5 s, the kernel may have removed
+/// the floating address, and the last peer wakes up to 0.1 s later than the first.
+const PAUSE_MS: (usize, usize) = (400, 1_400);
 /// Number of steps between two turns of the clients, and between two checks of the invariants after the faults.
 const STEPS_PER_TURN: usize = 10;
 const STEPS_PER_CHECK: usize = 125;
