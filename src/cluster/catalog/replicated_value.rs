@@ -133,12 +133,17 @@ impl CatalogBody {
     }
 
     /// Returns the number of the last change that a user made up to and including `revision`.
+    ///
+    /// If the history no longer has that change, the number follows from its neighbors. It may then be off by the
+    /// revisions that the leader has made in between.
     pub fn change_number_at(&self, revision: u64) -> u64 {
-        let last = self.history.iter().rev().find(|record| record.revision <= revision);
-        let number = match last {
-            Some(last) => last.number,
-            // The history does not reach back that far, so use the number before its first entry.
-            None => self.history.first().and_then(|first| first.number).map(|number| number.saturating_sub(1)),
+        let (earlier, later) = self.history.split_at(self.history.partition_point(|of| of.revision <= revision));
+        let number = match (earlier.last(), later.first()) {
+            (Some(last), next) => last.number.map(|number| {
+                let dropped = next.and_then(|next| next.number?.checked_sub(number + 1)).unwrap_or_default();
+                number + dropped.min(revision - last.revision)
+            }),
+            (None, first) => first.and_then(|of| Some(of.number?.saturating_sub(of.revision - revision).max(1))),
         };
         number.filter(|number| *number > 0).unwrap_or(revision)
     }

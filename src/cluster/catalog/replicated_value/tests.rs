@@ -72,6 +72,7 @@ fn the_history_keeps_the_last_20_changes() {
     }
     assert_eq!(body.history.len(), HISTORY_MAX);
     assert_eq!((body.history[0].revision, body.history[19].revision), (12, 31));
+    assert_eq!(body.change_number_at(4), 4, "a repeated write gets its own number");
 }
 
 #[test]
@@ -84,6 +85,7 @@ fn drains_do_not_replace_earlier_catalogs_in_the_history() {
     }
     let revisions: Vec<u64> = body.history.iter().map(|record| record.revision).collect();
     assert_eq!(revisions, [1, 2].into_iter().chain(15..=32).collect::<Vec<u64>>());
+    assert_eq!([2, 3, 9, 14, 15].map(|revision| body.change_number_at(revision)), [2, 3, 9, 14, 15]);
     // Other catalogs replace the drains first.
     for weight in 1..=12 {
         body = apply_write(&body, &put_node("web-1", &format!(r#"{{"address":"10.0.0.1:80","weight":{weight}}}"#)));
