@@ -208,7 +208,7 @@ async fn the_timers_of_a_dead_peer_close_no_link_of_its_successor() {
     dial(&waw, &ams);
     tokio::time::sleep(Duration::from_millis(100)).await;
     let mut successor = simulation.start("waw", 2, Some(simulation.kill(waw)));
-    dial(&successor, &ams);
+    dial(&ams, &successor);
     assert!(matches!(successor.next().await, LinkEvent::Up { .. }));
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert_eq!(successor.events.try_next(), None);
