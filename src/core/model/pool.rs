@@ -72,8 +72,8 @@ section! {
         /// Other strategies for some regions, by name of the region.
         strategies: BTreeMap<RegionName, Strategy> = Strategy::BY_REGION.default_empty(),
         /// Strategy that selects a region, if the pool has nodes in several. `nearest`: the region of the client, then
-        /// those in its `prefer`, then that of the peer, then any. Regions without a node that can take the request are
-        /// skipped.
+        /// those in its `prefer`, then that of the peer, then the others by their distance. Regions without a node that
+        /// can take the request are skipped.
         region_strategy: RegionStrategy = Choice::new(&RegionStrategy::ALL).default("nearest"),
         /// Key that `consistent_hash` uses to select a node.
         hash: HashKey = HashKey::SETTING.default("client_ip"),
