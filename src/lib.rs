@@ -89,7 +89,8 @@ pub use evenkeel_core::{model, sys, view};
 
 // The parts of a peer are internal to the workspace. They have the same paths in all of its crates.
 use evenkeel_cluster::{
-    catalog, context, drains, election, gossip, link, part, readiness, secrets, state, supervise, view_part, wire,
+    carry, catalog, context, drains, election, gossip, link, part, readiness, secrets, state, supervise, view_part,
+    wire,
 };
 use evenkeel_control::{
     addresses, alert, certificates, containers, discovery, dns, failover, health, history, limits, problems,

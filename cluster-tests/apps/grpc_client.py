@@ -76,6 +76,14 @@ def kinds(channel):
     show("no node", lambda: unary(channel, "Nowhere")(b""))
 
 
+def streams():
+    large = os.urandom(1 << 20)
+    print("ready", flush=True)
+    show("large", lambda: unary(channels[0], "Echo")(large) == large)
+    show("server stream", lambda: len(list(channels[0].unary_stream("/test.Calls/Count")(b"20"))))
+    show("end", lambda: chat(channels[0], b"a", b"b", b"c"))
+
+
 def stream():
     """Says which server sends a stream of five seconds, and how it ends."""
     responses = channels[0].unary_stream("/test.Calls/Count")(b"500")
@@ -110,4 +118,4 @@ if scenario == "kinds":
     print("ready", flush=True)
     kinds(channels[0])
 else:
-    {"stream": stream, "load": load}[scenario]()
+    {"streams": streams, "stream": stream, "load": load}[scenario]()

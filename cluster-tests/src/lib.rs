@@ -46,6 +46,7 @@ pub mod procfs;
 pub mod python;
 pub mod raw;
 pub mod receiver;
+pub mod regions;
 pub mod released;
 pub mod report;
 pub mod settings;

@@ -207,9 +207,7 @@ pub fn isolate() -> Isolation {
     crate::binary::evenkeel();
     let namespace = Namespace::new().expect("can create a network namespace");
     namespace.run("ip", &["link", "set", "lo", "up"], "").expect("the namespace has a loopback interface");
-    let previous = File::open("/proc/thread-self/ns/net").expect("can open the namespace");
-    enter(&namespace.file());
-    Isolation(previous)
+    namespace.visit()
 }
 
 /// Moves the calling thread, and all threads that it starts later, to the host with this namespace
@@ -224,12 +222,12 @@ fn enter_namespace(namespace: &File) {
 
 /// A network namespace with the process that keeps it alive.
 #[derive(Debug)]
-struct Namespace {
+pub(crate) struct Namespace {
     holder: Child,
 }
 
 impl Namespace {
-    fn new() -> Result<Self, String> {
+    pub(crate) fn new() -> Result<Self, String> {
         // `cat` ends when its standard input closes: when this process drops it or ends.
         let mut holder = Command::new("unshare")
             .args(["--net", "sh", "-c", &format!("echo {READY}; exec cat")])
@@ -246,7 +244,7 @@ impl Namespace {
     }
 
     #[track_caller]
-    fn within<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
+    pub(crate) fn within<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         let namespace = File::open(self.file()).expect("can open the namespace");
         let own = std::thread::current();
         std::thread::scope(|scope| {
@@ -272,6 +270,18 @@ impl Namespace {
         output.trim().to_owned()
     }
 
+    /// Returns the id of the process by which `ip` knows the namespace.
+    pub(crate) fn pid(&self) -> u32 {
+        self.holder.id()
+    }
+
+    /// Moves the calling thread here, until the returned value is dropped.
+    pub(crate) fn visit(&self) -> Isolation {
+        let previous = File::open("/proc/thread-self/ns/net").expect("can open the namespace");
+        enter(&self.file());
+        Isolation(previous)
+    }
+
     fn file(&self) -> PathBuf {
         PathBuf::from(format!("/proc/{}/ns/net", self.holder.id()))
     }
@@ -284,7 +294,7 @@ impl Namespace {
     }
 
     /// Runs a program in this namespace with `input` as its standard input.
-    fn run(&self, program: &str, arguments: &[&str], input: &str) -> Result<(), String> {
+    pub(crate) fn run(&self, program: &str, arguments: &[&str], input: &str) -> Result<(), String> {
         let enter = self.enter();
         let mut child = Command::new(&enter[0])
             .args(&enter[1..])

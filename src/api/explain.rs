@@ -227,6 +227,8 @@ struct CandidateResponse<'a> {
     latency_ms: Option<f64>,
     in_flight: u32,
     max_connections: u32,
+    /// The peer through which the next connection to the node would lead; `null` if there is none in between.
+    through: Option<PeerId>,
     /// The reasons why the node is not a first choice; empty if there are none.
     excluded: Vec<Value>,
 }
@@ -367,6 +369,7 @@ impl<'a> CandidateResponse<'a> {
             latency_ms: node.latency.map(|latency| (latency.as_secs_f64() * 1e6).round() / 1e3),
             in_flight: node.live.in_flight_everywhere(),
             max_connections: node.node.max_connections.get(),
+            through: node.live.best_path().map(|path| path.peer().clone()),
             excluded: excluded.collect(),
         }
     }

@@ -141,6 +141,9 @@ fn describe_result(explanation: &Value) -> String {
             };
             let fallback =
                 end["fallback"].as_str().map_or(String::new(), |pool| format!("; on failure, fallback to pool {pool}"));
+            let picked = as_rows(&explanation["candidates"]).iter().find(|node| node["picked"] == true);
+            let through = picked.and_then(|node| node["through"].as_str());
+            let through = through.map_or(String::new(), |peer| format!(", through peer {peer}"));
             let node = match (end["node"].as_str(), end["none_because"].as_str()) {
                 (Some(node), _) if end["home"] == end["node"] => format!("node {node}, by session affinity"),
                 (Some(node), _) => format!("node {node} this time"),
@@ -151,7 +154,10 @@ fn describe_result(explanation: &Value) -> String {
             };
             let role = end["role"].as_str().map_or(String::new(), |role| format!(" (role {role})"));
             let how = if end["passthrough"] == true { " without decrypting" } else { "" };
-            format!("{by} forwards to pool {}{role}{how}{searched}: {node}{fallback}", format_value(&end["pool"]))
+            format!(
+                "{by} forwards to pool {}{role}{how}{searched}: {node}{through}{fallback}",
+                format_value(&end["pool"])
+            )
         }
     }
 }

@@ -256,7 +256,7 @@ impl<'a> NodeResponse<'a> {
             pool: &pool.pool.name,
             region: node.region.as_ref().unwrap_or(&handles.region),
             address: &node.address,
-            addresses: if node.address.host.socket_path().is_some() { &[] } else { &view.addresses },
+            addresses: if node.has_placeholder_address() { &[] } else { &view.addresses },
             server: node.server.as_ref(),
             source: sources.of(node),
             weight: node.weight.get(),

@@ -13,6 +13,7 @@ use serde::Serialize;
 use super::error::ApiError;
 use super::list::{PageRequest, QueryParams};
 use super::timestamp::whole_ms;
+use crate::carry::PathStatus;
 use crate::gossip::PeerRow;
 use crate::link::{LinkState, PeerLink, SeenRefusal};
 use crate::model::{PeerId, PeerState, RegionName, Revision};
@@ -66,6 +67,8 @@ pub(super) struct PeerResponse {
     /// The time since it was last heard from; `null` for the peer that responds.
     last_heard_ms: Option<u64>,
     link: Option<LinkResponse>,
+    /// The paths on which one of the two peers carries connections to nodes for the other.
+    paths: Vec<PathResponse>,
     /// Why the connection was refused, if it was.
     refused: Option<RefusalResponse>,
 }
@@ -82,6 +85,27 @@ struct LinkResponse {
     bytes_sent: u64,
     bytes_received: u64,
     messages_dropped: u64,
+}
+
+/// A path for traffic between the peer that responds and another one.
+#[derive(Clone, JsonSchema, Serialize)]
+#[schemars(rename = "Path")]
+struct PathResponse {
+    /// `out` if the other peer connects to the nodes, and `in` if the peer that responds does.
+    direction: &'static str,
+    /// The number of open connections to nodes.
+    connections: usize,
+    rtt_ms: f64,
+    bytes_sent: u64,
+    bytes_received: u64,
+}
+
+impl PathResponse {
+    fn from_status(path: &PathStatus) -> Self {
+        let PathStatus { streams: connections, bytes_sent, bytes_received, .. } = *path;
+        let rtt_ms = super::rounding::to_ms(path.round_trip);
+        Self { direction: path.direction(), connections, rtt_ms, bytes_sent, bytes_received }
+    }
 }
 
 /// Why a connection between two peers was refused.
@@ -104,12 +128,13 @@ pub(super) fn all_peers(handles: &Handles) -> Vec<PeerResponse> {
         return vec![own_peer(handles, None, doubtful(&handles.id))];
     };
     let (now, applied) = (sys::now(), handles.agreed.catalog.applied());
-    let links = cluster.link.known();
+    let (links, paths) = (cluster.link.known(), handles.path_statuses());
     let mut peers = vec![own_peer(handles, Some(cluster), doubtful(&handles.id))];
     for row in handles.state().peers.iter() {
         let link = links.peers.iter().find(|link| link.id == row.id);
         let catalog_version = row.catalog.map(|revision| applied.change_number_at(revision));
-        peers.push(PeerResponse { catalog_version, ..known_peer(row, link, doubtful(&row.id), now) });
+        let paths = paths.iter().filter(|path| path.peer == row.id).map(PathResponse::from_status).collect();
+        peers.push(PeerResponse { catalog_version, paths, ..known_peer(row, link, doubtful(&row.id), now) });
     }
     peers.extend(links.refusals.iter().map(|refusal| refused_peer(refusal, now)));
     peers
@@ -162,6 +187,7 @@ fn own_peer(handles: &Handles, cluster: Option<&ClusterHandles>, doubtful: bool)
         catalog_version: handles.agreed.catalog.applied().last_change_number(),
         last_heard_ms: None,
         link: None,
+        paths: Vec::new(),
         refused: None,
     }
 }
@@ -182,6 +208,7 @@ fn known_peer(row: &PeerRow, link: Option<&PeerLink>, doubtful: bool, now: Insta
         catalog_version: None,
         last_heard_ms: Some(whole_ms(now.saturating_duration_since(row.heard))),
         link: link.map(|link| LinkResponse::from_link(link, now)),
+        paths: Vec::new(),
         refused: None,
     }
 }
@@ -203,6 +230,7 @@ fn refused_peer(refusal: &SeenRefusal, now: Instant) -> PeerResponse {
         catalog_version: None,
         last_heard_ms: Some(whole_ms(now.saturating_duration_since(refusal.last))),
         link: None,
+        paths: Vec::new(),
         refused: Some(RefusalResponse {
             reason: refusal.reason.name(),
             hint: refusal.reason.hint(),

@@ -28,10 +28,21 @@ const COLUMNS: [Column<Value>; 8] = [
     ("~SOFTWARE", |peer| format_value(&peer["software"])),
 ];
 
-/// Formats the peers, with hints for refused connections below the table.
+/// Formats the peers, with hints for refused connections and the paths for traffic below the table.
 fn peers_text(peers: &[Value], color: bool) -> String {
     let hints = peers.iter().filter(|peer| peer["refused"].is_object()).map(refusal_text);
-    format_table(&COLUMNS, peers, color) + &hints.collect::<String>()
+    format_table(&COLUMNS, peers, color) + &hints.chain(peers.iter().flat_map(path_lines)).collect::<String>()
+}
+
+/// Formats the paths for traffic between this peer and another one.
+fn path_lines(peer: &Value) -> impl Iterator<Item = String> {
+    as_rows(&peer["paths"]).iter().map(|path| {
+        let (id, count) = (format_value(&peer["id"]), path["connections"].as_u64().unwrap_or(0));
+        let way = if path["direction"] == "out" { "through" } else { "for" };
+        let (connections, rtt) =
+            (format_count(count, "connection", "connections"), format_number(&path["rtt_ms"], " ms"));
+        format!("  Traffic {way} {id}: {connections}, round trip {rtt}\n")
+    })
 }
 
 /// Formats the state of a peer, such as `alive, leaving`.

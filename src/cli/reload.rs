@@ -130,6 +130,7 @@ impl SettingsReloader {
         new_settings.peer.apply_node_socket_rules();
         let changed_sections = [
             self.apply_tls_profiles(new_settings, running),
+            self.apply_carry_rules(new_settings, running),
             self.apply_geoip(new_settings, running),
             self.apply_drivers(new_settings, running),
             self.apply_receivers(new_settings, running),
@@ -184,6 +185,17 @@ impl SettingsReloader {
             }
             Err(error) => tracing::error!(%error, "Cannot update TLS profiles for nodes; the old ones stay in use"),
         }
+        true
+    }
+
+    /// Applies `carry_to`. Returns true if it has changed.
+    fn apply_carry_rules(&mut self, new_settings: &Settings, running: &RunningPeer) -> bool {
+        if self.settings.peer.carry_to == new_settings.peer.carry_to {
+            return false;
+        }
+        running.peer().set_carry_rules(new_settings.peer.carry_to.clone());
+        self.settings.peer.carry_to.clone_from(&new_settings.peer.carry_to);
+        tracing::info!("Settings reloaded: carry_to updated");
         true
     }
 
@@ -447,6 +459,7 @@ fn keeps_old_value(key: &str, sections: &[&str], current: &Settings, new_setting
             "cluster",
             "key_file" | "authority_file" | "certificate_file" | "certificate_key_file" | "cookie_key_file",
         )) => current.peer.cluster.as_ref().map(cluster_keys) != new_settings.peer.cluster.as_ref().map(cluster_keys),
+        Some(("peer", "carry_to")) => false,
         // The names and the limit of the rate take effect at once.
         Some(("dns", key)) if !matches!(key, "listen" | "public_addresses") => {
             current.peer.dns.is_some() != new_settings.peer.dns.is_some()
@@ -475,6 +488,7 @@ fn sections_needing_restart(current: &Settings, new_settings: &Settings) -> Vec<
         follow_file,
         tls: _,
         node_sockets: _,
+        carry_to: _,
         drivers: _,
         receivers: _,
         geo: _,
@@ -521,6 +535,7 @@ fn cluster_start_settings(cluster: &ClusterSettings) -> impl PartialEq {
         name,
         listen,
         advertise,
+        traffic_port,
         seeds,
         preset,
         election_timeout,
@@ -529,7 +544,7 @@ fn cluster_start_settings(cluster: &ClusterSettings) -> impl PartialEq {
         protocols,
         founders,
     } = cluster;
-    (name, listen, advertise, seeds, preset, election_timeout, protocols, founders)
+    (name, listen, advertise, traffic_port, seeds, preset, election_timeout, protocols, founders)
 }
 
 #[cfg(test)]

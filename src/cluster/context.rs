@@ -55,10 +55,11 @@ pub struct PeerContext {
 impl PeerContext {
     /// Creates the context of a peer without a link. Also returns the other end of [`Self::view_events`].
     pub fn new(own: Member, applied: AppliedCatalog) -> (Self, mpsc::Receiver<view::Event>) {
-        let view = view::first_view(&applied.catalog, Arc::new(Members::alone(own.clone())), sys::now());
+        let state = StateCell::new(own.clone(), applied);
+        let view = view::first_view(&state.load().applied.catalog, Arc::new(Members::alone(own.clone())), sys::now());
         let (view_events, view_queue) = mpsc::channel(VIEW_EVENTS_MAX);
         let context = Self {
-            state: StateCell::new(own.clone(), applied),
+            state,
             own,
             view: ViewCell::new(view),
             view_events,

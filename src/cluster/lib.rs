@@ -5,8 +5,9 @@
 //! ([`state`]), and their supervision ([`supervise`]).
 
 // These modules have the same paths here as in the crates `evenkeel-core` and `evenkeel`.
-use evenkeel_core::{keys, model, route, settings, sys, telemetry, tls, view};
+use evenkeel_core::{balance, keys, model, peer_path, probe, route, settings, sys, telemetry, tls, view};
 
+pub mod carry;
 pub mod catalog;
 pub mod context;
 pub mod drains;

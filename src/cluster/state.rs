@@ -68,6 +68,7 @@ impl State {
     pub(crate) fn apply_catalog(&mut self, applied: AppliedCatalog) {
         self.agreed = Arc::clone(&applied.catalog);
         let whole = self.discovered.add_to(&self.agreed, applied.managed());
+        let whole = whole.as_ref().unwrap_or(&self.agreed).for_peer(self.members.own()).or(whole);
         let whole = whole.map_or_else(|| Arc::clone(&self.agreed), Arc::new);
         // Most revisions change only alerts or plans, and the other parts then have nothing to do.
         let catalog = if whole == self.applied.catalog { Arc::clone(&self.applied.catalog) } else { whole };
@@ -118,7 +119,7 @@ pub struct StateCell(watch::Sender<Arc<State>>);
 impl StateCell {
     /// Creates the state of a peer that knows no other one yet.
     pub fn new(own: Member, applied: AppliedCatalog) -> Self {
-        Self(watch::Sender::new(Arc::new(State {
+        let mut state = State {
             members: Arc::new(Members::alone(own)),
             peers: Arc::default(),
             levels: Arc::default(),
@@ -127,13 +128,15 @@ impl StateCell {
             election: Arc::new(ElectionStatus::new(sys::now())),
             committed: None,
             agreed: Arc::clone(&applied.catalog),
-            applied: Arc::new(applied),
+            applied: Arc::new(applied.clone()),
             discovered: Arc::default(),
             is_checked: false,
             report: OwnReport::default(),
             speeds: Arc::default(),
             containers: Arc::default(),
-        })))
+        };
+        state.apply_catalog(applied);
+        Self(watch::Sender::new(Arc::new(state)))
     }
 
     /// Returns the current state.

@@ -47,6 +47,9 @@ section! {
         /// Address to which other peers connect. Needed behind NAT.
         advertise: Option<(IpAddr, Option<u16>)> = ADVERTISED
             .optional("`listen`; if that is 0.0.0.0 or [::], the address from which this machine connects to others"),
+        /// UDP port for traffic through other peers, at the address of `listen`. It is open only with `private` regions
+        /// or `through_peer`. Of two peers, one has to reach this port of the other.
+        traffic_port: Option<u16> = integer(1, 65_535).optional("the port of `listen` plus 1"),
         /// Peers to connect to first. The list can be the same on every peer, because a peer ignores its own address.
         /// In the environment and in a flag, entries are separated by commas.
         seeds: Vec<Seed> = ListOf(SEED, SEEDS_MAX).default_empty(),
@@ -70,13 +73,16 @@ section! {
 /// Reads the section with its files, for the peer `id`. Returns `None` if it is invalid, which is reported. Without an
 /// id, the peer is in no cluster, and only the keys are checked.
 pub(super) fn read_cluster(s: &mut SectionReader<'_>, id: Option<&PeerId>) -> Option<ClusterSettings> {
-    let ClusterKeys { name, listen, advertise, seeds, preset, election_timeout, files, electors, expect } =
+    let ClusterKeys { name, listen, advertise, traffic_port, seeds, preset, election_timeout, files, electors, expect } =
         ClusterKeys::read(s)?;
     let id = id?;
     let Some(listen) = listen else {
         let hint = format!("write listen = \"10.0.0.1:{PORT}\" in section [cluster], with the address of this machine");
         return s.reject("listen", "it is missing", &hint);
     };
+    if traffic_port == Some(listen.port()) {
+        return s.reject("traffic_port", "it is the port of `listen`", "write another port, or remove the key");
+    }
     let advertise = advertise.map(|(ip, port)| SocketAddr::new(ip, port.unwrap_or(listen.port())));
     if let Some(address) = advertise.filter(|address| address.port() == 0) {
         let hint = format!("write \"{}\"", SocketAddr::new(address.ip(), PORT));
@@ -115,6 +121,7 @@ pub(super) fn read_cluster(s: &mut SectionReader<'_>, id: Option<&PeerId>) -> Op
         name,
         listen,
         advertise,
+        traffic_port,
         seeds,
         preset,
         election_timeout,

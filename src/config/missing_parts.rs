@@ -35,7 +35,7 @@ pub(super) fn warn_of_missing_peer_parts(reader: &mut DocumentReader, peer: &Set
 
 /// Warns of settings of the catalog that need others in the catalog which are missing.
 pub(super) fn warn_of_missing_catalog_parts(reader: &mut DocumentReader, peer: &Settings) {
-    let found = [find_missing_servers(peer), find_unused_weights(peer)];
+    let found = [find_missing_servers(peer), find_unused_weights(peer), node_regions::find_shared_addresses(peer)];
     found.into_iter().flatten().for_each(|part| reader.warn(&part.key, part.message));
     let is_measured = peer.catalog.pools().iter().any(|pool| pool.speed_test.is_some());
     if !is_measured && peer.catalog.alerts(None).limits.speed_mbps.is_some() && reader.is_written("alerts.speed_mbps") {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::optional_parts::OptionalParts;
 use super::sources::MachineDefaults;
+use crate::carry::CarryRule;
 use crate::model::{PeerId, RegionName};
 use crate::settings::{
     ABSOLUTE_FOLDER, Bool, FOLDER, ListOf, SectionReader, SettingType, Text, duration, integer, section,
@@ -36,6 +37,10 @@ section! {
         /// Unix sockets that nodes in the catalog may have as their `address`, and folders with such sockets. Sockets
         /// of nodes in this file need no entry.
         node_sockets: Vec<PathBuf> = ListOf(SOCKET_OR_FOLDER, 64).default_empty(),
+        /// Addresses of nodes in the `private` region of this peer to which other peers may send connections through
+        /// this one. A range includes loopback and link-local addresses only if it has no others. For a host name, its
+        /// addresses count.
+        carry_to: Vec<CarryRule> = ListOf(CarryRule::SETTING, 256).default_empty(),
         /// Time for which a peer announces its shutdown before it stops accepting connections: `/health` responds with
         /// 503, and responses have `Connection: close`. Set it longer than load balancers in front of the peer take to
         /// notice.

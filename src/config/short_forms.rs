@@ -25,21 +25,34 @@ pub(super) fn expand(root: &mut DocumentTable) {
     }
 }
 
-/// Replaces `nodes = ["10.0.1.10:8000"]` by elements of `node`, before those that the pool has.
+/// Replaces `nodes = ["10.0.1.10:8000"]` by elements of `node`, before those that the pool has. With regions, the form
+/// is `nodes = { eu = ["10.0.1.10:8000"] }`, and the ids have the region too.
 fn expand_nodes(pool: &mut DocumentTable) {
     // With tables in it, it stays as an unknown key, whose hint shows both forms.
     let is_short = |(key, value): &(String, DocumentValue)| {
-        key == "nodes" && value.elements().iter().all(|element| element.as_table().is_none())
+        let has_lists =
+            |regions: &DocumentTable| regions.0.iter().all(|(_, of)| matches!(of.content, ValueContent::List(_)));
+        let has_no_tables = || value.elements().iter().all(|element| element.as_table().is_none());
+        key == "nodes" && value.as_table().map_or_else(has_no_tables, has_lists)
     };
     let Some(at) = pool.0.iter().position(is_short) else { return };
     let (_, addresses) = pool.0.remove(at);
     let name = pool.text("name").filter(|name| name.parse::<PoolName>().is_ok()).unwrap_or("pool");
-    let to_node = |address: &DocumentValue| {
-        let id = node_id(name, address.content.as_text().unwrap_or(&address.content.to_string()));
+    let to_node = |region: Option<&str>, address: &DocumentValue| {
+        let prefix = region.map_or_else(|| name.to_owned(), |region| format!("{name}-{region}"));
+        let id = node_id(&prefix, address.content.as_text().unwrap_or(&address.content.to_string()));
         let keys = [("id", ValueContent::Text(id).at(&address.origin)), ("address", address.clone())];
-        ValueContent::Table(keys.into_iter().collect()).at(&address.origin)
+        let region = region.map(|region| ("region", ValueContent::from(region).at(&address.origin)));
+        ValueContent::Table(keys.into_iter().chain(region).collect()).at(&address.origin)
     };
-    let nodes: Vec<DocumentValue> = addresses.elements().iter().map(to_node).collect();
+    let nodes: Vec<DocumentValue> = match addresses.as_table() {
+        Some(regions) => regions
+            .0
+            .iter()
+            .flat_map(|(region, list)| list.elements().iter().map(|of| to_node(Some(region), of)))
+            .collect(),
+        None => addresses.elements().iter().map(|address| to_node(None, address)).collect(),
+    };
     match pool.get_mut("node").map(|value| &mut value.content) {
         Some(ValueContent::List(long)) => drop(long.splice(0..0, nodes)),
         // The reader reports its wrong form.

@@ -4,10 +4,11 @@
 
 // These modules have the same paths here as in the crate `evenkeel`.
 use evenkeel_cluster::{
-    catalog, context, election, gossip, link, part, readiness, rebalance, saved, secrets, state, supervise, wire,
+    carry, catalog, context, election, gossip, link, part, readiness, rebalance, saved, secrets, state, supervise, wire,
 };
 use evenkeel_core::{
-    balance, geo, http_client, login, model, probe, rate_limit, report, route, settings, sys, telemetry, tls, view,
+    balance, geo, http_client, login, model, peer_path, probe, rate_limit, report, route, settings, sys, telemetry,
+    tls, view,
 };
 use evenkeel_driver as driver;
 

@@ -12,7 +12,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
 /// The peers that run a health check on request.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum CheckOrigin {
-    /// The check runs on the peer that received the request.
+    /// The check runs on the peer that received the request, unless only others reach one of the nodes.
     Here,
     /// The check runs on the peer with this ID.
     Peer(PeerId),
@@ -27,6 +27,8 @@ impl Handles {
         filter: NodeFilter,
         from: CheckOrigin,
     ) -> (Vec<(PeerId, ManualCheckReport)>, Vec<PeerId>) {
+        let is_elsewhere = from == CheckOrigin::Here && filter.selects_carried(&self.view.load());
+        let from = if is_elsewhere { CheckOrigin::Observers } else { from };
         let filter = NodeFilter { observed: from == CheckOrigin::Observers, ..filter };
         let is_asked = |id: &PeerId| match &from {
             CheckOrigin::Here => *id == self.id,

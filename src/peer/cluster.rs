@@ -7,8 +7,10 @@ use tokio::runtime;
 use tokio::sync::{Mutex, mpsc};
 
 use super::handles::ClusterHandles;
+use super::paths::create_paths;
 use super::settings::{ClusterSettings, Settings};
 use super::start_error::PeerStartError;
+use crate::carry::paths_child;
 use crate::context::PeerContext;
 use crate::drains::drain_start_times_child;
 use crate::election::founding_child;
@@ -65,7 +67,9 @@ impl ClusterLink {
             }
         };
         let (api, gossip) = (api.to_owned(), Arc::default());
-        let handles = ClusterHandles { name, preset, advertise, api, incarnation, link, gossip };
+        let paths =
+            settings.cluster.as_ref().filter(|_| quic.is_some()).map(|of| create_paths(settings, of, incarnation));
+        let handles = ClusterHandles { name, preset, advertise, api, incarnation, link, paths, gossip };
         Ok((Some(Self { quic, handles, incarnations }), inboxes))
     }
 
@@ -75,7 +79,7 @@ impl ClusterLink {
         context: &PeerContext,
         (settings, cluster): (&Settings, &ClusterSettings),
         messages: mpsc::Receiver<ReceivedMessage>,
-    ) -> [ChildSpec; 3] {
+    ) -> Vec<ChildSpec> {
         let ClusterHandles { name, preset, advertise, api, link, gossip: counts, .. } = self.handles.clone();
         let settings = gossip::Settings {
             cluster: name,
@@ -89,10 +93,12 @@ impl ClusterLink {
             timing: GossipTiming::from_preset(preset),
         };
         let (inbox, incarnations) = (Arc::new(Mutex::new(messages)), self.incarnations.clone());
-        [
+        let mut children = vec![
             gossip_child(context, GossipSetup { settings, link, inbox, counts, incarnations }),
             drain_start_times_child(context),
             founding_child(context, &cluster.founders, &cluster.seeds, advertise),
-        ]
+        ];
+        children.extend(self.handles.paths.clone().map(|paths| paths_child(context, paths)));
+        children
     }
 }

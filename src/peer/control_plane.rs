@@ -70,7 +70,7 @@ impl ControlPlane {
         let (checker, suspects) = build_health(resources, &agreed, hint, &mut children);
         if let Some((cluster, of_cluster)) = cluster.as_ref().zip(settings.cluster.as_ref()) {
             children.extend(cluster.children(&context, (settings, of_cluster), gossip));
-            children.push(queries_child(&agreed, checker.clone(), query));
+            children.push(queries_child(&agreed, (checker.clone(), cluster.handles.paths.clone()), query));
         }
         children.extend(recorder.children(&history));
         for child in children {

@@ -9,6 +9,7 @@ use arc_swap::ArcSwapOption;
 use super::bound_listeners::BoundListeners;
 use super::consensus_handles::ConsensusHandles;
 use super::settings_status::SettingsStatus;
+use crate::carry::{PathStatus, Paths};
 use crate::context::PeerContext;
 use crate::dns::DnsHandle;
 use crate::gossip::GossipCounters;
@@ -75,6 +76,11 @@ impl Handles {
         self.context().state.load()
     }
 
+    /// Returns the paths for traffic through other peers.
+    pub(crate) fn path_statuses(&self) -> Vec<PathStatus> {
+        self.cluster.iter().flat_map(|cluster| &cluster.paths).flat_map(Paths::statuses).collect()
+    }
+
     /// Returns the error with which this peer cannot write to its disk; `None` if it can.
     pub(crate) fn disk_error(&self) -> Option<String> {
         self.state().election.disk_failing.as_deref().or(self.agreed.data_folder.disk_error()).map(str::to_owned)
@@ -103,6 +109,8 @@ pub struct ClusterHandles {
     /// The links to other peers. Public for the tests of the workspace only.
     #[doc(hidden)]
     pub link: Arc<dyn Link>,
+    /// The paths for traffic through other peers; `None` in a simulation.
+    pub(crate) paths: Option<Paths>,
     /// Counters of gossip traffic.
     pub(crate) gossip: Arc<GossipCounters>,
 }

@@ -8,8 +8,8 @@ use super::consensus_handles::ConsensusHandles;
 use super::resources::PeerResources;
 use crate::containers::address_problems_child;
 use crate::health::{
-    CheckBackend, HOST_ADDRESSES, HealthSetup, NodeChecker, dead_nodes_child, health_child, outliers_child,
-    role_changes_child,
+    CheckBackend, HOST_ADDRESSES, HealthSetup, NodeChecker, dead_nodes_child, far_regions_child, health_child,
+    outliers_child, role_changes_child,
 };
 use crate::link::ReceivedMessage;
 use crate::model::TrafficFailure;
@@ -37,5 +37,6 @@ pub(super) fn build_health(
     let (suspects, checks) = health_child(context, setup, hints);
     children.extend([addresses, HOST_ADDRESSES.child("host-names", &saved.folder, names), checks]);
     children.extend([outliers_child(context), dead_nodes_child(context.view.clone()), role_changes_child(context)]);
+    children.extend(context.link.is_some().then(|| far_regions_child(context.view.clone(), backend.clone())));
     (backend, suspects)
 }

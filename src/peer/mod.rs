@@ -28,6 +28,7 @@ mod missing_pools;
 mod missing_tls_profiles;
 mod old_names;
 mod opening;
+mod paths;
 mod released_peer;
 mod resources;
 mod restart_turn;

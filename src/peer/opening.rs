@@ -9,8 +9,9 @@ use tokio::time::{sleep, timeout};
 
 use crate::certificates::CertificateHandle;
 use crate::context::PeerContext;
-use crate::model::Preset;
+use crate::model::{Preset, Verdict};
 use crate::state::State;
+use crate::view::{NodeView, PoolView, View};
 
 /// Longest time that a starting peer waits. A peer that cannot reach some nodes or the leader serves with what it
 /// knows.
@@ -19,6 +20,8 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 const WAIT_MAX_WAN: Duration = Duration::from_secs(3);
 /// Further time for a peer that is fetching a newer catalog, or certificates.
 const FETCH_MAX: Duration = Duration::from_secs(2);
+/// Further time for a peer whose clients need paths through other peers.
+const PATHS_MAX: Duration = Duration::from_secs(4);
 /// Interval at which a starting peer looks for the first health check results in the view. They arrive within a few
 /// intervals.
 const VIEW_PAUSE: Duration = Duration::from_millis(2);
@@ -46,4 +49,24 @@ pub(super) async fn wait_until_informed(
         let _ = timeout(FETCH_MAX, informed).await;
     }
     let _ = timeout(FETCH_MAX, certificates.prepare_listeners()).await;
+    let has_paths = async {
+        while needs_paths(&context.view.load(), state.report.is_restarting) {
+            sleep(VIEW_PAUSE).await;
+        }
+    };
+    let _ = timeout(PATHS_MAX, has_paths).await;
+}
+
+/// Returns true if nodes behind other peers cannot be used yet, and are worth waiting for: their pool has no other
+/// node, or the previous process still serves the clients.
+fn needs_paths(view: &View, is_restart: bool) -> bool {
+    let is_ready = |node: &NodeView| node.is_usable() && !node.live.lacks_path();
+    let is_missing = |node: &NodeView| {
+        node.node.is_carried
+            && node.state.verdict != Verdict::Down
+            && crate::problems::is_enabled(node)
+            && !is_ready(node)
+    };
+    let waits = |pool: &PoolView| is_restart || !pool.nodes.iter().any(|node| is_ready(node));
+    view.pools().any(|pool| pool.nodes.iter().any(|node| is_missing(node)) && waits(pool))
 }

@@ -1,5 +1,5 @@
 //! A peer whose place another process takes: it has stopped everything that uses the data folder or talks to other
-//! peers, and only its workers go on.
+//! peers, and only its workers and its paths go on.
 
 use std::future::ready;
 
@@ -7,7 +7,9 @@ use tokio::task::JoinSet;
 
 use super::Peer;
 use super::data_plane::DataPlane;
-use crate::sys::DataFolder;
+use super::paths::PathsGuard;
+use crate::carry::Paths;
+use crate::sys::{self, DataFolder};
 use crate::view::ViewCell;
 
 /// The workers of a released peer. They accept connections, with the last state of the nodes that the peer knew.
@@ -15,6 +17,7 @@ use crate::view::ViewCell;
 #[derive(Debug)]
 pub(crate) struct ReleasedPeer {
     data: DataPlane,
+    paths: PathsGuard,
     view: ViewCell,
     /// The task that keeps the floating addresses until the next peer does.
     addresses: JoinSet<()>,
@@ -25,12 +28,13 @@ impl Peer {
     /// needs, and returns the data folder. The caller releases the folder when nothing uses the handles of the peer any
     /// more.
     pub(crate) fn release(self) -> (ReleasedPeer, impl Future<Output = DataFolder>) {
-        let Self { handles, control, data, dns, .. } = self;
+        let Self { handles, control, data, paths, dns, .. } = self;
         let folder = handles.agreed.data_folder.clone();
         let view = handles.view.clone();
         let addresses = JoinSet::from_iter([handles.agreed.addresses.clone().keep_held()]);
         drop((handles, dns));
         data.detach_workers();
+        paths.get().into_iter().for_each(Paths::hand_over);
         let stopped = async move {
             let announced = control.announce_shutdown().await;
             announced.await;
@@ -38,7 +42,7 @@ impl Peer {
             control.stop().await;
             folder
         };
-        (ReleasedPeer { data, view, addresses }, stopped)
+        (ReleasedPeer { data, paths, view, addresses }, stopped)
     }
 }
 
@@ -52,7 +56,8 @@ impl ReleasedPeer {
     /// if all of them finished in time.
     pub(crate) async fn finish(self) -> bool {
         drop(self.addresses);
-        self.data.finish().await
+        let deadline = sys::now() + self.data.settings.drain;
+        self.data.finish().await & self.paths.finish(deadline).await
     }
 
     /// Shuts the workers down, because no process takes their place. Returns true if all requests and connections
@@ -60,6 +65,8 @@ impl ReleasedPeer {
     pub(crate) async fn stop(self) -> bool {
         // Another peer takes the addresses.
         drop(self.addresses);
-        self.data.stop(false, ready(())).await
+        self.paths.get().into_iter().for_each(Paths::withdraw);
+        let deadline = sys::now() + self.data.settings.announce + self.data.settings.drain;
+        self.data.stop(false, ready(())).await & self.paths.finish(deadline).await
     }
 }

@@ -9,6 +9,7 @@ use tokio::sync::mpsc;
 
 use super::consensus_handles::ConsensusHandles;
 use super::history::answer_history_query;
+use crate::carry::Paths;
 use crate::catalog::Etag;
 use crate::context::PeerContext;
 use crate::driver::ExecutorRequest;
@@ -39,6 +40,7 @@ enum QueryKind {
     Discovery,
     Limits,
     Relay,
+    Path,
 }
 
 impl QueryKind {
@@ -58,6 +60,7 @@ impl QueryKind {
             Query::Discovery(_) => Self::Discovery,
             Query::Limits(_) => Self::Limits,
             Query::Relay { .. } => Self::Relay,
+            Query::Path(_) => Self::Path,
         }
     }
 }
@@ -66,10 +69,11 @@ impl QueryKind {
 /// time, and rejects more at once.
 pub(super) fn queries_child(
     agreed: &ConsensusHandles,
-    checks: CheckBackend,
+    (checks, paths): (CheckBackend, Option<Paths>),
     queries: mpsc::Receiver<PeerRequest>,
 ) -> ChildSpec {
-    let server = QueryServer { agreed: agreed.clone(), checker: ManualChecker::new(checks), running: BTreeMap::new() };
+    let server =
+        QueryServer { agreed: agreed.clone(), checker: ManualChecker::new(checks), paths, running: BTreeMap::new() };
     ChildSpec::part::<QueryServer>(agreed.catalog.context(), server, Inbox::default().with(queries, Event::Asked))
 }
 
@@ -77,6 +81,7 @@ pub(super) fn queries_child(
 struct QueryServer {
     agreed: ConsensusHandles,
     checker: ManualChecker,
+    paths: Option<Paths>,
     /// Number of queries that are being answered.
     running: BTreeMap<QueryKind, usize>,
 }
@@ -110,7 +115,8 @@ impl Part for QueryServer {
             return;
         }
         *running += 1;
-        let answering = catch_panic(answer(self.agreed.clone(), self.checker.clone(), from, query));
+        let answering =
+            catch_panic(answer(self.agreed.clone(), (self.checker.clone(), self.paths.clone()), from, query));
         step.spawn(async move {
             match answering.await.ok().flatten().map(|response| response.encode()) {
                 Some(Ok(bytes)) => reply.send(bytes.into()),
@@ -141,7 +147,12 @@ fn read_query(bytes: &[u8], sender: &PeerId, own: &PeerId) -> Result<(PeerId, Qu
 
 /// Returns the response to a query of another peer; `None`: the query cannot be read or has no response, and the
 /// other peer does not wait for one.
-async fn answer(agreed: ConsensusHandles, checker: ManualChecker, from: PeerId, query: Query) -> Option<QueryResponse> {
+async fn answer(
+    agreed: ConsensusHandles,
+    (checker, paths): (ManualChecker, Option<Paths>),
+    from: PeerId,
+    query: Query,
+) -> Option<QueryResponse> {
     let ConsensusHandles { catalog, failover, speed, alerts, certificates, addresses, discovery, limits, .. } = &agreed;
     let context = catalog.context();
     match query {
@@ -173,6 +184,9 @@ async fn answer(agreed: ConsensusHandles, checker: ManualChecker, from: PeerId, 
         Query::Addresses(request) => encode_outcome(&addresses.handle_request(from, parse_json(&request)?).await?),
         Query::Discovery(request) => encode_outcome(&discovery.handle_request(from, parse_json(&request)?)),
         Query::Limits(request) => encode_outcome(&limits.handle_request(from, &request)?),
+        Query::Path(request) => {
+            encode_outcome(&paths?.handle_request(context.link.as_deref()?, &from, &parse_json(&request)?))
+        }
         Query::Traffic => encode_outcome(&alerts.status_report()),
         Query::Notice(notice) => encode_outcome(&alerts.send_notice_for_peer(parse_json(&notice)?).await),
     }
@@ -248,7 +262,7 @@ mod tests {
         let (agreed, _catalog) = consensus_handles(&PeerContext::new(own, AppliedCatalog::default()).0, folder.path());
         let supervisor = Supervisor::start(ChildStatusBoard::default(), Rng::from_seed(1)).await.unwrap();
         let checks = CheckBackend::Nodes(ClientConfigs::trusting([]).unwrap().into());
-        supervisor.add(queries_child(&agreed, checks, inboxes.query)).await.unwrap();
+        supervisor.add(queries_child(&agreed, (checks, None), inboxes.query)).await.unwrap();
 
         let write = agreed.catalog.new_write(CatalogChange::Apply { desired: JsonObject::new() }, Author::new("ada"));
         let write = serde_json::to_vec(&write).unwrap();

@@ -153,6 +153,7 @@ mod tests {
         let shared = KeyRing::of(ClusterKey::generate().unwrap());
         let files = AuthorityFiles { authorities: Vec::new(), certificate: Vec::new(), key: Vec::new().into() };
         let mut cluster = ClusterSettings {
+            traffic_port: None,
             name: "prod".parse().unwrap(),
             listen: "127.0.0.1:0".parse().unwrap(),
             advertise: None,

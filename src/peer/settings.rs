@@ -10,6 +10,7 @@ use serde_json::{Map, Value};
 
 use crate::addresses::FloatingAddress;
 use crate::alert::Receivers;
+use crate::carry::CarryRule;
 use crate::discovery::SourceSettings;
 use crate::dns;
 use crate::driver::DriverSettings;
@@ -49,6 +50,8 @@ pub struct Settings {
     /// Unix sockets of this machine that nodes may have, and folders with such sockets. Those of nodes in `catalog`
     /// need no entry.
     pub node_sockets: Vec<PathBuf>,
+    /// Addresses and sockets of nodes to which other peers may send connections through this one.
+    pub carry_to: Vec<CarryRule>,
     /// Drivers that move, start and stop nodes.
     pub drivers: BTreeMap<DriverName, DriverSettings>,
     /// Webhooks that receive alerts, and commands for alerts and health checks.
@@ -82,6 +85,8 @@ pub struct ClusterSettings {
     pub listen: SocketAddr,
     /// Address at which other peers dial this one; `None`: the address on which it listens.
     pub advertise: Option<AdvertisedAddress>,
+    /// UDP port for traffic through other peers; `None`: the one after that of `listen`.
+    pub traffic_port: Option<u16>,
     /// Addresses of the peers to contact first.
     pub seeds: Vec<Seed>,
     /// Distance between the peers, which determines timeouts.
@@ -96,6 +101,14 @@ pub struct ClusterSettings {
     pub protocols: Protocols,
     /// The setting that defines the first electors of a new cluster.
     pub founders: Founders,
+}
+
+impl ClusterSettings {
+    /// Returns the UDP address for traffic through other peers. If `listen` has any free port, so does this.
+    pub fn traffic_address(&self) -> SocketAddr {
+        let next = self.listen.port().checked_add(1).filter(|_| self.listen.port() != 0);
+        SocketAddr::new(self.listen.ip(), self.traffic_port.or(next).unwrap_or(0))
+    }
 }
 
 impl Settings {

@@ -15,11 +15,13 @@ use super::handles::Handles;
 use super::missing_pools::missing_pools_child;
 use super::missing_tls_profiles::missing_profiles_child;
 use super::opening::wait_until_informed;
+use super::paths::PathsGuard;
 use super::resources::PeerResources;
 use super::session_cookie_keys::cookie_key_child;
 use super::settings::Settings;
 use super::sockets::PeerSockets;
 use super::start_error::PeerStartError;
+use crate::carry::Paths;
 use crate::speed_test;
 use crate::supervise::{AddChildError, ChildSpec};
 use crate::sys::{self, SharedSockets};
@@ -32,6 +34,7 @@ pub struct Peer {
     pub(super) handles: Handles,
     pub(super) control: ControlPlane,
     pub(super) data: DataPlane,
+    pub(super) paths: PathsGuard,
     /// The DNS server; `None`: the settings have none.
     pub(super) dns: Option<PeerDns>,
     /// The settings of speed tests, such as the addresses that they may reach.
@@ -54,6 +57,7 @@ impl Peer {
         // This comes before gossip starts, or another peer could take its turn to restart.
         resources.context.state.update(|state| state.report.is_restarting = is_restart);
         let control = ControlPlane::start(&settings, &api, &mut resources, view_queue).await?;
+        let paths = PathsGuard(control.cluster.as_ref().and_then(|cluster| cluster.handles.paths.clone()));
         let data = DataPlane::start(&settings, &resources, &control).await?;
         let ControlPlane { context, agreed, supervisor, .. } = &control;
         let PeerResources { listeners, tls, dns, speed, history, .. } = resources;
@@ -91,7 +95,7 @@ impl Peer {
         if let Some(child) = agreed.addresses.child(context, Arc::new(traffic)) {
             supervisor.add(child).await?;
         }
-        Ok(Self { handles, control, data, dns, speed })
+        Ok(Self { handles, control, data, paths, dns, speed })
     }
 
     /// Lets the peer accept connections when it knows the state of its nodes, and `allowed` has completed after that.
@@ -141,10 +145,13 @@ impl Peer {
     /// `earlier_ended` completes.
     pub(crate) async fn stop_with(self, is_replaced: bool, earlier_ended: impl Future<Output = ()>) -> bool {
         self.handles.readiness.set_draining();
+        self.paths.get().into_iter().for_each(Paths::withdraw);
         let announced = self.control.announce_shutdown().await;
         let addresses = &self.handles.agreed.addresses;
         addresses.wait_handed_over().await;
-        let finished = self.data.stop(is_replaced, earlier_ended).await;
+        let deadline = sys::now() + self.data.settings.announce + self.data.settings.drain;
+        let others_ended = async { tokio::join!(earlier_ended, self.paths.carried_ended()).0 };
+        let finished = self.data.stop(is_replaced, others_ended).await & self.paths.finish(deadline).await;
         announced.await;
         self.control.stop().await;
         // The next process keeps the addresses that it finds. If there is none, they expire.

@@ -14,16 +14,18 @@ use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 
 use super::attempts::Attempts;
+use super::carried::wait_connected;
 use super::http::h1::error::ProtocolError;
 use super::http::h2::SharedConnection;
 use super::http::silent_nodes::silence_timeout;
-use super::listen::{self, OpenListener};
+use super::listen::OpenListener;
 use super::listener_counters::increment;
 use super::stream::Stream;
 use super::tls_stream::{ScratchBuffer, TlsStream};
 use super::upstream_pool::{ConnectionSetup, NodeConnection};
 use super::worker::Worker;
 use crate::model::{CheckKind, Host, ListenerRole, Node, Pool, Transport};
+use crate::peer_path::{Carrier, CarryError, PATH_SILENCE_MAX};
 use crate::probe::ProbeError;
 use crate::sys;
 use crate::tls::{ClientHandshakeError, InnerProtocol, NodeTlsError};
@@ -67,6 +69,20 @@ pub(crate) enum ConnectError {
     /// The pool has `http2 = true`, and the node has not begun HTTP/2.
     #[error("{0}")]
     Http2(io::Error),
+    /// No other peer carries the connection. That says nothing about the node.
+    #[error(transparent)]
+    Path(CarryError),
+}
+
+impl ConnectError {
+    /// Converts the error of a connection through another peer, which had `connect_timeout` for it.
+    pub(crate) fn from_carrier(error: CarryError, connect_timeout: Duration) -> Self {
+        match error {
+            CarryError::Refused => Self::Failed(io::Error::other(error)),
+            CarryError::Unreachable => Self::Timeout(connect_timeout),
+            CarryError::NoPath | CarryError::Lost | CarryError::NotCarried | CarryError::Busy => Self::Path(error),
+        }
+    }
 }
 
 /// The TLS configuration for connections to one node.
@@ -134,6 +150,8 @@ pub(crate) struct ConnectionNeeds {
     pub(crate) is_replayable: bool,
     /// True if the request has lost a connection already, so it gets no idle one. A shared one counts as new.
     pub(crate) fresh_only: bool,
+    /// True if the request can be sent before a peer in between has connected, because all of it is kept.
+    pub(crate) may_go_ahead: bool,
     /// The PROXY header that names the client, if the node expects one.
     pub(crate) proxy_header: Option<Box<[u8]>>,
 }
@@ -143,7 +161,7 @@ pub(crate) struct ConnectionNeeds {
 pub(crate) async fn reuse_or_connect(
     worker: &Rc<Worker>,
     picked: &PickedNode,
-    ConnectionNeeds { is_http2, head_bytes, is_replayable, fresh_only, proxy_header }: ConnectionNeeds,
+    ConnectionNeeds { is_http2, head_bytes, is_replayable, fresh_only, may_go_ahead, proxy_header }: ConnectionNeeds,
     alternatives: Option<(&PickRequest<'_>, &Attempts)>,
 ) -> Result<(NodeConnection, Option<Duration>), ConnectError> {
     let (node, settings) = (picked.node(), &worker.shared.settings.idle);
@@ -166,12 +184,12 @@ pub(crate) async fn reuse_or_connect(
     let connecting = Box::pin(async {
         let within = picked.pool().pool.connect_timeout;
         if is_http2 {
-            let opened =
-                timeout(within, open_http2_connection(worker, node, within, (tls.as_ref(), header), may_share)).await;
-            return opened.unwrap_or(Err(ConnectError::Timeout(within)));
+            let opening = open_http2_connection(worker, node, within, (tls.as_ref(), header), may_share);
+            return timeout(opening_timeout(node, within), opening).await.unwrap_or(Err(ConnectError::Timeout(within)));
         }
         increment(&node.live.counts.connections);
-        connect(node, within, (tls.as_ref(), header), &worker.scratch).await
+        let connection = begin_connection(node, within, (tls.as_ref(), header), &worker.scratch).await?;
+        if may_go_ahead { Ok(connection) } else { confirm(connection, within).await }
     });
     let connection = match alternatives {
         Some(alternatives) => {
@@ -205,8 +223,13 @@ async fn open_http2_connection(
         }
     };
     increment(&node.live.counts.connections);
-    let NodeConnection { stream, setup } = connect(node, connect_timeout, (tls, proxy_header), &worker.scratch).await?;
-    let stream = SharedConnection::handshake(worker, stream).await.map_err(ConnectError::Http2)?;
+    let NodeConnection { stream, setup } =
+        begin_connection(node, connect_timeout, (tls, proxy_header), &worker.scratch).await?;
+    let stream = SharedConnection::handshake(worker, stream).await.map_err(|error| {
+        setup
+            .carry_error()
+            .map_or(ConnectError::Http2(error), |error| ConnectError::from_carrier(error, connect_timeout))
+    })?;
     let connection = NodeConnection { stream, setup };
     let stream = connection.open_stream().ok_or_else(|| io::Error::other("the node permits no HTTP/2 stream"));
     let stream = stream.map_err(ConnectError::Http2)?;
@@ -232,6 +255,7 @@ pub(crate) async fn connect_or_fail_early(
     let latency = node.connect_time().unwrap_or_default().saturating_mul(CONNECT_TIMES);
     let addresses = u32::try_from(node.addresses.len()).unwrap_or(u32::MAX);
     let patience = silence_timeout(node.live.response_time()).max(latency).saturating_mul(addresses);
+    let patience = opening_timeout(node, patience);
     let may_leave = pool.avoid_silent_nodes && (is_replayable || !pick_request.ask.stays_at(node));
     if !may_leave || patience >= pool.connect_timeout {
         return connecting.await;
@@ -248,14 +272,42 @@ pub(crate) async fn connect_or_fail_early(
     connecting.await
 }
 
+/// Returns the time after which a node is blamed for a connection that it has `limit` for. A path has failed by then.
+fn opening_timeout(node: &NodeView, limit: Duration) -> Duration {
+    if node.node.is_carried { limit.saturating_add(PATH_SILENCE_MAX) } else { limit }
+}
+
+/// Waits until a connection from [`begin_connection`] has reached its node.
+pub(crate) async fn confirm(
+    mut connection: NodeConnection,
+    connect_timeout: Duration,
+) -> Result<NodeConnection, ConnectError> {
+    wait_connected(&mut connection.stream).await.map_err(|error| ConnectError::from_carrier(error, connect_timeout))?;
+    Ok(connection)
+}
+
 /// Opens a connection to the first address of `node` that accepts one. It begins with the PROXY header, if there is
-/// one, and then with TLS.
-pub(crate) async fn connect(
+/// one, and then with TLS. A connection through another peer without TLS may still be refused: see [`confirm`].
+pub(crate) async fn begin_connection(
     node: &NodeView,
     connect_timeout: Duration,
     (tls, proxy_header): (Option<&UpstreamTls>, Option<&[u8]>),
     scratch: &ScratchBuffer,
 ) -> Result<NodeConnection, ConnectError> {
+    let opened = |stream, address, carrier| {
+        let (tls, proxy_header) = (tls.map(|tls| Arc::clone(&tls.config)), proxy_header.map(Box::from));
+        NodeConnection { stream, setup: ConnectionSetup { address, opened: sys::now(), tls, proxy_header, carrier } }
+    };
+    if let Some(&address) = node.addresses.first().filter(|_| node.node.is_carried) {
+        let convert = |error| ConnectError::from_carrier(error, connect_timeout);
+        let (carrier, stream) = Carrier::open(node.live.best_path(), node.key, connect_timeout).map_err(convert)?;
+        let greeting = Box::pin(greet_node(Stream::Carried(stream), (tls, proxy_header), scratch));
+        return match timeout(opening_timeout(node, connect_timeout), greeting).await {
+            Ok(Ok(stream)) => Ok(opened(stream, address, Some(carrier))),
+            Ok(Err(error)) => Err(carrier.error().map_or(error, convert)),
+            Err(_) => Err(ConnectError::Timeout(connect_timeout)),
+        };
+    }
     let mut last = ConnectError::NoAddress;
     let mut time_left = connect_timeout;
     for (index, &address) in node.addresses.iter().enumerate() {
@@ -266,12 +318,7 @@ pub(crate) async fn connect(
         match timeout(share, connect_to_address(&node.node.address.host, address, (tls, proxy_header), scratch)).await {
             // The address may have passed to another container since the attempt began.
             Ok(Ok(_)) if node.live.is_address_stale() => return Err(ConnectError::NoAddress),
-            Ok(Ok(stream)) => {
-                let tls = tls.map(|tls| Arc::clone(&tls.config));
-                let setup =
-                    ConnectionSetup { address, opened: sys::now(), tls, proxy_header: proxy_header.map(Box::from) };
-                return Ok(NodeConnection { stream, setup });
-            }
+            Ok(Ok(stream)) => return Ok(opened(stream, address, None)),
             Ok(Err(error)) => last = error,
             Err(_) => last = ConnectError::Timeout(connect_timeout),
         }
@@ -286,20 +333,27 @@ async fn connect_to_address(
     (tls, proxy_header): (Option<&UpstreamTls>, Option<&[u8]>),
     scratch: &ScratchBuffer,
 ) -> Result<Stream, ConnectError> {
-    let mut stream = sys::connect_to_node(host, address).await.map_err(|error| {
+    let stream = sys::connect_to_node(host, address).await.map_err(|error| {
         if ProbeError::from_connect(&error, address).is_own() {
             ConnectError::Own(error)
         } else {
             ConnectError::Failed(error)
         }
     })?;
-    listen::enable_keep_alive(&stream);
-    // Sends heads and small bodies immediately. Best effort, because a failure only costs time.
-    let _ = stream.set_nodelay(true);
+    sys::tune_connection(&stream);
+    greet_node(Stream::Plain(stream), (tls, proxy_header), scratch).await
+}
+
+/// Sends the PROXY header on a new connection, and performs the TLS handshake.
+async fn greet_node(
+    mut stream: Stream,
+    (tls, proxy_header): (Option<&UpstreamTls>, Option<&[u8]>),
+    scratch: &ScratchBuffer,
+) -> Result<Stream, ConnectError> {
     if let Some(header) = proxy_header {
         stream.write_all(header).await.map_err(ConnectError::Failed)?;
     }
-    let Some(UpstreamTls { config, name }) = tls else { return Ok(Stream::Plain(stream)) };
+    let Some(UpstreamTls { config, name }) = tls else { return Ok(stream) };
     let failed = |error| ConnectError::Tls(ClientHandshakeError::new(error, name.clone()));
     let session = ClientConnection::new(Arc::clone(config), name.clone());
     let session = session.map_err(|error| failed(io::Error::other(error)))?;
@@ -316,7 +370,9 @@ pub(crate) fn report_connect_failure(
     error: &ConnectError,
 ) {
     match error {
-        ConnectError::Own(_) | ConnectError::Unready(_) => increment(&listener.failures.connects_own_fault),
+        ConnectError::Own(_) | ConnectError::Unready(_) | ConnectError::Path(_) => {
+            increment(&listener.failures.connects_own_fault);
+        }
         ConnectError::Timeout(_) | ConnectError::Late(_) => increment(&listener.failures.timeouts_connect),
         ConnectError::Failed(_) | ConnectError::NoAddress | ConnectError::Tls(_) | ConnectError::Http2(_) => {}
     }
@@ -336,7 +392,7 @@ pub(crate) fn report_node_connect_failure(worker: &Worker, picked: &PickedNode, 
             return;
         }
         // The log and the health of the peer report this for as long as it lasts.
-        ConnectError::Unready(_) => return,
+        ConnectError::Unready(_) | ConnectError::Path(_) => return,
         // A check that only connects finds nothing wrong with this node.
         ConnectError::Http2(_) => {
             if node.live.counts.mark_error_logged(ProtocolError::NotHttp.bit(false)) {

@@ -11,9 +11,8 @@ use std::io;
 use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::Duration;
 
-use socket2::{SockRef, TcpKeepalive, Type};
+use socket2::{SockRef, Type};
 
 use super::access_log::{self, AccessLog, LogOpenError};
 use super::listener_counters::{FailureCounts, ListenerCounts};
@@ -26,8 +25,6 @@ use crate::view::View;
 const BACKLOG: i32 = 4_096;
 /// Maximum number of earlier pools of a listener that are remembered while the catalog does not contain its newest one.
 const POOLS_BEFORE_MAX: usize = 8;
-/// Idle time after which the kernel sends TCP keep-alive probes.
-const KEEPALIVE: Duration = Duration::from_secs(60);
 
 /// The reason why a listener cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -428,19 +425,6 @@ fn open_listening_socket(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = sys::bind_socket(address, Type::STREAM, |socket| socket.set_reuse_port(true))?;
     socket.listen(BACKLOG)?;
     Ok(socket.into())
-}
-
-/// Sets the socket options of client connections.
-pub(crate) fn set_client_socket_options(stream: &tokio::net::TcpStream) {
-    // Best effort, because a failure only costs time or memory.
-    let _ = stream.set_nodelay(true);
-    enable_keep_alive(stream);
-}
-
-/// Enables TCP keep-alive probes after an idle time.
-pub(crate) fn enable_keep_alive(stream: &tokio::net::TcpStream) {
-    // Best effort: without it, the idle timeout closes connections whose other side has vanished.
-    let _ = SockRef::from(stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE));
 }
 
 #[cfg(test)]

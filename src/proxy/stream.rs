@@ -15,6 +15,7 @@ use super::http::fields::Fields;
 use super::http::h1::error::ProtocolError;
 use super::http::h2::H2Stream;
 use super::tls_stream::TlsStream;
+use crate::peer_path::CarriedStream;
 
 /// A connection to a client or to a node.
 #[derive(Debug)]
@@ -23,6 +24,8 @@ pub(crate) enum Stream {
     Tls(Box<TlsStream>),
     /// A stream of an HTTP/2 connection. Its bytes are the data of the bodies; see [`Framed`] for the other parts.
     Http2(H2Stream),
+    /// A connection to a node through another peer.
+    Carried(Box<dyn CarriedStream>),
 }
 
 impl Stream {
@@ -35,9 +38,9 @@ impl Stream {
 
     /// Returns true if an idle connection was closed or has received unexpected data, according to the kernel. This
     /// needs a system call, so use it where an error would cost a request.
-    pub(crate) fn kernel_reports_stale(&self) -> bool {
+    pub(crate) fn kernel_reports_stale(&mut self) -> bool {
         let mut byte = [MaybeUninit::uninit(); 1];
-        let Some(tcp) = self.tcp() else { return false };
+        let Some(tcp) = self.tcp() else { return !self.is_http2() && self.is_stale() };
         !matches!(SockRef::from(tcp).peek(&mut byte), Err(error) if error.kind() == io::ErrorKind::WouldBlock)
     }
 
@@ -57,7 +60,7 @@ impl Stream {
     pub(crate) fn poll_write_head(&mut self, cx: &mut Context<'_>, head: &[u8]) -> Poll<io::Result<usize>> {
         match self {
             Self::Http2(stream) => Poll::Ready(stream.send_head(head).map(|()| head.len())),
-            Self::Plain(_) | Self::Tls(_) => Pin::new(self).poll_write(cx, head),
+            Self::Plain(_) | Self::Tls(_) | Self::Carried(_) => Pin::new(self).poll_write(cx, head),
         }
     }
 
@@ -65,8 +68,8 @@ impl Stream {
     pub(crate) fn tcp(&self) -> Option<&TcpStream> {
         match self {
             Self::Plain(stream) => Some(stream),
-            Self::Tls(stream) => Some(stream.tcp()),
-            Self::Http2(_) => None,
+            Self::Tls(stream) => stream.transport().tcp(),
+            Self::Http2(_) | Self::Carried(_) => None,
         }
     }
 
@@ -74,7 +77,7 @@ impl Stream {
     /// have no message for that.
     pub(crate) fn poll_http2_reset(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         match self {
-            Self::Plain(_) | Self::Tls(_) => Poll::Pending,
+            Self::Plain(_) | Self::Tls(_) | Self::Carried(_) => Poll::Pending,
             Self::Http2(stream) => stream.poll_reset(cx),
         }
     }
@@ -132,9 +135,12 @@ impl AbortOnClose for TcpStream {
 
 impl AbortOnClose for Stream {
     fn abort_on_close(&self) {
-        // An HTTP/2 stream is reset anyway, unless it is complete.
-        if let Some(tcp) = self.tcp() {
-            tcp.abort_on_close();
+        match self {
+            Self::Plain(stream) => stream.abort_on_close(),
+            Self::Tls(stream) => stream.transport().abort_on_close(),
+            Self::Carried(stream) => stream.abort_on_close(),
+            // It is reset anyway, unless it is complete.
+            Self::Http2(_) => {}
         }
     }
 }
@@ -145,6 +151,7 @@ impl AsyncRead for Stream {
             Self::Plain(stream) => Pin::new(stream).poll_read(cx, buf),
             Self::Tls(stream) => Pin::new(stream).poll_read(cx, buf),
             Self::Http2(stream) => Pin::new(stream).poll_read(cx, buf),
+            Self::Carried(stream) => Pin::new(stream).poll_read(cx, buf),
         }
     }
 }
@@ -155,6 +162,7 @@ impl AsyncWrite for Stream {
             Self::Plain(stream) => Pin::new(stream).poll_write(cx, buf),
             Self::Tls(stream) => Pin::new(stream).poll_write(cx, buf),
             Self::Http2(stream) => Pin::new(stream).poll_write(cx, buf),
+            Self::Carried(stream) => Pin::new(stream).poll_write(cx, buf),
         }
     }
 
@@ -167,12 +175,13 @@ impl AsyncWrite for Stream {
             Self::Plain(stream) => Pin::new(stream).poll_write_vectored(cx, bufs),
             Self::Tls(stream) => Pin::new(stream).poll_write_vectored(cx, bufs),
             Self::Http2(stream) => Pin::new(stream).poll_write_vectored(cx, bufs),
+            Self::Carried(stream) => Pin::new(stream).poll_write_vectored(cx, bufs),
         }
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
-            Self::Plain(_) => Poll::Ready(Ok(())),
+            Self::Plain(_) | Self::Carried(_) => Poll::Ready(Ok(())),
             Self::Tls(stream) => Pin::new(stream).poll_flush(cx),
             Self::Http2(stream) => Pin::new(stream).poll_flush(cx),
         }
@@ -183,6 +192,7 @@ impl AsyncWrite for Stream {
             Self::Plain(stream) => Pin::new(stream).poll_shutdown(cx),
             Self::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
             Self::Http2(stream) => Pin::new(stream).poll_shutdown(cx),
+            Self::Carried(stream) => Pin::new(stream).poll_shutdown(cx),
         }
     }
 }

@@ -26,6 +26,7 @@ use crate::sys;
 use access_log_record::ConnectionLogGuard;
 use cancel_requests::handle_cancel_request;
 use setup::{ConnectedNode, route_and_connect};
+use upstream::WaitingClient;
 
 /// Serves one TCP connection of a client from start to end.
 pub(crate) async fn serve(
@@ -38,8 +39,10 @@ pub(crate) async fn serve(
     let mut log_guard = ConnectionLogGuard::new(worker, listener, &client.io, info.client, began);
     let mut timer = DeadlineTimer::new(began + settings.idle_timeout);
     let relayed = RelayedBytes::new(listener);
-    let found = route_and_connect(worker, (listener, settings), &info, &mut client, &mut timer, &relayed).await;
-    let ConnectedNode { picked, stream: mut node_stream, decision, permits, server } = match found {
+    let withholds = |bytes: &[u8]| concerns_every_server(bytes) || forbidden.may_begin_with(bytes);
+    let waiting = WaitingClient { stream: &mut client, timer: &mut timer, withholds: &withholds };
+    let found = route_and_connect(worker, (listener, settings), &info, waiting, &relayed).await;
+    let ConnectedNode { picked, stream: mut node_stream, carrier, has_begun, decision, permits, server } = match found {
         Ok(found) => found,
         Err(end) => {
             log_guard.record_end(&relayed, end);
@@ -47,7 +50,7 @@ pub(crate) async fn serve(
         }
     };
     timer.set_deadline(sys::now() + settings.idle_timeout);
-    log_guard.record_node(&picked);
+    log_guard.record_node(&picked, carrier.as_deref());
     let node = picked.node();
     picked.count_request();
     let count_up = |bytes| relayed.count_from_client(&node.live, bytes);
@@ -55,8 +58,7 @@ pub(crate) async fn serve(
     let over = || worker.take_closing_reason(&node.live, settings.role);
     let limits = RelayLimits { idle: settings.idle_timeout, over: &over, withholds: None };
     let buffers = &worker.buffers;
-    let withholds = |bytes: &[u8]| concerns_every_server(bytes) || forbidden.may_begin_with(bytes);
-    let first_limits = RelayLimits { withholds: Some(&withholds), ..limits };
+    let first_limits = RelayLimits { withholds: (!has_begun).then_some(&withholds), ..limits };
     let mut ended =
         relay(&mut client, &mut node_stream, &mut timer, first_limits, buffers, &count_up, &count_down).await;
     if matches!(ended, RelayEnd::Withheld) {

@@ -12,8 +12,8 @@ use std::task::{Context, Poll, Waker, ready};
 
 use rustls::Connection;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 
+use super::stream::Stream;
 use crate::model::bounds::RELAY_BUFFER_BYTES;
 
 /// The buffer for encrypted input of TLS connections. Each worker has only one, because no data stays in it.
@@ -29,7 +29,8 @@ impl Default for ScratchBuffer {
 /// A TLS connection, from its handshake to its end.
 #[derive(Debug)]
 pub(crate) struct TlsStream {
-    tcp: TcpStream,
+    /// The connection that carries the encrypted bytes.
+    transport: Stream,
     session: Connection,
     scratch: ScratchBuffer,
     /// Encrypted input that rustls did not get yet, because the reader accepted no more data. Starts at `fed`.
@@ -42,12 +43,12 @@ pub(crate) struct TlsStream {
 
 impl TlsStream {
     /// Creates a TLS connection. `rest`: bytes that were read before and that `session` did not get yet.
-    pub(crate) fn new(tcp: TcpStream, session: Connection, scratch: ScratchBuffer, rest: Vec<u8>) -> Self {
-        Self { tcp, session, scratch, rest, fed: 0, is_blocked: false, close_sent: false }
+    pub(crate) fn new(transport: Stream, session: Connection, scratch: ScratchBuffer, rest: Vec<u8>) -> Self {
+        Self { transport, session, scratch, rest, fed: 0, is_blocked: false, close_sent: false }
     }
 
-    pub(crate) fn tcp(&self) -> &TcpStream {
-        &self.tcp
+    pub(crate) fn transport(&self) -> &Stream {
+        &self.transport
     }
 
     pub(crate) fn session(&self) -> &Connection {
@@ -79,11 +80,11 @@ impl TlsStream {
     /// Ends the connection after a failed TLS handshake: closes the sending side and discards further input.
     pub(crate) fn poll_linger(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_send(cx))?;
-        ready!(Pin::new(&mut self.tcp).poll_shutdown(cx))?;
+        ready!(Pin::new(&mut self.transport).poll_shutdown(cx))?;
         let mut scratch = self.scratch.0.borrow_mut();
         loop {
             let mut read = ReadBuf::new(&mut scratch);
-            ready!(Pin::new(&mut self.tcp).poll_read(cx, &mut read))?;
+            ready!(Pin::new(&mut self.transport).poll_read(cx, &mut read))?;
             if read.filled().is_empty() {
                 return Poll::Ready(Ok(()));
             }
@@ -104,10 +105,10 @@ impl TlsStream {
         }
     }
 
-    /// Writes all encrypted output to the TCP connection.
+    /// Writes all encrypted output to the transport.
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.session.wants_write() {
-            match self.session.write_tls(&mut TcpWriter { tcp: &mut self.tcp, cx }) {
+            match self.session.write_tls(&mut TransportWriter { transport: &mut self.transport, cx }) {
                 Ok(0) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -141,7 +142,7 @@ impl TlsStream {
         let scratch = self.scratch.clone();
         let mut scratch = scratch.0.borrow_mut();
         let mut read = ReadBuf::new(&mut scratch);
-        ready!(Pin::new(&mut self.tcp).poll_read(cx, &mut read))?;
+        ready!(Pin::new(&mut self.transport).poll_read(cx, &mut read))?;
         let used = take(self, cx, read.filled())?;
         self.rest.extend_from_slice(&read.filled()[used..]);
         Poll::Ready(Ok(read.filled().len()))
@@ -252,17 +253,17 @@ impl AsyncWrite for TlsStream {
         let this = self.get_mut();
         this.queue_close_notify();
         ready!(this.poll_send(cx))?;
-        Pin::new(&mut this.tcp).poll_shutdown(cx)
+        Pin::new(&mut this.transport).poll_shutdown(cx)
     }
 }
 
-/// The TCP connection as a writer for rustls.
-struct TcpWriter<'s, 'c, 'w> {
-    tcp: &'s mut TcpStream,
+/// The transport as a writer for rustls.
+struct TransportWriter<'s, 'c, 'w> {
+    transport: &'s mut Stream,
     cx: &'c mut Context<'w>,
 }
 
-impl TcpWriter<'_, '_, '_> {
+impl TransportWriter<'_, '_, '_> {
     fn pending_as_would_block<T>(polled: Poll<io::Result<T>>) -> io::Result<T> {
         match polled {
             Poll::Ready(done) => done,
@@ -271,13 +272,13 @@ impl TcpWriter<'_, '_, '_> {
     }
 }
 
-impl Write for TcpWriter<'_, '_, '_> {
+impl Write for TransportWriter<'_, '_, '_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        Self::pending_as_would_block(Pin::new(&mut *self.tcp).poll_write(self.cx, bytes))
+        Self::pending_as_would_block(Pin::new(&mut *self.transport).poll_write(self.cx, bytes))
     }
 
     fn write_vectored(&mut self, bufs: &[IoSlice<'_>]) -> io::Result<usize> {
-        Self::pending_as_would_block(Pin::new(&mut *self.tcp).poll_write_vectored(self.cx, bufs))
+        Self::pending_as_would_block(Pin::new(&mut *self.transport).poll_write_vectored(self.cx, bufs))
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -14,6 +14,7 @@ use super::settings::ConnectionPoolSettings as Settings;
 use super::stream::Stream;
 use crate::balance::NodeActivity;
 use crate::model::AdminState;
+use crate::peer_path::{Carrier, CarryError};
 use crate::view::{NodeView, PoolView, View};
 
 /// Maximum idle time of a connection for a request that cannot be sent twice. The longer a connection was idle, the
@@ -40,13 +41,24 @@ pub(crate) struct ConnectionSetup {
     pub(crate) tls: Option<Arc<ClientConfig>>,
     /// The PROXY header with which the connection began, and which names its client.
     pub(crate) proxy_header: Option<Box<[u8]>>,
+    /// The peer through which the connection leads.
+    pub(crate) carrier: Option<Arc<Carrier>>,
+}
+
+impl ConnectionSetup {
+    /// Returns the reason why a connection through another peer has failed, unless the node has ended it.
+    pub(crate) fn carry_error(&self) -> Option<CarryError> {
+        self.carrier.as_ref()?.error()
+    }
 }
 
 impl<S> NodeConnection<S> {
-    /// Returns true if the connection, which got no request since this time, is neither idle for too long nor too old.
+    /// Returns true if the connection, which got no request since this time, is neither idle for too long nor too old,
+    /// and is not on a path that ends.
     fn is_in_time(&self, since: Instant, now: Instant, settings: &Settings) -> bool {
         now.saturating_duration_since(since) < settings.idle_timeout
             && now.saturating_duration_since(self.setup.opened) < settings.age_max
+            && self.setup.carrier.as_ref().is_none_or(|carrier| !carrier.path.is_retired())
     }
 
     /// Returns true if a new connection to the node could have the same address and TLS configuration.
@@ -96,7 +108,7 @@ struct IdleConnection {
 impl NodeConnections {
     /// Checks whether a node that has closed a connection early keeps an old one open now.
     fn update_closes_early(&mut self, now: Instant) {
-        while let Some(IdleConnection { connection, since, .. }) = self.connections.front()
+        while let Some(IdleConnection { connection, since, .. }) = self.connections.front_mut()
             && now.saturating_duration_since(*since) >= KEPT_OPEN
         {
             if !connection.stream.kernel_reports_stale() {
@@ -265,7 +277,7 @@ impl ConnectionPool {
         self.nodes.retain(|live, _| serving.contains_key(live));
         for (live, shelf) in &mut self.nodes {
             shelf.connections.drain(..shelf.connections.len().saturating_sub(serving[live]));
-            shelf.connections.retain(|IdleConnection { connection, since, .. }| {
+            shelf.connections.retain_mut(|IdleConnection { connection, since, .. }| {
                 connection.is_in_time(*since, now, settings) && !connection.stream.kernel_reports_stale()
             });
             shelf.shared.retain(|(connection, since)| {

@@ -83,6 +83,7 @@ impl Peer {
                 desired: Arc::default(),
                 follow_file: false,
                 node_sockets: Vec::new(),
+                carry_to: Vec::new(),
                 cluster: None,
             },
             api: api::Settings::of_loopback(0),

@@ -45,6 +45,7 @@ mod node_death;
 mod nothing_lost;
 mod parts;
 mod postgres_roles;
+mod private_regions;
 mod problems;
 mod region_shifts;
 mod regions;

@@ -61,7 +61,9 @@ impl LaterVersion {
                 desired: Arc::new(desired),
                 follow_file: false,
                 node_sockets: Vec::new(),
+                carry_to: Vec::new(),
                 cluster: Some(peer::ClusterSettings {
+                    traffic_port: None,
                     trust: TrustSource::Keys(evenkeel_core::keys::KeyRing::of_loopback(&name)),
                     name,
                     listen: seed,

@@ -1,6 +1,9 @@
 //! Metrics of the connections to other peers. A peer without a cluster has none.
 
+use std::collections::BTreeMap;
+
 use super::writer::{EncodeResult, MetricReader, MetricsWriter};
+use crate::carry::PathStatus;
 use crate::link::{Channel, ChannelCounts, LinkCounts};
 use crate::peer::Handles;
 use crate::telemetry::metrics;
@@ -38,5 +41,21 @@ pub(super) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> 
         let why = [("unsent", dropped), ("late", late), ("oversized", oversized), ("untaken", untaken)];
         why.map(|(why, messages)| ([name, why], messages))
     });
-    page.write_metric(metrics::LINK_DROPPED, dropped)
+    page.write_metric(metrics::LINK_DROPPED, dropped)?;
+    write_paths(&handles.path_statuses(), page)
+}
+
+fn write_paths(paths: &[PathStatus], page: &mut MetricsWriter<'_>) -> EncodeResult {
+    let of_paths: [MetricReader<PathStatus, u64>; 4] = [
+        (metrics::PATHS, |_| 1),
+        (metrics::PATH_CONNECTIONS, |path| path.streams as u64),
+        (metrics::PATH_SENT_BYTES, |path| path.bytes_sent),
+        (metrics::PATH_RECEIVED_BYTES, |path| path.bytes_received),
+    ];
+    of_paths.into_iter().try_for_each(|(metric, read)| {
+        // During a restart, a peer has two paths.
+        let mut sums: BTreeMap<[&str; 2], u64> = BTreeMap::new();
+        paths.iter().for_each(|path| *sums.entry([path.peer.as_str(), path.direction()]).or_default() += read(path));
+        page.write_metric(metric, sums)
+    })
 }

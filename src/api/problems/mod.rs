@@ -117,6 +117,10 @@ fn find_problems(handles: &Handles, alerts: &[ActiveAlert], now: Now) -> Vec<Pro
         let links = cluster.link.known().peers;
         let farthest = links.iter().filter_map(|link| Some((link.min_rtt?, &link.id))).max();
         found.extend(problems::unsuitable_preset(cluster.preset, &state.peers, farthest));
+        if let Some(paths) = cluster.paths.as_ref().filter(|_| !handles.listeners.now().is_empty()) {
+            found
+                .extend(problems::path_problems(&view, &paths.statuses(), |peer| paths.obstacle(&*cluster.link, peer)));
+        }
     }
     found.extend(handles.disk_error().map(|error| problems::disk_failing(&error)));
     found.extend(handles.children.children().iter().filter_map(own::failed_child));

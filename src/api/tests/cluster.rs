@@ -81,6 +81,7 @@ pub(super) fn in_cluster() -> Handles {
     };
     let peers = Arc::new(vec![row("fra-1", PeerState::Alive), row("waw-1", PeerState::Dead)]);
     let cluster = ClusterHandles {
+        paths: None,
         name: "prod".parse().unwrap(),
         preset: crate::model::Preset::Lan,
         advertise: "10.0.0.1:7940".parse().unwrap(),

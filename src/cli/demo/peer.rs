@@ -160,7 +160,9 @@ fn settings(number: u16, nodes: &[SampleNode], folder: &Path) -> Result<config::
             desired: Arc::new(desired),
             follow_file: false,
             node_sockets: Vec::new(),
+            carry_to: Vec::new(),
             cluster: Some(peer::ClusterSettings {
+                traffic_port: None,
                 trust: TrustSource::Keys(KeyRing::of_loopback(&name)),
                 name,
                 listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),

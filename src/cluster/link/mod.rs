@@ -46,7 +46,9 @@ pub use events::{LinkEvent, LinkEvents};
 pub use protocols::Protocols;
 pub use quic::{LinkStartError, QuicLink};
 pub use rejections::SeenRefusal;
+pub(crate) use silence::SilenceTimer;
 pub use table::{ChannelCounts, LinkCounts, LinkState, LinksSnapshot, PeerLink};
+pub(crate) use trust::PeerTlsConfig;
 pub use trust::{AuthorityFiles, TrustError, TrustSource};
 
 /// The future of a method of [`Link`].
@@ -336,6 +338,8 @@ impl LinkTiming {
     /// Timeouts for peers that are far from each other. DNS answers avoid a region soon after its peers have become
     /// silent, long before their links are lost, so keep-alives are frequent.
     pub const WAN: Self = Self { idle: Duration::from_secs(5), keep_alive: Duration::from_millis(500) };
+    /// Timeouts for a path that carries traffic, whose requests wait meanwhile.
+    pub(crate) const PATH: Self = Self { idle: Duration::from_millis(1_250), keep_alive: Duration::from_millis(300) };
 
     /// Returns the time without received packets after which a link is lost.
     pub fn idle(self) -> Duration {

@@ -7,7 +7,7 @@ use crate::model::bounds::PAUSES_EXCUSED_MAX;
 
 /// Watches the number of packets that one link has received.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct SilenceTimer {
+pub(crate) struct SilenceTimer {
     timing: LinkTiming,
     packets: u64,
     /// Number of pauses of this peer since the last packet.
@@ -17,7 +17,7 @@ pub(super) struct SilenceTimer {
 }
 
 impl SilenceTimer {
-    pub(super) fn new(timing: LinkTiming, now: Instant) -> Self {
+    pub(crate) fn new(timing: LinkTiming, now: Instant) -> Self {
         Self { timing, packets: 0, pauses: 0, lost_at: now + timing.idle, looks_at: now }
     }
 
@@ -25,7 +25,7 @@ impl SilenceTimer {
     ///
     /// A late call shows that this peer was paused. If its host is busy, the other one may have been paused too, so it
     /// gets the whole idle timeout again.
-    pub(super) fn look(&mut self, packets: u64, now: Instant) -> Option<Instant> {
+    pub(crate) fn look(&mut self, packets: u64, now: Instant) -> Option<Instant> {
         let interval = self.timing.keep_alive / 2;
         if std::mem::replace(&mut self.packets, packets) != packets {
             (self.lost_at, self.pauses) = (now + self.timing.idle, 0);

@@ -117,18 +117,18 @@ impl fmt::Debug for AuthorityFiles {
 
 /// The TLS configuration of one peer, for links to other peers.
 #[derive(Clone)]
-pub(super) struct PeerTlsConfig {
+pub(crate) struct PeerTlsConfig {
     /// Configuration for dialing.
-    pub(super) client: Arc<ClientConfig>,
+    pub(crate) client: Arc<ClientConfig>,
     /// Configuration for accepting connections.
-    pub(super) server: Arc<ServerConfig>,
+    pub(crate) server: Arc<ServerConfig>,
     /// The name that is dialed: the certificates of all peers in the cluster have it.
-    pub(super) cluster_name: ServerName<'static>,
+    pub(crate) cluster_name: ServerName<'static>,
 }
 
 impl PeerTlsConfig {
     /// Creates the configuration for the peer `id` of `cluster`.
-    pub(super) fn new(
+    pub(crate) fn new(
         source: &TrustSource,
         protocols: Protocols,
         cluster: &ClusterName,
@@ -152,6 +152,13 @@ impl PeerTlsConfig {
             server: Arc::new(server_config(&provider, roots, protocols, chain, key)?),
             cluster_name,
         })
+    }
+
+    /// Returns whether the other side of a connection has the certificate of the peer `id` of this cluster.
+    pub(crate) fn is_connected_to(&self, connection: &quinn::Connection, id: &PeerId) -> bool {
+        let Some(identity) = connection.peer_identity() else { return false };
+        let Ok(chain) = identity.downcast::<Vec<CertificateDer<'static>>>() else { return false };
+        chain.first().is_some_and(|leaf| matches_peer(leaf, &self.cluster_name, id))
     }
 }
 
@@ -187,7 +194,7 @@ impl TrustSource {
 }
 
 /// Returns whether the certificate of another peer has the names of the peer `id` and of the cluster.
-pub(super) fn matches_peer(certificate: &CertificateDer<'_>, cluster_name: &ServerName<'_>, id: &PeerId) -> bool {
+fn matches_peer(certificate: &CertificateDer<'_>, cluster_name: &ServerName<'_>, id: &PeerId) -> bool {
     name_of_peer(id).is_ok_and(|name| has_name(certificate, &name)) && has_name(certificate, cluster_name)
 }
 

@@ -14,6 +14,7 @@ mod frame;
 pub(crate) mod fuzzing;
 mod hello;
 mod hint;
+mod path;
 mod query;
 #[cfg(test)]
 mod released;
@@ -26,5 +27,6 @@ pub use election::{BallotMemory, ElectionMessage, ElectorStatus, Message, VotePh
 pub use frame::Kind;
 pub use hello::{AdvertisedAddress, Hello, HelloResponse, RejectReason, SoftwareVersion};
 pub use hint::{FailureHint, SilenceHint};
+pub use path::{Offer, PathEnd, PathMessage};
 pub use query::{ElectorsChange, Query, QueryResponse};
 pub use speed::SpeedMessage;

@@ -67,6 +67,8 @@ pub enum Query {
         /// The encoded query.
         query: Vec<u8>,
     },
+    /// Asks the peer for a path on which it carries connections to nodes; the request is JSON.
+    Path(Vec<u8>),
 }
 
 /// A change of the list of electors, the peers that vote in elections.
@@ -153,6 +155,7 @@ pub(super) mod samples {
             Query::Limits(vec![0, 0, 0, 0]),
             Query::CheckAddress(b"{}".to_vec()),
             Query::Relay { from: peer.clone(), to: peer, query: vec![0, 5, 8] },
+            Query::Path(b"{}".to_vec()),
         ]
     }
 

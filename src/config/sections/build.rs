@@ -38,6 +38,7 @@ impl FileSections {
             follow_file: self.catalog.follow_file,
             tls: traffic.tls,
             node_sockets: peer.node_sockets,
+            carry_to: peer.carry_to,
             drivers: self.driver.into_iter().collect(),
             receivers: self.receivers,
             geo: traffic.geoip,

@@ -14,7 +14,7 @@ use crate::driver::{EngineAddress, LabeledContainer, watch_labeled};
 use crate::model::{HostPattern, PoolName, Weight};
 use crate::part::follow;
 use crate::route::matches_pattern;
-use crate::settings::{ListOf, SectionReader, SettingType, Text, section, shorten};
+use crate::settings::{Bool, ListOf, SectionReader, SettingType, Text, section, shorten};
 use crate::sys;
 
 const HOST: &str = "evenkeel.host";
@@ -46,6 +46,8 @@ section! {
         engine: EngineAddress = EngineAddress::SETTING.default_value(EngineAddress::default()),
         /// The address at which all peers reach the published ports of the engine.
         address: Option<IpAddr> = ADDRESS.optional("that of the peer in its cluster"),
+        /// Other peers reach the containers through this peer, encrypted, so the containers need no published port.
+        through_peer: bool = Bool.default(false),
     }
 }
 
@@ -158,7 +160,8 @@ impl DockerSource {
         }
         let (addresses, is_local) = self.find_addresses(container, own)?;
         let address = choose(addresses).ok_or("it has neither an address nor a published port")?;
-        Ok(Place { address: Some(address.into()), is_local, ..place })
+        let through_peer = self.through_peer;
+        Ok(Place { address: Some(address.into()), is_local: is_local || through_peer, through_peer, ..place })
     }
 
     fn read_site(&self, label: &str, container: &LabeledContainer) -> Result<Site, String> {
@@ -196,7 +199,8 @@ impl DockerSource {
         let shared = self.address.or(own.address);
         let loopback = IpAddr::V4(Ipv4Addr::LOCALHOST);
         if container.has_host_network {
-            return Ok((vec![SocketAddr::new(shared.unwrap_or(loopback), port)], false));
+            let ip = if self.through_peer { self.address } else { shared };
+            return Ok((vec![SocketAddr::new(ip.unwrap_or(loopback), port)], false));
         }
         let published = container.ports.iter().filter(|of| of.inner == port).filter_map(|of| of.published);
         let mut published = published.filter_map(|at| match shared.unwrap_or(loopback) {
@@ -204,7 +208,7 @@ impl DockerSource {
             ip => (ip.is_ipv4() == at.is_ipv4()).then_some(SocketAddr::new(ip, at.port())),
         });
         // A peer without a cluster may run in a container itself, where the ports of the machine are not on loopback.
-        let for_all = published.clone().find(|at| shared.is_some() && !own.is_local(at.ip()));
+        let for_all = published.clone().find(|at| shared.is_some() && !own.is_local(at.ip()) && !self.through_peer);
         let inner = match container.labels.get(NETWORK) {
             Some(name) => vec![container.networks.get(name).ok_or(format!("it is not on the network in {NETWORK}"))?],
             None => container.networks.values().collect(),
@@ -228,7 +232,8 @@ mod tests {
     #[test]
     fn labels_give_a_place_or_a_reason() {
         let (hosts, pools) = (vec!["*.example.com".parse().unwrap()], vec!["web".parse().unwrap()]);
-        let source = DockerSource { hosts, pools, engine: EngineAddress::default(), address: None };
+        let source =
+            DockerSource { through_peer: false, hosts, pools, engine: EngineAddress::default(), address: None };
         // The labels, the published address of port 80, the address of the peer, and the result.
         for (labels, published, own, expected) in [
             ("host=Wiki.example.com", "0.0.0.0:81", "10.0.0.1", "wiki.example.com 10.0.0.1:81"),

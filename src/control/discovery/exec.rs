@@ -7,7 +7,7 @@ use tokio::time::sleep;
 
 use super::handle::DiscoveryHandle;
 use super::instance::{ListedInstance, Listing, Place, Source, read_parts, to_name};
-use crate::model::{CommandName, NodeId, PoolName};
+use crate::model::{CommandName, NodeId, PoolName, RegionName};
 use crate::settings::{Bool, SectionReader, SettingType, duration, section};
 use crate::sys;
 use crate::sys::command::Commands;
@@ -20,7 +20,7 @@ section! {
     #[derive(Clone, Debug, PartialEq)]
     pub struct ExecSource {
         /// The `[[command]]` that prints the list as a JSON array. If it fails, the last list stays. Of the lists of
-        /// several peers with a command of this name, the newest counts.
+        /// several peers with a command of this name, the newest counts, in each private region apart.
         command: CommandName = CommandName::SETTING.required("instances").refers_to(&["command"]),
         /// The pool that gets the nodes: `[{"address": "10.0.0.1:8000"}]`, optionally with `id`, `weight` and `region`.
         pool: Option<PoolName> = PoolName::SETTING.optional("none").refers_to(&["pool"]),
@@ -40,9 +40,10 @@ impl ExecSource {
 
     pub(super) async fn run(self, source: Source, handle: DiscoveryHandle, commands: Commands) {
         loop {
-            let listing = self.run_command(&commands).await.and_then(|output| self.read_output(&source, &output));
+            let output = self.run_command(&commands).await;
+            let listing = output.and_then(|output| self.read_output((&source, handle.private_region()), &output));
             // An API that has lost its login may well respond with an empty list.
-            let is_credible = |listing: &Listing| listing.size() > 0 || !has_working_entries(&source, &handle);
+            let is_credible = |listing: &Listing| listing.size() > 0 || !has_working_entries(listing, &handle);
             let listing = listing.and_then(|listing| {
                 let error = "it has printed an empty list, although its last one has entries that may still work";
                 Some(listing).filter(is_credible).ok_or_else(|| error.to_owned())
@@ -61,15 +62,17 @@ impl ExecSource {
         Err(format!("{}; {}", result.status, result.last_stderr_line()).trim_end_matches("; ").to_owned())
     }
 
-    fn read_output(&self, source: &Source, output: &[u8]) -> Result<Listing, String> {
+    fn read_output(&self, (source, region): (&Source, Option<&RegionName>), output: &[u8]) -> Result<Listing, String> {
         let entries: Vec<Value> = serde_json::from_slice(output.strip_prefix(b"\xef\xbb\xbf").unwrap_or(output))
             .map_err(|error| format!("its output is not a complete JSON array ({error})"))?;
         let listing = Listing::new(source.clone(), Vec::new(), sys::wall_now_ms());
+        let listing = Listing { private_region: region.cloned(), ..listing };
         let Some(pool) = &self.pool else {
             read_parts(json!({ "server": entries }))?;
             return Ok(Listing { servers: entries, ..listing });
         };
-        let nodes: Result<Vec<Value>, String> = entries.into_iter().map(|entry| complete_node(pool, entry)).collect();
+        let nodes: Result<Vec<Value>, String> =
+            entries.into_iter().map(|entry| complete_node(pool, region, entry)).collect();
         let catalog = read_parts(json!({ "pool": [{ "name": pool, "node": nodes? }] }))?;
         let instances = catalog.nodes().map(|(_, node)| {
             let place = Place::new(pool.clone(), Some(node.address.clone()), node.region.clone());
@@ -81,8 +84,9 @@ impl ExecSource {
     }
 }
 
-/// Gives an entry of the output its default id. A string is an address.
-fn complete_node(pool: &PoolName, entry: Value) -> Result<Value, String> {
+/// Gives an entry of the output its default id. A string is an address. `private`: the region of this peer, if it is
+/// private.
+fn complete_node(pool: &PoolName, private: Option<&RegionName>, entry: Value) -> Result<Value, String> {
     let mut entry = if entry.is_string() { json!({ "address": entry }) } else { entry };
     let (Some(keys), Some(address)) = (entry.as_object(), entry["address"].as_str()) else {
         return Err("an entry of its output has no address".to_owned());
@@ -90,18 +94,25 @@ fn complete_node(pool: &PoolName, entry: Value) -> Result<Value, String> {
     if keys.keys().any(|key| !NODE_KEYS.contains(&key.as_str())) {
         return Err(format!("an entry of its output has other keys than {}", NODE_KEYS.join(", ")));
     }
+    let region = private.map(|own| entry["region"].as_str().unwrap_or(own.as_str()).to_owned());
     if entry["id"].is_null() {
-        entry["id"] = json!(to_name::<NodeId>(&format!("{pool}-{address}"))?);
+        let region = region.as_ref().map(|region| format!("{region}-")).unwrap_or_default();
+        entry["id"] = json!(to_name::<NodeId>(&format!("{pool}-{region}{address}"))?);
+    }
+    if region.is_some() {
+        entry["region"] = json!(region);
     }
     Ok(entry)
 }
 
-/// Returns true if the current listing of a source has servers, or nodes that are not down.
-fn has_working_entries(source: &Source, handle: &DiscoveryHandle) -> bool {
+/// Returns true if the listing that a new one replaces has servers, or nodes that are not down.
+fn has_working_entries(new: &Listing, handle: &DiscoveryHandle) -> bool {
     let table = handle.lock_table();
-    table.leases(sys::now()).iter().map(|lease| lease.listing).filter(|of| of.source == *source).any(|listing| {
-        !listing.servers.is_empty() || listing.instances.iter().any(|instance| handle.passes_checks(&instance.id))
-    })
+    table.leases(sys::now()).iter().map(|lease| lease.listing).filter(|of| of.rivalry() == new.rivalry()).any(
+        |listing| {
+            !listing.servers.is_empty() || listing.instances.iter().any(|instance| handle.passes_checks(&instance.id))
+        },
+    )
 }
 
 #[cfg(test)]
@@ -123,7 +134,7 @@ mod tests {
             (r#"["10.0.0.1"]"#, Err("address")),
             (r#"[{"address": "10.0.0.1:80", "weight": 0}]"#, Err("weight")),
         ] {
-            let listing = source.read_output(&Source::Exec(command.clone()), output.as_bytes());
+            let listing = source.read_output((&Source::Exec(command.clone()), None), output.as_bytes());
             let ids = listing.map(|of| of.instances.iter().map(|one| one.id.as_str()).collect::<Vec<_>>().join(" "));
             match (ids, expected) {
                 (Ok(ids), Ok(expected)) => assert_eq!(ids, expected),

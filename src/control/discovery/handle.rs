@@ -111,6 +111,11 @@ impl DiscoveryHandle {
         (handle, children)
     }
 
+    /// Returns the region of this peer if it is private, so that its addresses may be those of other machines elsewhere.
+    pub(super) fn private_region(&self) -> Option<&RegionName> {
+        self.own.region.as_ref().filter(|region| self.context.state.load().applied.catalog.is_private(region))
+    }
+
     /// Returns all instances that run, with the reason if one is no node at this peer.
     pub fn instances(&self) -> Vec<InstanceStatus> {
         let mut instances = list_instances(&self.own.peer, &self.lock_table().leases(sys::now()));

@@ -69,11 +69,19 @@ pub struct Listing {
     /// Servers with the keys of `[[server]]`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) servers: Vec<Value>,
+    /// The private region of the peer that has run a command. Commands of the same name elsewhere list other machines.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) private_region: Option<RegionName>,
 }
 
 impl Listing {
     pub(super) fn new(source: Source, instances: Vec<ListedInstance>, renewed_ms: u64) -> Self {
-        Self { source, renewed_ms, ttl_ms: None, instances, servers: Vec::new() }
+        Self { source, renewed_ms, ttl_ms: None, instances, servers: Vec::new(), private_region: None }
+    }
+
+    /// Returns what the listings of several peers have in common if only the newest of them counts.
+    pub(super) fn rivalry(&self) -> (&Source, Option<&RegionName>) {
+        (&self.source, self.private_region.as_ref())
     }
 
     /// Returns the number of instances and servers.
@@ -89,8 +97,8 @@ impl Listing {
 
     /// Returns true if another listing is at most a renewal of this one.
     pub(super) fn has_same_content(&self, other: &Self) -> bool {
-        (&self.source, self.ttl_ms, &self.instances, &self.servers)
-            == (&other.source, other.ttl_ms, &other.instances, &other.servers)
+        (self.rivalry(), self.ttl_ms, &self.instances, &self.servers)
+            == (other.rivalry(), other.ttl_ms, &other.instances, &other.servers)
     }
 }
 
@@ -116,12 +124,15 @@ pub(super) struct Place {
     /// True if only the peer that reports the instance can reach it.
     pub(super) is_local: bool,
     pub(super) is_draining: bool,
+    /// True if that peer carries the connections of the others to it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) through_peer: bool,
 }
 
 impl Place {
     /// Creates the place of an instance that all peers reach.
     pub(super) fn new(pool: PoolName, address: Option<NodeAddress>, region: Option<RegionName>) -> Self {
-        Self { pool, site: None, address, weight: 1, region, is_local: false, is_draining: false }
+        Self { pool, site: None, address, weight: 1, region, is_local: false, is_draining: false, through_peer: false }
     }
 }
 

@@ -206,11 +206,12 @@ impl LeaseTable {
 
     /// Returns the newest listing of each source.
     pub(super) fn leases(&self, now: Instant) -> Vec<Lease<'_>> {
-        let mut newest: BTreeMap<&Source, Lease<'_>> = BTreeMap::new();
+        let mut newest: BTreeMap<_, Lease<'_>> = BTreeMap::new();
         for (peer, PeerLeases { heard, leases }) in &self.peers {
             let silent_since = Some(*heard).filter(|heard| *peer != self.own && now >= *heard + SILENCE_MAX);
-            for (source, (listing, renewed)) in leases {
-                if newest.get(source).is_none_or(|other| other.listing.renewed_ms < listing.renewed_ms) {
+            for (listing, renewed) in leases.values() {
+                let source = listing.rivalry();
+                if newest.get(&source).is_none_or(|other| other.listing.renewed_ms < listing.renewed_ms) {
                     newest.insert(source, Lease { peer, listing, until: lease_end(listing, *renewed, silent_since) });
                 }
             }
@@ -221,8 +222,8 @@ impl LeaseTable {
     /// Returns true if peers have different listings of one source, so that a renewal can change which one counts.
     pub(super) fn has_rivals(&self) -> bool {
         let mut all = self.peers.values().flat_map(|of| &of.leases);
-        let mut seen: BTreeMap<&Source, &Listing> = BTreeMap::new();
-        all.any(|(source, (new, _))| seen.insert(source, new).is_some_and(|old| !old.has_same_content(new)))
+        let mut seen: BTreeMap<_, &Listing> = BTreeMap::new();
+        all.any(|(_, (new, _))| seen.insert(new.rivalry(), new).is_some_and(|old| !old.has_same_content(new)))
     }
 
     /// Returns true if another peer has listings here, and has stopped reporting them.

@@ -8,7 +8,7 @@ use serde_json::json;
 use super::instance::{ListedInstance, Place, Site, Source, read_parts};
 use super::lease::Lease;
 use crate::catalog::Discovered;
-use crate::model::{AdminState, Node, NodeAddress, NodeId, NodeOrigin, PeerId, PoolName, Revision, Weight};
+use crate::model::{AdminState, Node, NodeAddress, NodeId, NodeOrigin, NodeScope, PeerId, PoolName, Revision, Weight};
 
 /// An instance, as this peer sees it.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -38,7 +38,7 @@ type Owners<'a> = BTreeMap<&'a str, (&'a NodeId, &'a Place, &'a Site)>;
 pub(super) fn merge(own: &PeerId, leases: &[Lease<'_>]) -> Discovered {
     let mut owners = Owners::new();
     let accepted = decide(own, leases, &mut owners).into_iter().filter(|(status, _)| status.refusal.is_none());
-    let nodes = accepted.filter_map(|(status, place)| Some((status.pool?, to_node(&status.id, place?)?)));
+    let nodes = accepted.filter_map(|(status, place)| Some((status.pool.clone()?, to_node(&status, place?)?)));
     let mut discovered = Discovered { nodes: nodes.collect(), ..Discovered::default() };
     for catalog in owners.iter().filter_map(|(host, (_, place, site))| site.to_catalog(host, &place.pool).ok()) {
         discovered.pools.extend_from_slice(catalog.pools());
@@ -69,9 +69,10 @@ fn decide<'a>(
         if place.is_ok_and(|place| place.address.is_none()) {
             continue;
         }
-        let is_local = place.is_ok_and(|place| place.is_local);
+        let is_local = place.is_ok_and(|place| place.is_local && !place.through_peer);
         let refusal = claimed.err().or_else(|| {
-            (is_local && lease.peer != own).then(|| format!("only peer {} can reach it; publish its port", lease.peer))
+            let advice = "publish its port, or set through_peer = true in [[discover]] there";
+            (is_local && lease.peer != own).then(|| format!("only peer {} can reach it; {advice}", lease.peer))
         });
         let status = InstanceStatus {
             id: instance.id.clone(),
@@ -94,7 +95,7 @@ fn distinct_instances<'a>(own: &PeerId, leases: &'a [Lease<'a>]) -> Vec<(&'a Lea
     let mut all: Vec<_> = leases.iter().flat_map(|of| of.listing.instances.iter().map(move |one| (of, one))).collect();
     all.sort_by_key(|(lease, instance)| {
         let place = instance.place.as_ref().ok();
-        let is_unreachable = place.is_none_or(|place| place.is_local && lease.peer != own);
+        let is_unreachable = place.is_none_or(|place| place.is_local && !place.through_peer && lease.peer != own);
         let created_s = place.and_then(|place| place.site.as_ref()).map_or(i64::MAX, |site| site.created_s);
         let is_draining = place.is_some_and(|place| place.is_draining);
         // The list of a silent peer may be outdated.
@@ -122,13 +123,14 @@ fn claim_hosts<'a>(id: &'a NodeId, place: &'a Place, owners: &mut Owners<'a>) ->
     Ok(())
 }
 
-fn to_node(id: &NodeId, place: &Place) -> Option<Node> {
+fn to_node(InstanceStatus { id, peer, is_local, .. }: &InstanceStatus, place: &Place) -> Option<Node> {
     let draining = AdminState::Draining { begun: Revision::ZERO, timeout: None };
     Some(Node {
         weight: Weight::new(place.weight)?,
         region: place.region.clone(),
         admin: if place.is_draining { draining } else { AdminState::Enabled },
-        origin: if place.is_local { NodeOrigin::DiscoveredLocally } else { NodeOrigin::Discovered },
+        origin: if *is_local { NodeOrigin::DiscoveredLocally } else { NodeOrigin::Discovered },
+        scope: if place.through_peer { NodeScope::Peer(peer.clone()) } else { NodeScope::Cluster },
         ..Node::new(id.clone(), place.address.clone()?)
     })
 }

@@ -101,6 +101,7 @@ impl DiscoveryHandle {
             IpAddr::V6(ip) => ip.is_unicast_link_local(),
         };
         let machine = if self.own.is_local(ip) { self.own.peer.to_string() } else { ip.to_string() };
+        let machine = self.private_region().map(|region| format!("{region}-")).unwrap_or_default() + &machine;
         let id = to_name(&format!("{pool}-{machine}-{}", address.port())).ok();
         id.filter(|_| !is_special && !ip.is_unspecified() && !ip.is_multicast()).ok_or(RegistrationError::Address(ip))
     }

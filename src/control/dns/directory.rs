@@ -237,7 +237,7 @@ impl Directory {
 /// Returns the address of a node that answers can have. A check succeeds if one address responds, and that one becomes
 /// the first. The others may be dead.
 fn first_address(node: &NodeView) -> Option<IpAddr> {
-    let address = node.addresses.first().filter(|_| node.node.address.host.socket_path().is_none());
+    let address = node.addresses.first().filter(|_| !node.node.has_placeholder_address());
     address.map(|address| address.ip().to_canonical())
 }
 

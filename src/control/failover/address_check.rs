@@ -36,7 +36,7 @@ impl PeerCall for AddressCheck {
 }
 
 impl FailoverHandle {
-    /// Lets a peer of this region check an address. If none responds, this peer checks it.
+    /// Lets a peer of this region check an address. If none responds, this peer does, unless the region is private.
     pub(super) async fn check_in(&self, region: &RegionName, check: AddressCheck) -> Result<String, String> {
         let (context, members) = (self.context(), Arc::clone(&self.context().state.load().members));
         let there = members.others().filter(|peer| peer.region == *region && context.own.region != *region);
@@ -45,6 +45,9 @@ impl FailoverHandle {
             if let Some(found) = context.call(&peer, check.clone(), CHECK_LIMIT).await {
                 return found;
             }
+        }
+        if context.own.region != *region && context.state.load().applied.catalog.is_private(region) {
+            return Err(format!("no peer of the private region {region} responds"));
         }
         self.check_here(&check).await
     }

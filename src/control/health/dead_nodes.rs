@@ -2,6 +2,7 @@
 //! The kernel would wait for a quarter of an hour.
 
 use std::collections::HashSet;
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -10,6 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::model::{NodeKey, Verdict};
+use crate::peer_path::{Carrier, CarryError};
 use crate::probe::ProbeError;
 use crate::rebalance::finish_closing;
 use crate::supervise::ChildSpec;
@@ -87,6 +89,11 @@ async fn watch(view: ViewCell, node: Arc<NodeView>) -> NodeKey {
 
 /// Returns true if the machine of a node responds to a connection, even if it refuses it.
 async fn responds(node: &NodeView) -> bool {
+    if node.node.is_carried {
+        // Without a path, its connections have failed already.
+        let Ok((_, mut stream)) = Carrier::open(node.live.best_path(), node.key, CONNECT_TIMEOUT) else { return true };
+        return poll_fn(|cx| stream.poll_connected(cx)).await != Err(CarryError::Unreachable);
+    }
     for address in &node.addresses {
         match timeout(CONNECT_TIMEOUT, sys::connect_to_node(&node.node.address.host, *address)).await {
             Err(_) => {}

@@ -13,8 +13,8 @@ use super::machine::CheckFailure;
 use super::replication_lag;
 use crate::link::PeerCall;
 use crate::model::{
-    AdminState, Check, CheckName, CheckTarget, Health, Host, Members, Node, NodeId, Pool, PoolName, PostgresRole,
-    RegionName, ReplicationState,
+    AdminState, Check, CheckName, CheckTarget, Health, Host, Node, NodeId, Pool, PoolName, PostgresRole, RegionName,
+    ReplicationState,
 };
 use crate::probe::ProbeReport;
 use crate::sys::{self, NameResolver};
@@ -49,6 +49,22 @@ pub struct NodeFilter {
     /// Selects only nodes that this peer observes regularly.
     #[serde(default)]
     pub observed: bool,
+}
+
+impl NodeFilter {
+    /// Returns whether the filter selects a node that only other peers can check.
+    pub fn selects_carried(&self, view: &View) -> bool {
+        let selects = |pool: &Pool| pool.nodes.iter().any(|node| node.is_carried && self.selects(view, pool, node));
+        view.pools().any(|pool| selects(&pool.pool))
+    }
+
+    fn selects(&self, view: &View, pool: &Pool, node: &Node) -> bool {
+        node.admin != AdminState::Disabled
+            && self.node.as_ref().is_none_or(|id| *id == node.id)
+            && self.pool.as_ref().is_none_or(|name| *name == pool.name)
+            && self.region.as_ref().is_none_or(|region| view.region_of(node) == region)
+            && (!self.observed || ObservedNode::new(node, pool.observe).is_observed_here(view.members()))
+    }
 }
 
 impl PeerCall for NodeFilter {
@@ -192,14 +208,7 @@ impl ManualChecker {
 
 /// Returns the checks of all nodes that match the filter.
 fn select_checks(view: &View, filter: &NodeFilter) -> Vec<ManualCheck> {
-    let members: &Members = view.members();
-    let fits = |pool: &Pool, node: &Node| {
-        node.admin != AdminState::Disabled
-            && filter.node.as_ref().is_none_or(|id| *id == node.id)
-            && filter.pool.as_ref().is_none_or(|name| *name == pool.name)
-            && filter.region.as_ref().is_none_or(|region| view.region_of(node) == region)
-            && (!filter.observed || ObservedNode::new(node, pool.observe).is_observed_here(members))
-    };
+    let fits = |pool: &Pool, node: &Node| !node.is_carried && filter.selects(view, pool, node);
     let mut jobs = Vec::new();
     for pool in view.pools() {
         for entry in pool.nodes.iter().filter(|entry| fits(&pool.pool, &entry.node)) {

@@ -14,9 +14,11 @@
 //! gone, and `role_changes.rs` for new PostgreSQL primaries.
 
 mod aggregate;
+mod carried_checks;
 mod check_addresses;
 mod dead_nodes;
 mod dns;
+mod far_regions;
 mod hint_messages;
 mod hints;
 mod machine;
@@ -37,6 +39,7 @@ mod setup;
 
 pub use check_addresses::CheckBackend;
 pub use dead_nodes::dead_nodes_child;
+pub use far_regions::far_regions_child;
 pub use manual::{ManualCheckReport, ManualCheckResult, ManualChecker, NodeFilter, RoleReport};
 pub use node_checker::{ContainerMonitor, ContainerUsageResult, NodeChecker};
 pub use outliers::outliers_child;

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use node_states::saved_node_states;
 use tokio::sync::{mpsc, watch};
 
+use super::carried_checks::check_at_carrier;
 use super::check_addresses::{CheckResult, try_addresses_in_order};
 use super::dns::NameQuery;
 use super::hint_messages::{read_hint, send_hint};
@@ -187,7 +188,17 @@ impl Part for HealthChecks {
         for hint in self.monitor.take_due_hints(now) {
             self.context.link.iter().for_each(|link| send_hint(&**link, &hint));
         }
+        let mut view = None;
         while let Some(due) = self.monitor.take_due_check(now) {
+            let view = view.get_or_insert_with(|| self.context.view.load());
+            let node = due.targets.first().and_then(|target| view.node(&target.node));
+            if let Some((_, node)) = node.filter(|(_, node)| node.node.is_carried) {
+                let (context, node) = (self.context.clone(), Arc::clone(node));
+                step.spawn(async move {
+                    Event::Checked(due.index, Ok(check_at_carrier(&context, &node, &due.check).await))
+                });
+                continue;
+            }
             let backend = self.setup.backend.clone();
             step.spawn(async { Event::Checked(due.index, catch_panic(try_addresses_in_order(due, backend)).await) });
         }

@@ -64,6 +64,8 @@ pub enum ProblemCode {
     PoolFull,
     RegionFull,
     RegionShifted,
+    RegionUnreachable,
+    PathMissing,
     CertificateLate,
     AddressNotHeld,
     AddressUnusable,
@@ -94,7 +96,7 @@ impl ProblemCode {
             | Self::ChildGivenUp => (Severity::Critical, Some(HealthStatus::Degraded)),
             Self::Starting | Self::Draining => (Severity::Notice, Some(HealthStatus::Degraded)),
             // Nothing has failed yet.
-            Self::FewElectors => (Severity::Notice, Some(HealthStatus::Healthy)),
+            Self::FewElectors | Self::RegionUnreachable => (Severity::Notice, Some(HealthStatus::Healthy)),
             // Another program may move the address here when it is needed.
             Self::ListenerWithoutAddress => (Severity::Warning, Some(HealthStatus::Healthy)),
             Self::NodesFull | Self::PoolFull | Self::RegionFull | Self::CertificateLate | Self::Alert => {

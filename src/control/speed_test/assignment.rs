@@ -30,7 +30,9 @@ pub(super) fn list_regular_tests(view: &View, peers_every: Option<Duration>) -> 
         let nodes = every.into_iter().flat_map(|every| pool.nodes.iter().map(move |node| (every, node)));
         nodes.filter(|((_, from), node)| {
             let is_one = || select_measuring_peer(view, &pool.pool, node) == own;
-            node.node.admin != AdminState::Disabled && (*from == SpeedTestPeers::Every || is_one())
+            node.node.admin != AdminState::Disabled
+                && !node.node.is_carried
+                && (*from == SpeedTestPeers::Every || is_one())
         })
     });
     let of_nodes = of_nodes.map(|((every, _), node)| RegularTest {
@@ -84,6 +86,9 @@ pub(super) fn plan_node_test(
     if node.node.admin == AdminState::Disabled {
         return Err(format!("node {id} is disabled"));
     }
+    if node.node.is_carried {
+        return Err(format!("this peer does not connect to node {id} by itself; a peer of its region has to test it"));
+    }
     // `max_connections` applies to each peer separately.
     let busy = u64::from(view.highest_in_flight_at_one_peer(node)) * 100;
     let most = u64::from(node.node.max_connections.get());
@@ -96,7 +101,7 @@ pub(super) fn plan_node_test(
     }
     let testing = pool.pool.speed_test.clone().unwrap_or_default();
     let reached = |node: &NodeView| {
-        let at = *node.addresses.first()?;
+        let at = *node.addresses.first().filter(|_| !node.node.is_carried)?;
         Some(NodeEndpoint { address: node.node.address.clone(), at, transport: pool.pool.transport(&node.node) })
     };
     let is_through = matches!(testing.way, SpeedTestPath::HttpProxy | SpeedTestPath::Socks5);

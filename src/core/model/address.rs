@@ -126,18 +126,21 @@ impl NodeAddress {
         if self.port == implied { self.host.to_string() } else { format!("{}:{}", self.host, self.port) }
     }
 
-    /// Returns the node's IP address and port, or `None` if the host is a name. A Unix socket has an address in
-    /// `100::/64`, which leads nowhere (RFC 6666). It only distinguishes the sockets.
+    /// Returns the node's IP address and port, or `None` if the host is a name. A Unix socket has an address that
+    /// leads nowhere, and only distinguishes the sockets.
     pub fn literal(&self) -> Option<SocketAddr> {
-        const DISCARD_PREFIX: u128 = 0x100 << 112;
         match &self.host {
             Host::Ip(ip) => Some(SocketAddr::new(*ip, self.port)),
-            Host::Name(name) => self.host.socket_path().map(|_| {
-                let hash = xxhash_rust::xxh3::xxh3_64(name.as_bytes());
-                SocketAddr::new(Ipv6Addr::from(DISCARD_PREFIX | u128::from(hash)).into(), 0)
-            }),
+            Host::Name(name) => self.host.socket_path().map(|_| placeholder_address(name)),
         }
     }
+}
+
+/// Returns the address in `100::/64` that stands for a name. It leads nowhere (RFC 6666).
+pub(super) fn placeholder_address(name: &str) -> SocketAddr {
+    const DISCARD_PREFIX: u128 = 0x100 << 112;
+    let hash = xxhash_rust::xxh3::xxh3_64(name.as_bytes());
+    SocketAddr::new(Ipv6Addr::from(DISCARD_PREFIX | u128::from(hash)).into(), 0)
 }
 
 impl From<SocketAddr> for NodeAddress {

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use super::acme::{AcmeAuthority, WantedCertificate};
 use super::alert_policy::AlertPolicy;
 use super::bounds::{NODES_MAX, ORDERED_CERTIFICATES_MAX, POOLS_MAX, REGIONS_MAX, ROUTES_MAX, SERVERS_MAX};
-use super::node::Node;
+use super::member::Member;
+use super::node::{Node, NodeScope};
 use super::pool::Pool;
 use super::region::Region;
 use super::server::Server;
@@ -241,6 +242,29 @@ impl Catalog {
     pub fn has_region(&self, name: &RegionName) -> bool {
         self.0.regions.iter().any(|region| region.name == *name)
             || self.nodes().any(|(_, node)| node.region.as_ref() == Some(name))
+    }
+
+    /// Returns whether only the peers of a region connect to its nodes.
+    pub fn is_private(&self, name: &RegionName) -> bool {
+        self.0.regions.iter().any(|region| region.private && region.name == *name)
+    }
+
+    /// Returns the catalog with the scope of each node, and whether a peer reaches it only through others; `None`: all
+    /// peers connect to all nodes.
+    pub fn for_peer(&self, peer: &Member) -> Option<Self> {
+        let private: HashSet<&RegionName> = self.0.regions.iter().filter(|of| of.private).map(|of| &of.name).collect();
+        if private.is_empty() && self.nodes().all(|(_, node)| node.scope == NodeScope::Cluster) {
+            return None;
+        }
+        let mut catalog = self.clone();
+        catalog.change_nodes(|node| {
+            let is_private = node.region.as_ref().map_or(!private.is_empty(), |region| private.contains(region));
+            if is_private && node.scope == NodeScope::Cluster {
+                node.scope = NodeScope::Region;
+            }
+            node.is_carried = !node.is_reached_by(peer);
+        });
+        Some(catalog)
     }
 
     /// Replaces the regions from which traffic is kept away.

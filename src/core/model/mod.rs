@@ -86,7 +86,7 @@ pub use intent::{PlanId, PlanIdError};
 pub use listener_role::ListenerRole;
 pub use member::{Member, Members};
 pub use min_timeout::MinElectionTimeout;
-pub use node::{AdminState, DrainProgress, DrainStatus, Node, NodeOrigin, RunState, Weight};
+pub use node::{AdminState, DrainProgress, DrainStatus, Node, NodeOrigin, NodeScope, RunState, Weight};
 pub use node_key::NodeKey;
 pub use observation::{Health, NodeHealthReport, Observation, Verdict};
 pub use peer_state::PeerState;

@@ -1,16 +1,18 @@
 //! Nodes: their settings in `[[pool.node]]`, and the states that operators and drivers give them.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::num::{NonZeroU16, NonZeroU32};
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize, Serializer};
 
-use super::address::NodeAddress;
+use super::address::{NodeAddress, placeholder_address};
+use super::member::Member;
 use super::server::LABELS;
 use super::slot::Revision;
-use crate::model::{NodeId, RegionName, ServerId};
+use crate::model::{NodeId, PeerId, RegionName, ServerId};
 use crate::settings::{Bool, Custom, Field, SectionReader, SettingType, defaults, inline, integer, section};
 
 /// The share of traffic of a node relative to the other nodes of its pool: 1 to 1000.
@@ -106,6 +108,29 @@ pub enum NodeOrigin {
     DiscoveredLocally,
 }
 
+/// The peers for which the address of a node leads to it. Only they connect to the node and check it.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub enum NodeScope {
+    /// All peers.
+    #[default]
+    Cluster,
+    /// The peers in the region of the node. Without a region, each region has a machine of its own at the address.
+    Region,
+    /// The peer that has discovered the node.
+    Peer(PeerId),
+}
+
+impl NodeScope {
+    /// Returns whether a peer is in the scope of a node that is in this region.
+    pub fn includes(&self, region: Option<&RegionName>, peer: &Member) -> bool {
+        match self {
+            Self::Cluster => true,
+            Self::Region => region.is_none_or(|region| *region == peer.region),
+            Self::Peer(id) => *id == peer.id,
+        }
+    }
+}
+
 /// Requests and connections that one peer still has at a draining node.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct DrainProgress {
@@ -176,6 +201,10 @@ section! {
         admin: AdminState = Field::fixed(AdminState::Enabled),
         /// Origin of the node: the catalog or discovery.
         origin: NodeOrigin = Field::fixed(NodeOrigin::Catalog),
+        /// The peers that connect to the node.
+        scope: NodeScope = Field::fixed(NodeScope::Cluster),
+        /// True if this peer is not one of them, so that its connections to the node lead through another peer.
+        is_carried: bool = Field::fixed(false),
     }
     check: Self::check
 }
@@ -203,7 +232,28 @@ impl Node {
 
     /// Returns true if other peers cannot reach this node. Behind a Unix socket, each has a program of its own.
     pub fn is_local(&self) -> bool {
-        self.origin == NodeOrigin::DiscoveredLocally || self.address.host.socket_path().is_some()
+        self.origin == NodeOrigin::DiscoveredLocally || self.address.host.socket_path().is_some() && !self.is_carried
+    }
+
+    /// Returns whether a peer connects to the node by itself.
+    pub fn is_reached_by(&self, peer: &Member) -> bool {
+        self.scope.includes(self.region.as_ref(), peer)
+    }
+
+    /// Returns the address of the node for this peer; `None`: its host name has to be resolved. The address of a
+    /// carried node may belong to another machine here, so this is one that leads nowhere.
+    pub fn fixed_address(&self) -> Option<SocketAddr> {
+        if self.is_carried { Some(placeholder_address(self.id.as_str())) } else { self.address.literal() }
+    }
+
+    /// Returns whether [`Self::fixed_address`] leads nowhere, and is not for people or DNS answers.
+    pub fn has_placeholder_address(&self) -> bool {
+        self.is_carried || self.address.host.socket_path().is_some()
+    }
+
+    /// Returns whether this peer reaches another node with the same id at the same place, so that its results stay.
+    pub fn is_at_same_place(&self, other: &Self) -> bool {
+        self.address == other.address && self.is_carried == other.is_carried
     }
 
     /// Returns the region in which the node has to run; `None`: that of each peer.

@@ -9,7 +9,8 @@ use super::drill::ScheduledDrill;
 use super::geography::{Continent, Country};
 use crate::model::RegionName;
 use crate::settings::{
-    Decimal, ListOf, SectionReader, SettingType, Text, ValueError, defaults, optional_table, section,
+    Bool, CatalogLevel, Decimal, ListOf, SectionReader, SettingType, Text, ValueError, defaults, optional_table,
+    section,
 };
 
 /// The capacity of a region while all of its nodes are usable, in requests per second: 1 to 4,294,967,295.
@@ -114,6 +115,9 @@ section! {
     pub struct Region {
         /// Name of the region, as in `region` of peers and nodes.
         name: RegionName = RegionName::SETTING.required("eu-west").unique(),
+        /// Only the peers of this region connect to its nodes and check them. Other peers send their connections
+        /// through these peers, encrypted, which need `carry_to` in `[peer]`.
+        private: bool = Bool.default(false).since(CatalogLevel::V0_2),
         /// Regions that get the traffic that this region cannot take, the preferred ones first. They need neither a
         /// `[[region]]` nor nodes.
         prefer: Vec<RegionName> = ListOf(RegionName::SETTING, REGIONS_MAX).default_empty(),

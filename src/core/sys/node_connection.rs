@@ -12,7 +12,7 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
-use socket2::SockRef;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpSocket, TcpStream, UnixStream};
 use tokio::time::sleep;
 
@@ -22,6 +22,8 @@ use crate::model::Host;
 const ENGINES: [&str; 4] = ["containerd.sock", "crio.sock", "docker.sock", "podman.sock"];
 /// Pause before the next attempt to connect to a program whose queue of new connections is full.
 const FULL_QUEUE_PAUSE: Duration = Duration::from_millis(10);
+/// Idle time after which the kernel sends TCP keep-alive probes.
+const KEEPALIVE: Duration = Duration::from_secs(60);
 
 /// The rules of this process.
 static RULES: RwLock<Option<Arc<NodeSocketRules>>> = RwLock::new(None);
@@ -55,6 +57,14 @@ pub async fn connect_to_node(host: &Host, address: SocketAddr) -> io::Result<Tcp
     let stream = rules.connect(path).await?;
     // The functions of this type that proxies need work with every stream socket.
     TcpStream::from_std(OwnedFd::from(stream.into_std()?).into())
+}
+
+/// Sets the options of a connection that carries traffic, to a node or from a client: heads and small bodies leave
+/// immediately, and the kernel notices if the other side has vanished.
+pub fn tune_connection(stream: &TcpStream) {
+    // Best effort, because a failure only costs time or memory.
+    let _ = stream.set_nodelay(true);
+    let _ = SockRef::from(stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE));
 }
 
 /// Opens a connection to a node like [`connect_to_node`], and closes it at once. The last packet of the handshake waits

@@ -147,6 +147,14 @@ metrics! {
         "Connections between peers that broke without being closed properly.";
     LINK_SENT = Counter "evenkeel_link_sent_messages_total" ["channel"]
         "Messages sent to other peers.";
+    PATHS = Gauge "evenkeel_paths" ["peer", "direction"]
+        "Paths on which another peer carries connections to nodes for this one (`out`), or this one for it (`in`).";
+    PATH_CONNECTIONS = Gauge "evenkeel_path_connections" ["peer", "direction"]
+        "Open connections to nodes on these paths.";
+    PATH_SENT_BYTES = Counter "evenkeel_path_sent_bytes_total" ["peer", "direction"]
+        "Bytes sent on these paths since they were opened, including overhead.";
+    PATH_RECEIVED_BYTES = Counter "evenkeel_path_received_bytes_total" ["peer", "direction"]
+        "Bytes received on these paths since they were opened, including overhead.";
     LINK_SENT_BYTES = Counter "evenkeel_link_sent_bytes_total" ["channel"]
         "Bytes of messages sent to other peers.";
     LINK_RECEIVED = Counter "evenkeel_link_received_messages_total" ["channel"]

@@ -59,7 +59,7 @@ impl<'v> ViewDraft<'v> {
     /// Creates the node for the new catalog, with its previous state if it is the same node.
     fn node_with_previous_state(&self, pool: &Pool, node: &Node, now: Instant) -> Arc<NodeView> {
         let previous_node = self.previous.index.nodes.get(&node.id).map(|&was| self.node(was));
-        let Some(before) = previous_node.filter(|before| before.node.address == node.address) else {
+        let Some(before) = previous_node.filter(|before| before.node.is_at_same_place(node)) else {
             let new = NodeView { is_from_start: self.previous.pools.is_empty(), ..new_node(node, pool, now) };
             // The node's container was not at the old address. The component that follows containers soon reports
             // whether it is at the new one.
@@ -85,10 +85,11 @@ pub(super) fn new_node(node: &Node, pool: &Pool, now: Instant) -> NodeView {
     let live = Arc::new(NodeActivity::default());
     // Each peer has one place until the peers have divided the others.
     live.set_places(node.max_connections_total.is_some().into());
+    live.set_lacks_path(node.is_carried);
     NodeView {
         node: node.clone(),
         key: NodeKey::of(&node.id, &node.address),
-        addresses: node.address.literal().into_iter().collect(),
+        addresses: node.fixed_address().into_iter().collect(),
         state: NodeState { admin: node.admin, run: node.run, verdict: Verdict::Unknown },
         observation: Observation {
             // A node without checks counts as up until its traffic shows otherwise.

@@ -119,7 +119,9 @@ impl<'p> NodeAssessor<'p> {
         let silent_since = if self.votes.is_empty() { node.silent_since.or(Some(now)) } else { None };
         let last_verdict = silent_since
             .map(|since| LastVerdict { verdict: node.state.verdict, silent: now.saturating_duration_since(since) });
-        let local = if node.live.is_suspect() {
+        let local = if node.node.is_carried {
+            None
+        } else if node.live.is_suspect() {
             Some(Health::Down)
         } else {
             // A node without checks needs no result before it counts as up.

@@ -163,6 +163,9 @@ impl View {
         if node.is_usable() && node.is_out_of_reach() {
             add("out_of_reach", own());
         }
+        if node.live.lacks_path() {
+            add("no_path", own());
+        }
         if node.live.is_silent() || node.live.is_hanging() {
             add("not_responding", own());
         } else if node.live.is_suspect() {

@@ -14,8 +14,8 @@ use super::tiers::{NodeRank, node_rank};
 use crate::balance::NodeActivity;
 use crate::balance::score::{HealthRating, HealthScore, SCORE_MIN};
 use crate::model::{
-    AdminState, DrainProgress, DrainStatus, Health, Node, NodeHealthReport, NodeKey, Observation, ReplicationState,
-    ResourceUsage, Revision, RunState, Verdict,
+    AdminState, DrainProgress, DrainStatus, Health, Node, NodeHealthReport, NodeKey, NodeScope, Observation,
+    ReplicationState, ResourceUsage, Revision, RunState, Verdict,
 };
 use crate::report::round_hundredths;
 
@@ -189,15 +189,18 @@ impl NodeView {
 
     /// Returns the report on this node that this peer sends to the others, from its own health checks and requests.
     pub fn own_report(&self) -> NodeHealthReport {
-        NodeHealthReport { ejected: self.local() == LocalStatus::Ejected, ..self.observation.to_report() }
+        let ejected = self.local() == LocalStatus::Ejected && !self.live.lacks_path();
+        NodeHealthReport { ejected, ..self.observation.to_report() }
     }
 
     /// Collects the votes of the `fresh` observers on this node, by slot, to find observers that contradict the others.
     /// Leaves out votes of down from peers that have never reached the node: they may have no route to it. Votes on a
-    /// Unix socket are about a different program at each peer, so they contradict nobody.
+    /// Unix socket are about a different program at each peer, so they contradict nobody. The same is true of an
+    /// address that leads to another machine in each region.
     pub(super) fn collect_votes(&self, fresh: ObserverSet, votes: &mut Vec<(usize, Health)>) {
         votes.clear();
-        if self.node.is_local() {
+        let is_in_each_region = self.node.scope == NodeScope::Region && self.node.region.is_none();
+        if self.node.address.host.socket_path().is_some() || self.node.is_local() || is_in_each_region {
             return;
         }
         let can_contradict = |report: &NodeHealthReport| report.vote != Some(Health::Down) || report.reached_before;
@@ -218,7 +221,8 @@ impl NodeView {
 
     /// Returns the time to connect to the node itself, after which this peer may suspect that it does not respond.
     pub fn connect_time(&self) -> Option<Duration> {
-        if self.latency_through.is_some() { self.observation.latency } else { self.latency }
+        let time = if self.latency_through.is_some() { self.observation.latency } else { self.latency };
+        self.live.best_path().map(|path| path.round_trip() + time.unwrap_or_default()).or(time)
     }
 
     /// Returns the score to display: [`SCORE_MIN`] for a node that is down, else [`Self::measured_score`].

@@ -6,7 +6,7 @@
 
 use std::cmp::Reverse;
 
-use crate::model::{Member, Members, Node, NodeKey, ObserverPolicy, PeerId, RegionName};
+use crate::model::{Member, Members, Node, NodeKey, NodeScope, ObserverPolicy, PeerId, RegionName};
 
 /// Maximum number of peers that all observe a node. A peer that is cut off is outvoted, and the cluster is small enough
 /// for all of them to run checks.
@@ -16,7 +16,7 @@ pub const ALL_MAX: usize = 5;
 const CHOSEN: usize = 3;
 
 /// Properties of a node that determine its observers.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Eq, PartialEq)]
 pub struct ObservedNode {
     /// Key of the node to observe.
     pub key: NodeKey,
@@ -26,6 +26,10 @@ pub struct ObservedNode {
     pub observe: ObserverPolicy,
     /// True if other peers cannot reach the node, as with a Unix socket.
     pub is_local: bool,
+    /// The peers that connect to the node. No others observe it.
+    pub scope: NodeScope,
+    /// True if this peer is not one of them.
+    pub is_carried: bool,
 }
 
 impl ObservedNode {
@@ -36,21 +40,23 @@ impl ObservedNode {
             region: node.region.clone(),
             observe,
             is_local: node.is_local(),
+            scope: node.scope.clone(),
+            is_carried: node.is_carried,
         }
     }
 
-    /// Returns the observers of the node. Candidates are the peers in its region, or all peers if none is alive there.
+    /// Returns the observers of the node. Candidates are the peers in its region, or all in its scope if there is none.
     /// Up to [`ALL_MAX`] candidates all observe it. Of more, the three with the highest rendezvous hash do (Thaler and
     /// Ravishankar 1998): when one dies, one other replaces it, and the observers of all other nodes stay the same.
     /// Every peer observes its own Unix socket.
     pub fn observers<'m>(&self, members: &'m Members) -> Vec<&'m Member> {
         if self.is_local || self.observe == ObserverPolicy::Everywhere {
-            return members.iter().collect();
+            return self.peers_in_scope(members).collect();
         }
         let region = self.region.as_ref().unwrap_or(&members.own().region);
-        let mut near: Vec<&Member> = members.iter().filter(|member| member.region == *region).collect();
+        let mut near: Vec<&Member> = self.peers_in_scope(members).filter(|member| member.region == *region).collect();
         if near.is_empty() {
-            near = members.iter().collect();
+            near = self.peers_in_scope(members).collect();
         }
         if near.len() > ALL_MAX {
             let rank = |member: &&Member| (Reverse(observer_rank(self.key, &member.id)), member.id.clone());
@@ -66,10 +72,14 @@ impl ObservedNode {
     pub fn responsible_peer<'m>(&self, members: &'m Members) -> &'m Member {
         let region = self.region.as_ref().unwrap_or(members.default_node_region());
         let first = |near: bool| {
-            let able = members.iter().filter(|member| !near || member.region == *region);
+            let able = self.peers_in_scope(members).filter(|member| !near || member.region == *region);
             able.max_by_key(|member| (observer_rank(self.key, &member.id), Reverse(&member.id)))
         };
         first(true).or_else(|| first(false)).unwrap_or(members.own())
+    }
+
+    fn peers_in_scope<'m>(&self, members: &'m Members) -> impl Iterator<Item = &'m Member> {
+        members.iter().filter(|member| self.scope.includes(self.region.as_ref(), member))
     }
 
     /// Returns whether this peer is an observer of the node.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::model::bounds::PEERS_MAX;
-use crate::model::{Members, Node, NodeHealthReport, ObserverPolicy, PeerId, RegionName};
+use crate::model::{Members, Node, NodeHealthReport, NodeScope, ObserverPolicy, PeerId, RegionName};
 
 /// Minimum time for which an observer's reports stay fresh after its last sweep, in which it runs its checks: three
 /// sweeps, of which two may be lost.
@@ -99,6 +99,8 @@ impl FromIterator<usize> for ObserverSet {
 pub(super) struct NearbyObservers {
     /// Observers by region. Empty if all peers are in one region; then the votes of all peers count.
     by_region: HashMap<RegionName, ObserverSet>,
+    /// The slot of each observer, for nodes that only one peer reaches.
+    by_peer: HashMap<PeerId, usize>,
     own: RegionName,
 }
 
@@ -112,17 +114,22 @@ impl NearbyObservers {
                 *slots = observers.find(&member.id).map_or(*slots, |slot| slots.with(slot));
             }
         }
-        Self { by_region, own }
+        let by_peer = members.iter().filter_map(|member| Some((member.id.clone(), observers.find(&member.id)?)));
+        Self { by_region, by_peer: by_peer.collect(), own }
     }
 
     pub(super) fn observers_of(&self, node: &Node, observe: ObserverPolicy) -> ObserverSet {
         if node.is_local() {
             return ObserverSet::default().with(OWN);
         }
-        if self.by_region.is_empty() || observe == ObserverPolicy::Everywhere {
-            return ObserverSet::ALL;
+        let in_region = || self.by_region.get(node.region.as_ref().unwrap_or(&self.own)).copied();
+        match &node.scope {
+            NodeScope::Peer(id) => self.by_peer.get(id).into_iter().copied().collect(),
+            NodeScope::Region if node.is_carried => in_region().unwrap_or_default(),
+            NodeScope::Cluster if observe == ObserverPolicy::Everywhere => ObserverSet::ALL,
+            _ if self.by_region.is_empty() => ObserverSet::ALL,
+            _ => in_region().unwrap_or(ObserverSet::ALL),
         }
-        self.by_region.get(node.region.as_ref().unwrap_or(&self.own)).copied().unwrap_or(ObserverSet::ALL)
     }
 
     /// Returns whether a region is another one than that of this peer, and has peers of its own. They measure the

@@ -86,6 +86,7 @@ impl View {
                 // Its name does not resolve, or no driver locates it. Peers in its region may have found that out.
                 || node.observation.vote == Some(Health::Down)
                 || node.state.verdict == Verdict::Down
+                || !self.members.iter().any(|member| node.node.is_reached_by(member))
                 || (!node.addresses.is_empty() && (is_asked || !is_checked))
         };
         self.pools.iter().all(|pool| {

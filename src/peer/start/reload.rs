@@ -12,6 +12,7 @@ use super::super::session_cookie_keys::cookie_keys_after_reload;
 use super::super::settings::ClusterSettings;
 use super::Peer;
 use crate::alert::Receivers;
+use crate::carry::CarryRule;
 use crate::catalog::JsonObject;
 use crate::dns;
 use crate::driver::DriverSettings;
@@ -28,6 +29,7 @@ impl Peer {
     /// this peer uses its own key, which it reads from the data folder.
     pub fn rekey(&self, settings: &ClusterSettings) -> Result<(), TrustError> {
         self.control.cluster.iter().flat_map(|of| &of.quic).try_for_each(|link| link.set_trust(&settings.trust))?;
+        self.paths.get().into_iter().for_each(|paths| paths.set_trust(settings.trust.clone()));
         let folder = &self.handles.agreed.data_folder;
         if let Some(keys) = cookie_keys_after_reload(settings, &self.data.own_cookie_key, folder) {
             self.data.cookie_keys.replace(CookieKeys::from_key_ring(&keys));
@@ -74,6 +76,13 @@ impl Peer {
     /// Replaces the webhooks that receive alerts, and the commands for alerts and health checks.
     pub fn set_receivers(&self, receivers: Receivers) {
         self.handles.agreed.alerts.telling.set(receivers);
+    }
+
+    /// Replaces the addresses to which this peer carries new connections of others.
+    pub fn set_carry_rules(&self, rules: Vec<CarryRule>) {
+        if let Some(paths) = self.paths.get() {
+            paths.set_rules(rules);
+        }
     }
 
     /// Replaces the GeoIP database. `None` removes it.

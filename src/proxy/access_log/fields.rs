@@ -82,6 +82,7 @@ fields! {
     "route" Route,
     "pool" Pool,
     "node" Node,
+    "through" Through,
     "scheme" Scheme,
     "method" Method,
     "host" Host,
@@ -106,9 +107,9 @@ fields! {
     "end" End,
 }
 
-/// The members of an access log line in JSON, in this order. `query`, `trace_id` and `grpc_status` are left out if
-/// queries are not logged, there are no traces, or the request is no gRPC call.
-const OF_JSON: [(&str, Field); 27] = [
+/// The members of an access log line in JSON, in this order. `query`, `trace_id`, `grpc_status` and `through` are left
+/// out if queries are not logged, there are no traces, the request is no gRPC call, or it passed no other peer.
+const OF_JSON: [(&str, Field); 28] = [
     ("time", Field::Time),
     ("client", Field::Client),
     ("sender", Field::Sender),
@@ -116,6 +117,7 @@ const OF_JSON: [(&str, Field); 27] = [
     ("route", Field::Route),
     ("pool", Field::Pool),
     ("node", Field::Node),
+    ("through", Field::Through),
     ("scheme", Field::Scheme),
     ("method", Field::Method),
     ("host", Field::Host),
@@ -224,6 +226,7 @@ impl<'a> AccessLogRecord<'a> {
             Field::Route => LogFieldValue::from_text(self.route.map(RouteName::as_str)),
             Field::Pool => LogFieldValue::from_text(note.pool.as_ref().map(crate::model::PoolName::as_str)),
             Field::Node => LogFieldValue::from_text(note.node.as_ref().map(crate::model::NodeId::as_str)),
+            Field::Through => LogFieldValue::from_text(note.through.as_ref().map(crate::model::PeerId::as_str)),
             Field::Scheme => LogFieldValue::from_text(Some(self.scheme)),
             Field::Method => LogFieldValue::from_bytes(request.map(|request| request.method)),
             Field::Host => LogFieldValue::from_bytes(request.map(|request| request.authority)),
@@ -308,6 +311,7 @@ fn write_json(record: &AccessLogRecord<'_>, with_query: bool, out: &mut Vec<u8>)
         let is_left_out = match field {
             Field::Query => !with_query,
             Field::GrpcStatus => record.note.grpc_status.is_none(),
+            Field::Through => record.note.through.is_none(),
             Field::TraceId => record.note.trace.is_none(),
             _ => false,
         };

@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use crate::model::{GrpcStatus, NodeId, PoolName};
+use crate::model::{GrpcStatus, NodeId, PeerId, PoolName};
+use crate::peer_path::Carrier;
 use crate::sys;
 use crate::traces::RequestTrace;
 use crate::view::PickedNode;
@@ -63,6 +64,8 @@ pub(crate) struct ExchangeNote {
     pub(crate) pool: Option<PoolName>,
     /// The last node to which the request was sent.
     pub(crate) node: Option<NodeId>,
+    /// The peer through which the request was last sent.
+    pub(crate) through: Option<PeerId>,
     /// Number of retries of the request.
     pub(crate) retries: u8,
     /// Time at which the request was last sent to a node.
@@ -107,7 +110,13 @@ impl ExchangeNote {
         self.retries = retries;
         self.sent_at = Some(sys::now());
         // The client did not get the response to the previous attempt.
-        (self.status, self.node_time) = (None, None);
+        (self.status, self.node_time, self.through) = (None, None, None);
+    }
+
+    /// Records the peer through which the last attempt leads.
+    pub(crate) fn record_carrier(&mut self, carrier: &Carrier) {
+        self.through = Some(carrier.path.peer().clone());
+        self.trace.iter_mut().for_each(|trace| trace.record_carrier(carrier.path.peer()));
     }
 
     /// Records the head of the node's response.

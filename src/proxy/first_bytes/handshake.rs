@@ -89,7 +89,7 @@ async fn perform_handshake(
         Ok(session) => session,
         Err((error, alert)) => return Err(send_alert(&tcp, error, alert).into()),
     };
-    let mut stream = TlsStream::new(tcp, Connection::Server(session), worker.scratch.clone(), rest);
+    let mut stream = TlsStream::new(Stream::Plain(tcp), Connection::Server(session), worker.scratch.clone(), rest);
     let shaken = poll_fn(|cx| stream.poll_handshake(cx)).await;
     if let Err(error) = shaken {
         // The connection closes afterwards, whatever the result.

@@ -15,7 +15,7 @@ use crate::pick::{pick_next_now, pick_or_wait};
 use crate::sys;
 use crate::tcp::pick_inputs::TcpPickInputs;
 use crate::tcp::routing::client_region;
-use crate::tcp::upstream::connect_to_node;
+use crate::tcp::upstream::{ConnectMode, connect_to_node};
 use crate::upstream_target::UpstreamTarget;
 use crate::view::{Affinity, PickContext, PickRequest, PickedNode};
 use crate::worker::Worker;
@@ -122,9 +122,10 @@ impl ExitSearch<'_> {
         has_fallback: bool,
     ) -> Result<Outbound, ProxyError> {
         let connect = async || {
-            let connected =
-                connect_to_node(self.worker, self.listener, picked, (pick_request, attempts), (self.info, false));
-            connected.await.map(|connection| Outbound::new(connection.stream)).map_err(|_| ProxyError::EXIT_DOWN)
+            let (alternatives, mode) = ((pick_request, attempts), ConnectMode::Confirmed);
+            let connected = connect_to_node(self.worker, self.listener, picked, alternatives, (self.info, mode)).await;
+            let connection = connected.map_err(|_| ProxyError::EXIT_DOWN)?;
+            Ok::<_, ProxyError>(Outbound { carrier: connection.setup.carrier, ..Outbound::new(connection.stream) })
         };
         let give_up = async {
             sleep(picked.pool().pool.exit.timeout).await;

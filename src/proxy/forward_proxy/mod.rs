@@ -76,9 +76,9 @@ pub(crate) async fn serve(
         Ok::<_, ProxyError>((request.plain, outbound, permits))
     };
     let failure = match opening.await {
-        Ok((plain, Outbound { mut stream, first_bytes, picked, is_tunnel }, _permits)) => {
+        Ok((plain, Outbound { mut stream, first_bytes, picked, carrier, is_tunnel }, _permits)) => {
             if let Some(picked) = &picked {
-                log_guard.record_node(picked);
+                log_guard.record_node(picked, carrier.as_deref());
                 picked.count_request();
             }
             let node = picked.as_ref().map(|picked| &picked.node().live);

@@ -1,11 +1,13 @@
 //! A connection towards the destination of a client, and the handshake with its exit.
 
 use std::io;
+use std::sync::Arc;
 
 use super::error::ProxyError;
 use super::request::ProxyRequest;
 use crate::http_client::tunnel::{authenticate_socks5, connect_socks5, open_http_tunnel, socks};
 use crate::model::{ExitProtocol, ExitSettings};
+use crate::peer_path::Carrier;
 use crate::stream::{BufferedStream, Stream};
 use crate::view::PickedNode;
 
@@ -16,6 +18,8 @@ pub(super) struct Outbound {
     pub(super) first_bytes: Vec<u8>,
     /// The exit; `None`: the connection is direct.
     pub(super) picked: Option<PickedNode>,
+    /// The peer through which the connection leads to the exit.
+    pub(super) carrier: Option<Arc<Carrier>>,
     /// False if the connection ends at an HTTP proxy, which forwards a plain request itself.
     pub(super) is_tunnel: bool,
 }
@@ -23,7 +27,13 @@ pub(super) struct Outbound {
 impl Outbound {
     /// Returns a connection that leads to the destination.
     pub(super) fn new(stream: Stream) -> Self {
-        Self { stream: BufferedStream::new(stream), first_bytes: Vec::new(), picked: None, is_tunnel: true }
+        Self {
+            stream: BufferedStream::new(stream),
+            first_bytes: Vec::new(),
+            picked: None,
+            carrier: None,
+            is_tunnel: true,
+        }
     }
 
     /// Opens the tunnel in the protocol of the exit. The outer error is a fault of the exit itself.

@@ -126,12 +126,16 @@ impl RequestHead {
     /// Returns true if the request can be sent again whenever an attempt fails: its method permits that, and its whole
     /// body is kept in memory until then.
     pub(crate) fn is_always_replayable(&self) -> bool {
-        let is_body_kept = match self.length {
+        self.has_short_body() && self.method.is_idempotent()
+    }
+
+    /// Returns true if the body of the request is known to be short enough for a copy.
+    pub(crate) fn has_short_body(&self) -> bool {
+        match self.length {
             Length::None => true,
             Length::Counted(length) => length <= REPLAY_BYTES_MAX as u64,
             Length::Chunked | Length::UntilClose => false,
-        };
-        is_body_kept && self.method.is_idempotent()
+        }
     }
 
     /// Returns true if the client offered the protocol that the node chose in this 101 response.

@@ -62,14 +62,17 @@ pub(super) async fn forward_response(
             let is_malformed = matches!(error, PumpError::Body(fault) if fault != ProtocolError::Incomplete);
             let counts = &connection.context.listener.failures;
             increment(if is_malformed { &counts.answers_malformed } else { &counts.answers_cut });
-            upstream.picked.node().live.counts.count_incomplete_response(connection.exchange.response.status);
+            let is_of_node = upstream.connection.as_ref().is_none_or(|of| of.setup.carry_error().is_none());
+            if is_of_node {
+                upstream.picked.node().live.counts.count_incomplete_response(connection.exchange.response.status);
+            }
             tracing::debug!(node = %upstream.picked.node().node.id, %error, "A response was cut off.");
             let cause = match error {
                 PumpError::Body(error) => Some(error),
                 PumpError::Read(_) => upstream.connection.as_ref().map(UpstreamConnection::read_error),
                 PumpError::Write(_) | PumpError::Compress(_) => None,
             };
-            cause.into_iter().for_each(|cause| log_rejected_response(&upstream.picked, cause));
+            cause.into_iter().filter(|_| is_of_node).for_each(|cause| log_rejected_response(&upstream.picked, cause));
             cause.map_or(StatusReply::BROKEN, StatusReply::for_response_error)
         }
         ForwardingResult::ClientGone => return Err(Reply::ClientGone),

@@ -23,6 +23,9 @@ pub(crate) enum AttemptError {
     StaleConnection,
     /// The node has refused the HTTP/2 stream, or its connection has ended before the node got the stream.
     Unprocessed,
+    /// The connection led through another peer, and has failed there. The node is not the cause, and may have received
+    /// the request.
+    Path,
     /// The connection was lost before the head of the response was complete.
     Broken,
     /// The head of the response did not arrive in time.
@@ -46,7 +49,7 @@ impl AttemptError {
             Self::Connect | Self::LocalConnect => RetryTarget::OtherNode,
             Self::Loop => RetryTarget::No,
             _ if !is_replayable || !(method.is_idempotent() || self == Self::Unprocessed) => RetryTarget::No,
-            Self::StaleConnection | Self::Unprocessed => RetryTarget::SameNode,
+            Self::StaleConnection | Self::Unprocessed | Self::Path => RetryTarget::SameNode,
             Self::Broken | Self::Timeout | Self::Malformed | Self::Drained | Self::Unavailable => {
                 RetryTarget::OtherNode
             }
@@ -68,7 +71,7 @@ impl AttemptError {
     /// for long enough to be closed for that. `idle_time`: how long it was idle; `None`: it was new.
     pub(crate) fn is_node_failure(self, method: &Method, is_replayable: bool, idle_time: Option<Duration>) -> bool {
         match self {
-            Self::Drained | Self::Unprocessed => false,
+            Self::Drained | Self::Unprocessed | Self::Path => false,
             Self::StaleConnection => {
                 self.permitted_retry(method, is_replayable) == RetryTarget::No
                     || idle_time.is_some_and(|idle| KEPT_OPEN.contains(&idle))
@@ -87,7 +90,8 @@ impl From<&ConnectError> for AttemptError {
             | ConnectError::Late(_)
             | ConnectError::NoAddress
             | ConnectError::Tls(_)
-            | ConnectError::Http2(_) => Self::Connect,
+            | ConnectError::Http2(_)
+            | ConnectError::Path(_) => Self::Connect,
         }
     }
 }

@@ -24,6 +24,7 @@ use crate::copy::{PumpError, PumpSide};
 use crate::drains::count_closed_by_drain;
 use crate::listener_counters::increment;
 use crate::model::bounds::{INTERIM_ANSWERS_MAX, REPLAY_BYTES_MAX};
+use crate::peer_path::PATH_SILENCE_MAX;
 use crate::request_limits::is_near_capacity;
 use crate::sys;
 use crate::view::PickedNode;
@@ -295,10 +296,17 @@ impl RequestSender<'_, '_> {
         if let UploadState::Ended(sent) = self.upload
             && self.interim_count == 0
             && self.elsewhere.checks_for_silence()
+            && self.path_doubted_until(sent, now).is_none()
             && SilenceMonitor::is_hanging(live, sent, now)
         {
             increment(&live.counts.exchange_failures);
         }
+    }
+
+    /// Returns the time until which a wait that began at `since` may be due to the path through another peer, and not
+    /// to the node; `None`: it is over, or the connection is direct.
+    fn path_doubted_until(&self, since: Instant, now: Instant) -> Option<Instant> {
+        self.upstream.connection.setup.carrier.as_ref().map(|_| since + PATH_SILENCE_MAX).filter(|until| now < *until)
     }
 
     /// Returns true if the client has disconnected while the node reads nothing of the request body.
@@ -433,7 +441,12 @@ impl RequestSender<'_, '_> {
             _ => return ControlFlow::Continue(()),
         };
         let now = sys::now();
+        let doubted_until = self.path_doubted_until(sent.unwrap_or(self.started), now);
         let Some(silence) = self.silence.as_mut().filter(|_| now < timeout) else { return ControlFlow::Continue(()) };
+        if let Some(until) = doubted_until {
+            self.connection.timer.set_deadline(until.min(timeout));
+            return ControlFlow::Break(None);
+        }
         let node = self.upstream.picked.node();
         let action = silence.check_node(now, &node.live, node.connect_time(), &self.upstream.picked.pool().live.times);
         let (worker, exchange) = (self.connection.context.worker, &self.connection.exchange);

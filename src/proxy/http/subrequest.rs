@@ -92,6 +92,7 @@ pub(super) async fn send(
         head_bytes,
         is_replayable: method.is_idempotent(),
         fresh_only,
+        may_go_ahead: false,
         proxy_header: message.proxy_header.clone(),
     };
     let opened = timeout_at(until.into(), reuse_or_connect(worker, picked, needs, alternatives)).await;

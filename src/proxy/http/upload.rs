@@ -32,8 +32,9 @@ pub(super) fn prepare_upload(context: &ConnectionContext<'_>, exchange: &mut Exc
     if edits.is_some() || routed.requires_authorization || routed.has_logins {
         upload.drop_trailers();
     }
-    // A node may refuse any request over HTTP/2 without processing it.
-    let keeps_copy = routed.keeps_body_copy(request) || (is_http2 && request.length != Length::None);
+    // A node may refuse any request over HTTP/2 without processing it, and a peer in between the connection.
+    let may_be_refused = is_http2 || upstream.connection.setup.carrier.is_some() && request.has_short_body();
+    let keeps_copy = routed.keeps_body_copy(request) || (may_be_refused && request.length != Length::None);
     match replay_copy {
         Some(body) => upload.continue_body(body, keeps_copy),
         None if keeps_copy => upload.start_replay_copy(0),

@@ -29,7 +29,8 @@ use super::send::{self, SendResult};
 use super::status_reply::StatusReply;
 use super::upstream_connection::UpstreamConnection;
 use crate::client_disconnect::run_until_disconnect;
-use crate::connect::{ConnectionNeeds, reuse_or_connect};
+use crate::connect::{ConnectError, ConnectionNeeds, reuse_or_connect};
+use crate::peer_path::CarryError;
 use crate::pick::NoNodeError;
 use crate::sys;
 use crate::upstream_target::UpstreamTarget;
@@ -41,6 +42,7 @@ use pending_request::{PendingRequest, ResponseAction, pause_before_retry};
 const WAIT_AFTER_ERROR_MAX: Duration = Duration::from_secs(5);
 
 /// The result of a request at one pool.
+#[expect(clippy::large_enum_variant, reason = "a box would cost each response an allocation")]
 pub(super) enum PoolOutcome {
     Reply(Reply),
     /// No node responded. The client gets this reply, unless the fallback pool takes over.
@@ -107,12 +109,16 @@ async fn try_node(
         head_bytes: exchange.request.target.len() + exchange.request.fields.text_bytes(),
         is_replayable: exchange.request.is_always_replayable(),
         fresh_only: request.fresh_only,
+        may_go_ahead: exchange.request.has_short_body(),
         proxy_header: connection.context.own_connections.proxy_header(&picked, exchange.routed.client),
     };
     let opened = match reuse_or_connect(worker, &picked, needs, Some(request.pick_parameters())).await {
         Ok((opened, idle_time)) => UpstreamConnection::new(&picked, opened, idle_time),
         Err(error) => return Box::pin(request.decide_after_connect_error(connection, picked, error)).await,
     };
+    if let Some(carrier) = &opened.setup.carrier {
+        connection.exchange.record(|note| note.record_carrier(carrier));
+    }
     let mut upstream = UpstreamRequest { picked, connection: opened, upload_broken: false };
     let elsewhere = request.alternative_finder(&upstream.picked);
     let reply = match send::send_request(connection, &mut upstream, &elsewhere, hedged).await {
@@ -144,8 +150,13 @@ async fn try_node(
         }
         SendResult::Failed(failure, reply) => {
             connection.exchange.stop_upload(&mut connection.client);
-            connection.exchange.record_failed_node(&upstream.picked, None);
+            let refusal = upstream.connection.setup.carry_error().filter(|error| *error != CarryError::Lost);
             drop(upstream.connection);
+            if let Some(refusal) = refusal.filter(|_| connection.exchange.replay.is_replayable()) {
+                let error = ConnectError::from_carrier(refusal, upstream.picked.pool().pool.connect_timeout);
+                return Box::pin(request.decide_after_connect_error(connection, upstream.picked, error)).await;
+            }
+            connection.exchange.record_failed_node(&upstream.picked, None);
             return Box::pin(request.decide_after_failure(connection, upstream.picked, failure, reply)).await;
         }
         SendResult::Switched => {

@@ -21,7 +21,7 @@ use crate::worker::Worker;
 /// A connection to a node while one request uses it.
 pub(crate) struct UpstreamConnection {
     pub(crate) stream: BufferedStream<Stream>,
-    setup: ConnectionSetup,
+    pub(crate) setup: ConnectionSetup,
     /// Time for which the connection was idle before; `None`: it is new. The node may have closed an idle one since.
     pub(crate) idle_time: Option<Duration>,
     /// True if the node has sent any part of a response.
@@ -75,6 +75,9 @@ impl UpstreamConnection {
 
     /// Returns the failure that the loss of the connection is, before the head of a response was complete.
     pub(super) fn report_loss(&self, picked: &PickedNode) -> AttemptError {
+        if self.setup.carry_error().is_some() {
+            return AttemptError::Path;
+        }
         if self.idle_time.is_some() && !self.has_received {
             return AttemptError::StaleConnection;
         }

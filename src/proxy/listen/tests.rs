@@ -1,4 +1,5 @@
 use std::net::TcpStream;
+use std::time::Duration;
 
 use super::*;
 use crate::tls::{Authorities, ClientCertificates, MinTlsVersion, TlsServer, TlsServerSettings};

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::session_servers::find_session_servers;
 use crate::access_log::ExchangeEnd;
-use crate::connect::{ConnectError, UpstreamTls, connect};
+use crate::connect::{ConnectError, UpstreamTls, begin_connection, confirm};
 use crate::listen::OpenListener;
 use crate::listener_counters::increment;
 use crate::model::{ConnectionInfo, ListenerRole, PoolName, Verdict};
@@ -79,8 +79,9 @@ async fn send_cancel_request(
     let sending = async {
         let tls = tls?;
         increment(&node.live.counts.connections);
-        let mut server =
-            connect(&node, connect_timeout, (tls.as_ref(), proxy_header.as_deref()), &scratch).await?.stream;
+        let server =
+            begin_connection(&node, connect_timeout, (tls.as_ref(), proxy_header.as_deref()), &scratch).await?;
+        let mut server = confirm(server, connect_timeout).await?.stream;
         server.write_all(&request).await.map_err(ConnectError::Failed)?;
         server.flush().await.map_err(ConnectError::Failed)?;
         // A server sends no response. It closes the connection once it has looked for the session.

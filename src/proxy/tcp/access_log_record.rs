@@ -8,6 +8,7 @@ use crate::http::access_log_record::tls_version;
 use crate::http::fields::Fields;
 use crate::listen::OpenListener;
 use crate::model::NodeAddress;
+use crate::peer_path::Carrier;
 use crate::relay::RelayedBytes;
 use crate::stream::Stream;
 use crate::sys;
@@ -39,10 +40,11 @@ impl<'a> ConnectionLogGuard<'a> {
         Self { worker, listener, client, began, tls: tls_version(stream), note, destination: None }
     }
 
-    /// Records the node to which the client is connected.
-    pub(crate) fn record_node(&mut self, picked: &PickedNode) {
+    /// Records the node to which the client is connected, and the peer in between.
+    pub(crate) fn record_node(&mut self, picked: &PickedNode, carrier: Option<&Carrier>) {
         if let Some(note) = &mut self.note {
             note.record_attempt(picked, 0);
+            carrier.into_iter().for_each(|carrier| note.record_carrier(carrier));
         }
     }
 

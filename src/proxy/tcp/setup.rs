@@ -1,16 +1,17 @@
 //! Sets up a TCP connection: applies the routes and their limits, and connects to a node of the pool.
 
+use std::sync::Arc;
+
 use super::cancel_requests::{handle_cancel_request, reject_unless_cancel_request};
 use super::pick_inputs::TcpPickInputs;
 use super::routing::match_routes;
-use super::upstream::connect_with_fallback;
+use super::upstream::{WaitingClient, connect_with_fallback};
 use crate::access_log::ExchangeEnd;
-use crate::client_disconnect::run_until_disconnect;
-use crate::deadline_timer::DeadlineTimer;
 use crate::first_bytes::read_ahead;
 use crate::listen::OpenListener;
 use crate::listener_counters::increment;
 use crate::model::ConnectionInfo;
+use crate::peer_path::Carrier;
 use crate::postgres::{self, FirstMessage, ServerConnection, parse_first_message, relay_encryption_requests};
 use crate::rate_limit::ConcurrencyPermit;
 use crate::relay::RelayedBytes;
@@ -27,6 +28,10 @@ use crate::worker::Worker;
 pub(super) struct ConnectedNode {
     pub(super) picked: PickedNode,
     pub(super) stream: BufferedStream<Stream>,
+    /// The peer through which the connection leads.
+    pub(super) carrier: Option<Arc<Carrier>>,
+    /// True if the node has got the first bytes of the client.
+    pub(super) has_begun: bool,
     pub(super) decision: RouteDecision,
     /// The connection counts against the limits of the routes until these are dropped.
     pub(super) permits: Vec<ConcurrencyPermit>,
@@ -40,8 +45,7 @@ pub(super) async fn route_and_connect(
     worker: &Worker,
     (listener, settings): (&OpenListener, &TcpSettings),
     info: &ConnectionInfo,
-    client: &mut BufferedStream<Stream>,
-    timer: &mut DeadlineTimer,
+    WaitingClient { stream: client, timer, withholds }: WaitingClient<'_>,
     relayed: &RelayedBytes<'_>,
 ) -> Result<ConnectedNode, ExchangeEnd> {
     let (ip, server_name) = (info.client.ip(), info.server_name.as_deref().map(str::as_bytes));
@@ -90,21 +94,26 @@ pub(super) async fn route_and_connect(
         };
         if !matches!(first, Some(FirstMessage::CancelRequest { .. })) {
             let inputs = TcpPickInputs::from_client(worker, &target, (ip, settings.role), client, timer).await;
-            let reach = connect_with_fallback(worker, listener, &target, inputs, info);
-            let (picked, connection) = match run_until_disconnect(client, timer, &worker.buffers, reach).await {
-                Some(Some(reached)) => reached,
+            let waiting = WaitingClient { stream: client, timer, withholds };
+            let reached = connect_with_fallback(worker, listener, (&target, inputs), (info, waiting)).await;
+            let (picked, connection, sent) = match reached {
+                Ok(reached) => reached,
                 // The pool may be renamed or removed while the first bytes of the client arrive, together with the
                 // routes to it.
-                Some(None) if worker.was_pool_replaced(listener, &target.pool) => {
+                Err(ExchangeEnd::NoNode) if worker.was_pool_replaced(listener, &target.pool) => {
                     counted = Some(permits);
                     continue;
                 }
-                Some(None) => return Err(ExchangeEnd::NoNode),
-                None => {
+                Err(ExchangeEnd::ClientGone) => {
                     increment(&listener.failures.clients_gone);
                     return Err(ExchangeEnd::ClientGone);
                 }
+                Err(end) => return Err(end),
             };
+            if sent > 0 {
+                client.input.consume(sent);
+                relayed.count_from_client(&picked.node().live, sent as u64);
+            }
             let server =
                 if is_postgres { ServerConnection::open(picked.node(), connection.setup.address) } else { None };
             let mut stream = BufferedStream::new(connection.stream);
@@ -116,7 +125,8 @@ pub(super) async fn route_and_connect(
                     .await;
             }
             if !matches!(first, Some(FirstMessage::CancelRequest { .. })) {
-                return Ok(ConnectedNode { picked, stream, decision, permits, server });
+                let (carrier, has_begun) = (connection.setup.carrier, sent > 0);
+                return Ok(ConnectedNode { picked, stream, carrier, has_begun, decision, permits, server });
             }
         }
         drop(permits);

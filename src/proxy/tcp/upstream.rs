@@ -2,46 +2,80 @@
 
 use super::pick_inputs::TcpPickInputs;
 use super::routing::client_region;
+use crate::access_log::ExchangeEnd;
 use crate::attempts::{Attempts, RetryDecision};
-use crate::connect::{ConnectError, UpstreamTls, connect, connect_or_fail_early, report_connect_failure};
+use crate::carried::send_until_connected;
+use crate::client_disconnect::run_until_disconnect;
+use crate::connect::{
+    ConnectError, UpstreamTls, begin_connection, confirm, connect_or_fail_early, report_connect_failure,
+};
+use crate::deadline_timer::DeadlineTimer;
 use crate::http::retry::AttemptError;
 use crate::listen::OpenListener;
 use crate::listener_counters::increment;
 use crate::model::{ConnectionInfo, PoolName};
+use crate::peer_path::CarryError;
 use crate::pick::pick_or_wait;
+use crate::stream::{BufferedStream, Stream};
 use crate::sys;
 use crate::upstream_pool::NodeConnection;
 use crate::upstream_target::UpstreamTarget;
 use crate::view::{PickRequest, PickedNode};
 use crate::worker::Worker;
 
-/// Connects a TCP client to a node of its pool or, if that fails, of the fallback pool. Returns `None` if every attempt
-/// fails. Nothing was sent, so each attempt may use another node.
+/// A TCP client that waits for its node.
+pub(super) struct WaitingClient<'c> {
+    pub(super) stream: &'c mut BufferedStream<Stream>,
+    pub(super) timer: &'c mut DeadlineTimer,
+    /// Returns true for first bytes that the node must not get yet.
+    pub(super) withholds: &'c dyn Fn(&[u8]) -> bool,
+}
+
+impl WaitingClient<'_> {
+    async fn wait_for<T>(&mut self, worker: &Worker, work: impl Future<Output = T>) -> Result<T, ExchangeEnd> {
+        run_until_disconnect(self.stream, self.timer, &worker.buffers, work).await.ok_or(ExchangeEnd::ClientGone)
+    }
+}
+
+/// A node with the connection to it, and the number of bytes in the input buffer of the client that it has got.
+type ReachedNode = (PickedNode, NodeConnection, usize);
+
+/// The way in which a connection to a node is opened.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum ConnectMode {
+    /// It has reached the node when it is returned.
+    Confirmed,
+    /// A peer in between may still refuse it.
+    Unconfirmed,
+    /// The same, and it has no TLS of its own.
+    Passthrough,
+}
+
+/// Connects a TCP client to a node of its pool or, if that fails, of the fallback pool. Each attempt may use another
+/// node, as long as no node can have received anything. Returns `ExchangeEnd::NoNode` if every attempt fails.
 pub(super) async fn connect_with_fallback(
     worker: &Worker,
     listener: &OpenListener,
-    target: &UpstreamTarget<'_>,
-    inputs: TcpPickInputs,
-    info: &ConnectionInfo,
-) -> Option<(PickedNode, NodeConnection)> {
+    (target, inputs): (&UpstreamTarget<'_>, TcpPickInputs),
+    (info, mut client): (&ConnectionInfo, WaitingClient<'_>),
+) -> Result<ReachedNode, ExchangeEnd> {
     let region = worker.with_view(|view| client_region(view, &worker.shared.geo, inputs.client));
     let ask = |pool: &PoolName| worker.with_view(|view| inputs.pick_context(pool, view));
     let role = inputs.role;
+    let mode = if target.is_passthrough { ConnectMode::Passthrough } else { ConnectMode::Unconfirmed };
     let pick_request = PickRequest { role, ..target.pick_request(ask(&target.pool), region.as_ref()) };
-    if let Some(reached) = connect_to_pool(worker, listener, &pick_request, (info, target.is_passthrough)).await {
-        return Some(reached);
-    }
-    if worker.was_pool_replaced(listener, &target.pool) {
-        return None;
+    match connect_to_pool(worker, listener, &pick_request, (info, mode), &mut client).await {
+        Err(ExchangeEnd::NoNode) if !worker.was_pool_replaced(listener, &target.pool) => {}
+        reached => return reached,
     }
     // The statuses of the fallback do not matter, because there was no response.
-    let fallback = target.fallback?;
+    let fallback = target.fallback.ok_or(ExchangeEnd::NoNode)?;
     let pick_request = PickRequest {
         role,
         client_region: region.as_ref(),
         ..PickRequest::one_of(&fallback.pool, ask(&fallback.pool))
     };
-    connect_to_pool(worker, listener, &pick_request, (info, target.is_passthrough)).await
+    connect_to_pool(worker, listener, &pick_request, (info, mode), &mut client).await
 }
 
 /// Opens a connection to a node of one pool, with as many attempts as the pool permits.
@@ -49,26 +83,41 @@ async fn connect_to_pool(
     worker: &Worker,
     listener: &OpenListener,
     pick_request: &PickRequest<'_>,
-    (info, is_passthrough): (&ConnectionInfo, bool),
-) -> Option<(PickedNode, NodeConnection)> {
-    let mut attempts = Attempts::default();
-    let mut picked = pick_or_wait(worker, listener, pick_request, attempts.nodes(), || false).await.ok()?;
+    setup: (&ConnectionInfo, ConnectMode),
+    client: &mut WaitingClient<'_>,
+) -> Result<ReachedNode, ExchangeEnd> {
+    let (mut attempts, mut last_failure) = (Attempts::default(), None);
     loop {
-        picked.begin_relay();
-        let error =
-            match connect_to_node(worker, listener, &picked, (pick_request, &attempts), (info, is_passthrough)).await {
-                Ok(connection) => return Some((picked, connection)),
-                Err(error) => error,
-            };
-        let failure = AttemptError::from(&error);
-        if !attempts.record_failure_and_check_retry(&picked, failure, pick_request, sys::now()) {
-            return None;
+        let picking = pick_or_wait(worker, listener, pick_request, attempts.nodes(), || false);
+        let mut picked = client.wait_for(worker, picking).await?.map_err(|_| ExchangeEnd::NoNode)?;
+        let mut decide = |failure| attempts.decide_and_count_retry(&picked, failure, pick_request, sys::now());
+        if last_failure.is_some_and(|failure| decide(failure) == RetryDecision::No) {
+            return Err(ExchangeEnd::NoNode);
         }
-        // Other requests may need the slot while this connection waits for another one.
-        drop(picked);
-        picked = pick_or_wait(worker, listener, pick_request, attempts.nodes(), || false).await.ok()?;
-        if attempts.decide_and_count_retry(&picked, failure, pick_request, sys::now()) == RetryDecision::No {
-            return None;
+        picked.begin_relay();
+        let connecting = connect_to_node(worker, listener, &picked, (pick_request, &attempts), setup);
+        let error = match client.wait_for(worker, connecting).await? {
+            Ok(mut connection) => {
+                let Stream::Carried(stream) = &mut connection.stream else { return Ok((picked, connection, 0)) };
+                let sending = send_until_connected(client.stream, stream, &worker.buffers, client.withholds);
+                let error = match sending.await.ok_or(ExchangeEnd::ClientGone)? {
+                    (Ok(()), sent) => return Ok((picked, connection, sent)),
+                    (Err(CarryError::Lost), 1..) => return Err(ExchangeEnd::Broken),
+                    (Err(error), _) => ConnectError::from_carrier(error, picked.pool().pool.connect_timeout),
+                };
+                report_connect_failure(worker, listener, &picked, &error);
+                error
+            }
+            Err(error) => error,
+        };
+        last_failure = None;
+        // Each lost path is retired, so this ends.
+        if matches!(error, ConnectError::Path(CarryError::Lost)) && picked.node().live.best_path().is_some() {
+            continue;
+        }
+        let failure = *last_failure.insert(AttemptError::from(&error));
+        if !attempts.record_failure_and_check_retry(&picked, failure, pick_request, sys::now()) {
+            return Err(ExchangeEnd::NoNode);
         }
     }
 }
@@ -79,16 +128,21 @@ pub(crate) async fn connect_to_node(
     listener: &OpenListener,
     picked: &PickedNode,
     alternatives @ (pick_request, _): (&PickRequest<'_>, &Attempts),
-    (info, is_passthrough): (&ConnectionInfo, bool),
+    (info, mode): (&ConnectionInfo, ConnectMode),
 ) -> Result<NodeConnection, ConnectError> {
     let (node, pool) = (picked.node(), &picked.pool().pool);
     increment(&node.live.counts.connections);
+    let is_passthrough = mode == ConnectMode::Passthrough;
     let tls =
         if is_passthrough { Ok(None) } else { UpstreamTls::for_relay(worker, pool, &node.node, pick_request.role) };
     let header = pool.proxy_protocol.map(|version| version.header(Some(info)));
     let connected = match tls {
         Ok(tls) => {
-            let connecting = connect(node, pool.connect_timeout, (tls.as_ref(), header.as_deref()), &worker.scratch);
+            let connecting = async {
+                let (limit, greeting) = (pool.connect_timeout, (tls.as_ref(), header.as_deref()));
+                let connection = begin_connection(node, limit, greeting, &worker.scratch).await?;
+                if mode == ConnectMode::Confirmed { confirm(connection, limit).await } else { Ok(connection) }
+            };
             connect_or_fail_early(worker, picked, false, alternatives, connecting).await
         }
         Err(error) => Err(error),

@@ -7,7 +7,7 @@ use super::context::{PARENT, TraceContext};
 use super::{SamplingAuthority, Settings};
 use crate::access_log::SamplingRate;
 use crate::http::fields::Fields;
-use crate::model::{NodeAddress, NodeId, PoolName};
+use crate::model::{NodeAddress, NodeId, PeerId, PoolName};
 use crate::sys::{self, Rng};
 use crate::view::PickedNode;
 
@@ -39,6 +39,8 @@ pub(super) struct TracedAttempt {
     pub(super) pool: PoolName,
     pub(super) node: NodeId,
     pub(super) address: NodeAddress,
+    /// The peer through which the attempt leads.
+    pub(super) through: Option<PeerId>,
     /// The path and query that were requested from the node.
     pub(super) target: Vec<u8>,
     /// The status of the node's response.
@@ -96,6 +98,7 @@ impl RequestTrace {
                 pool: picked.pool().pool.name.clone(),
                 node: node.id.clone(),
                 address: node.address.clone(),
+                through: None,
                 target: target.to_vec(),
                 status: None,
                 failure: None,
@@ -106,6 +109,11 @@ impl RequestTrace {
 
     fn context_for_span(&self, span: NonZeroU64) -> TraceContext {
         TraceContext { trace: self.id, span, is_recorded: self.is_recorded }
+    }
+
+    /// Records the peer through which the last attempt leads.
+    pub(crate) fn record_carrier(&mut self, peer: &PeerId) {
+        self.tries.last_mut().into_iter().for_each(|last| last.through = Some(peer.clone()));
     }
 
     /// Records the status of the response to the last attempt.

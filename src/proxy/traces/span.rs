@@ -143,6 +143,7 @@ fn client_span(
         ("evenkeel.pool", attempt.pool.as_str().into()),
         ("evenkeel.node", attempt.node.as_str().into()),
     ];
+    attributes.extend(attempt.through.as_ref().map(|peer| ("evenkeel.through", peer.as_str().into())));
     if number > 0 {
         attributes.push(("http.request.resend_count", (number as u64).into()));
     }

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 
 use super::Worker;
 use crate::first_bytes::{Arrival, ForbiddenBytes, needs_first_bytes};
-use crate::listen::{self, Listeners, OpenListener};
+use crate::listen::{Listeners, OpenListener};
 use crate::listener_counters::increment;
 use crate::model::ConnectionInfo;
 use crate::rate_limit::{ConcurrencyLimitError, ConcurrencyPermit};
@@ -188,7 +188,7 @@ fn serve_connection(worker: &Rc<Worker>, listener: &Arc<OpenListener>, stream: T
         Ok(permits) if open < u64::from(listener.settings().connections_max) => guard.permits = permits,
         _ => return increment(&listener.counts.connections_refused),
     }
-    listen::set_client_socket_options(&stream);
+    sys::tune_connection(&stream);
     let needs_local = listener.address.ip().is_unspecified() || worker.shared.moved_addresses.is_some();
     let local = needs_local.then(|| stream.local_addr().ok()).flatten();
     let info = ConnectionInfo::new(client, local.unwrap_or(listener.address));

@@ -9,13 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quinn::{Connection, ConnectionError, Incoming, RecvStream, SendStream};
-use rustls::pki_types::CertificateDer;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
 
 use super::super::machine::{ConnectionToken, DialRefusal, NewConnection};
 use super::super::tie_break::ConnectionSide;
-use super::super::trust::matches_peer;
 use super::state::{ConnectionVerdict, QuicState};
 use super::{close, transfer};
 use crate::model::bounds::{HANDSHAKES_MAX, HELLO_BYTES_MAX};
@@ -52,10 +50,7 @@ impl QuicState {
     }
 
     fn certificate_matches(&self, connection: &Connection, hello: &Hello) -> bool {
-        let Some(identity) = connection.peer_identity() else { return false };
-        let Ok(chain) = identity.downcast::<Vec<CertificateDer<'static>>>() else { return false };
-        let trust = &self.client.load().trust;
-        chain.first().is_some_and(|leaf| matches_peer(leaf, &trust.cluster_name, &hello.id))
+        self.client.load().trust.is_connected_to(connection, &hello.id)
     }
 }
 

@@ -50,8 +50,11 @@ impl HealthMonitor {
             .map(|(_, node)| (&node.id, node))
             .filter(|(_, node)| node.admin != AdminState::Disabled)
             .collect();
+        let is_same = |node: &Node, known: &MonitoredNode| {
+            node.address == known.address && node.is_carried == known.observed.is_carried
+        };
         let mut gone: Vec<usize> = (self.numbers.iter())
-            .filter(|(id, index)| addresses.get(id).is_none_or(|node| node.address != self.nodes[**index].address))
+            .filter(|(id, index)| addresses.get(id).is_none_or(|node| !is_same(node, &self.nodes[**index])))
             .map(|(_, index)| *index)
             .collect();
         gone.sort_unstable();
@@ -123,7 +126,7 @@ impl HealthMonitor {
         }
         self.restore_machines(index, &saved.machines, now);
         self.update_address_problem(index, now);
-        if let Some(address) = node.address.literal() {
+        if let Some(address) = node.fixed_address() {
             self.contest_addresses(index, &[address], false, now);
         }
     }
@@ -215,8 +218,8 @@ impl HealthMonitor {
         saved: Vec<SocketAddr>,
         now: Instant,
     ) -> (Option<usize>, Vec<SocketAddr>) {
-        let (Host::Name(name), None) = (&node.address.host, node.address.literal()) else {
-            return (None, node.address.literal().into_iter().collect());
+        let (Host::Name(name), None) = (&node.address.host, node.fixed_address()) else {
+            return (None, node.fixed_address().into_iter().collect());
         };
         let mut ips: Vec<IpAddr> = saved.iter().map(SocketAddr::ip).collect();
         ips.sort_unstable();
@@ -286,9 +289,9 @@ impl HealthMonitor {
             self.queue_observation(index);
         }
         let node = &mut self.nodes[index];
-        if (&node.observed.region, node.observed.observe) != (&settings.region, pool.observe) {
-            node.observed.region.clone_from(&settings.region);
-            node.observed.observe = pool.observe;
+        let observed = ObservedNode { key: node.observed.key, ..ObservedNode::new(settings, pool.observe) };
+        if node.observed != observed {
+            node.observed = observed;
             self.update_observing(index, is_known, now);
         }
         for machine in self.nodes[index].machines.clone() {

@@ -71,7 +71,7 @@ impl NodeView {
     /// Updates the key of the node's only address after its addresses have changed. Returns true if it is another one.
     pub(in crate::view) fn update_address_key(&mut self) -> bool {
         let is_one = matches!(self.expansion, Expansion::Single)
-            && self.node.address.literal().is_none()
+            && self.node.fixed_address().is_none()
             && !self.addresses.is_empty();
         let instance = || Instance { addresses: self.addresses.clone(), rank: None };
         let key = is_one.then(|| instance().key(&self.node.id, &self.node.address));
@@ -95,7 +95,7 @@ impl PoolView {
             let is_up = matches!(stored.report.vote, Some(Health::Up | Health::Degraded));
             is_up && self.observers.counting.contains(stored.slot) && is_elsewhere(stored.slot)
         };
-        let has_name = node.node.address.literal().is_none();
+        let has_name = node.node.fixed_address().is_none();
         let is_down = node.state.verdict == Verdict::Down;
         if is_down && has_name && node.reports.iter().any(is_reached) { Verdict::Degraded } else { node.state.verdict }
     }

@@ -18,6 +18,7 @@ use crate::http::reply::Reply;
 use crate::http::retry::{AttemptError, RetryTarget};
 use crate::http::status_reply::StatusReply;
 use crate::listener_counters::increment;
+use crate::peer_path::CarryError;
 use crate::pick::{NoNodeError, pick_next_now, pick_now, pick_or_wait};
 use crate::sys;
 use crate::upstream_target::UpstreamTarget;
@@ -29,6 +30,8 @@ const RETRY_PAUSE: (Duration, Duration) = (Duration::from_millis(25), Duration::
 /// Number of times that a request is sent to the same node again because it was not processed. Some servers end each
 /// connection after a number of requests, so a request may meet several ends in a row.
 const REFUSALS_MAX: u8 = 32;
+/// Number of times that a request is sent to the same node through another peer, because its path was lost.
+const LOST_PATHS_MAX: u8 = 2;
 
 /// A request to which the client has no response yet.
 pub(super) struct PendingRequest<'w> {
@@ -40,6 +43,8 @@ pub(super) struct PendingRequest<'w> {
     pub(super) fresh_only: bool,
     /// Number of times that nodes have not processed the HTTP/2 stream of the request.
     refusals: u8,
+    /// Number of paths through other peers that were lost under the request.
+    lost_paths: u8,
 }
 
 /// The decision about the response of a node.
@@ -57,7 +62,15 @@ impl<'w> PendingRequest<'w> {
     /// Creates a request to the pool of `target` that no node has received yet.
     pub(super) fn new(target: &'w UpstreamTarget<'w>, inputs: &'w PickInputs) -> Self {
         let pick_request = inputs.pick_request(target);
-        Self { target, inputs, pick_request, attempts: Attempts::default(), fresh_only: false, refusals: 0 }
+        Self {
+            target,
+            inputs,
+            pick_request,
+            attempts: Attempts::default(),
+            fresh_only: false,
+            refusals: 0,
+            lost_paths: 0,
+        }
     }
 
     /// Prepares the search for another node, in case this one responds to no request.
@@ -172,9 +185,13 @@ impl<'w> PendingRequest<'w> {
     ) -> NextAttempt {
         report_connect_failure(connection.context.worker, connection.context.listener, &picked, &error);
         connection.exchange.record_failed_node(&picked, Some(error.to_string()));
+        // Nothing of the request was sent, and another peer may reach the node.
+        if matches!(error, ConnectError::Path(CarryError::Lost)) && self.take_other_path(&picked) {
+            return Continue(picked);
+        }
         let reply = match error {
             ConnectError::Timeout(_) | ConnectError::Late(_) => StatusReply::CONNECT_TIMEOUT,
-            ConnectError::Own(_) | ConnectError::Unready(_) => StatusReply::NO_NODE,
+            ConnectError::Own(_) | ConnectError::Unready(_) | ConnectError::Path(_) => StatusReply::NO_NODE,
             _ => StatusReply::NOT_REACHED,
         };
         self.decide_after_failure(connection, picked, AttemptError::from(&error), reply).await
@@ -201,6 +218,10 @@ impl<'w> PendingRequest<'w> {
         let failed = Break(PoolOutcome::Failed(failure, reply));
         match failure.permitted_retry(&exchange.request.method, exchange.replay.is_replayable()) {
             RetryTarget::No => return failed,
+            RetryTarget::SameNode if failure == AttemptError::Path && !self.take_other_path(&picked) => {
+                // The node is not to blame, so its pool needs no protection from this retry.
+                (failure, self.fresh_only) = (AttemptError::Connect, false);
+            }
             RetryTarget::SameNode => return Continue(self.pick_for_reconnect(&connection.context, picked)),
             RetryTarget::OtherNode => self.fresh_only = false,
         }
@@ -223,6 +244,12 @@ impl<'w> PendingRequest<'w> {
             RetryDecision::AfterPause => pause_before_retry(&connection.context).await,
         }
         Continue(next)
+    }
+
+    /// Returns true if the request may go to the same node again after its path was lost, and counts that.
+    fn take_other_path(&mut self, picked: &PickedNode) -> bool {
+        self.lost_paths = self.lost_paths.saturating_add(1);
+        self.lost_paths <= LOST_PATHS_MAX && picked.node().live.best_path().is_some()
     }
 
     /// Returns the node for another attempt over a new connection: the same one, or another one if it was taken out of

@@ -31,6 +31,7 @@ fn spans(
         .iter()
         .enumerate()
         .map(|(number, (status, failure))| TracedAttempt {
+            through: None,
             span: NonZeroU64::new(100 + number as u64).unwrap(),
             began: at(number),
             ended: (number + 1 < attempts.len()).then(|| at(number + 1)),

@@ -1,0 +1,100 @@
+//! The start of a path: its QUIC parameters, and the proof of who is at each end. Either end may dial.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quinn::congestion::BbrConfig;
+use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
+use quinn::{ClientConfig, Connection, Endpoint, Incoming, ServerConfig, TransportConfig, VarInt};
+
+use super::path::{receive, send};
+use super::stream::WINDOW_MAX;
+use crate::link::{LinkTiming, PeerTlsConfig, Protocols, TrustSource};
+use crate::model::ClusterName;
+use crate::model::bounds::HANDSHAKES_MAX;
+use crate::wire::{PathEnd, PathMessage};
+
+/// Time for the start of a path.
+pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The name of the protocol in TLS, so that no link ends at the port for traffic.
+const PROTOCOL: &[u8] = b"evenkeel-path/1";
+/// Time without a packet after which a carrier closes a path, in milliseconds. The entry does so much sooner.
+const IDLE_TIMEOUT_MS: u32 = 6_000;
+/// The assumed round-trip time to a new peer. A first packet is sent again after three times this time.
+const INITIAL_RTT: Duration = Duration::from_millis(100);
+
+/// The certificates and parameters with which this process starts paths.
+#[derive(Clone, Debug)]
+pub(super) struct PathConfig {
+    own: PathEnd,
+    trust: PeerTlsConfig,
+    client: ClientConfig,
+    pub(super) server: ServerConfig,
+}
+
+/// A new path: its connection, the other end, and true if this end is the entry.
+pub(super) type NewPath = (Connection, PathEnd, bool);
+
+/// Returns the parameters of QUIC for a path.
+pub(super) fn transport_config() -> TransportConfig {
+    let mut transport = TransportConfig::default();
+    transport
+        .max_idle_timeout(Some(VarInt::from_u32(IDLE_TIMEOUT_MS).into()))
+        .keep_alive_interval(Some(LinkTiming::PATH.keep_alive()))
+        .initial_rtt(INITIAL_RTT)
+        // All connections share one congestion window, which Cubic keeps small if packets are lost by chance.
+        .congestion_controller_factory(Arc::new(BbrConfig::default()))
+        // The carrier permits streams once it knows the entry.
+        .max_concurrent_bidi_streams(VarInt::from_u32(0))
+        .max_concurrent_uni_streams(VarInt::from_u32(4_096))
+        // The windows of `stream.rs` limit the memory. A limit for the whole path would let streams block each other.
+        .stream_receive_window(VarInt::from_u64(2 * WINDOW_MAX).unwrap_or(VarInt::MAX))
+        .send_window(u64::MAX)
+        .datagram_receive_buffer_size(None);
+    transport
+}
+
+impl PathConfig {
+    pub(super) fn new(
+        source: &TrustSource,
+        (cluster, own): (&ClusterName, &PathEnd),
+        transport: TransportConfig,
+    ) -> io::Result<Self> {
+        let trust = PeerTlsConfig::new(source, Protocols::OWN, cluster, &own.id).map_err(io::Error::other)?;
+        let (mut client, mut server) = ((*trust.client).clone(), (*trust.server).clone());
+        (client.alpn_protocols, server.alpn_protocols) = (vec![PROTOCOL.to_vec()], vec![PROTOCOL.to_vec()]);
+        let mut client = ClientConfig::new(Arc::new(QuicClientConfig::try_from(client).map_err(io::Error::other)?));
+        let server = QuicServerConfig::try_from(server).map_err(io::Error::other)?;
+        let (mut server, transport) = (ServerConfig::with_crypto(Arc::new(server)), Arc::new(transport));
+        client.transport_config(Arc::clone(&transport));
+        server.transport_config(transport).max_incoming(HANDSHAKES_MAX).incoming_buffer_size_total(WINDOW_MAX);
+        Ok(Self { own: own.clone(), trust, client, server })
+    }
+
+    /// Dials the other end of a path. With the same private range in several regions, another peer may respond.
+    pub(super) async fn dial(
+        &self,
+        endpoint: &Endpoint,
+        address: SocketAddr,
+        (other, is_outgoing): (PathEnd, bool),
+    ) -> Option<NewPath> {
+        let connecting = endpoint.connect_with(self.client.clone(), address, &self.trust.cluster_name.to_str());
+        let connection = connecting.ok()?.await.ok().filter(|of| self.trust.is_connected_to(of, &other.id))?;
+        let (entry, carrier) = if is_outgoing { (&self.own, &other) } else { (&other, &self.own) };
+        send(&connection, &PathMessage::Hello { entry: entry.clone(), carrier: carrier.clone() }).await;
+        Some((connection, other, is_outgoing))
+    }
+
+    /// Accepts a path that is meant for this process.
+    pub(super) async fn accept(&self, incoming: Incoming) -> Option<NewPath> {
+        let connection = incoming.await.ok()?;
+        let (other, is_outgoing) = match receive(&connection).await?? {
+            PathMessage::Hello { entry, carrier } if entry == self.own => (carrier, true),
+            PathMessage::Hello { entry, carrier } if carrier == self.own => (entry, false),
+            _ => return None,
+        };
+        self.trust.is_connected_to(&connection, &other.id).then_some((connection, other, is_outgoing))
+    }
+}

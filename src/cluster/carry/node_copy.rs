@@ -1,0 +1,136 @@
+//! The end of a stream at the carrier: connects to the node, and copies bytes in both directions.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Poll, ready};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::stream::{CONNECTED, StreamReader, StreamWriter};
+use super::targets::{Target, Targets};
+use crate::model::bounds::RELAY_BUFFER_BYTES;
+use crate::peer_path::CarryError;
+use crate::probe::ProbeError;
+use crate::sys::{self, Rng};
+
+/// Time for the first bytes of a stream, which the entry writes when it opens it.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time in which the node has to take the remaining data after the entry has stopped reading.
+const LINGER: Duration = Duration::from_secs(10);
+
+/// The side on which a copy has failed.
+enum Failed {
+    Source,
+    Sink,
+}
+
+/// Serves one stream from its start to its end.
+pub(super) async fn carry((mut from, mut to): (StreamReader, StreamWriter), targets: watch::Receiver<Arc<Targets>>) {
+    let Ok(Ok((node, limit))) = timeout(REQUEST_TIMEOUT, from.read_request()).await else { return };
+    let target = targets.borrow().get(&node).cloned();
+    let connected = tokio::select! {
+        connected = connect(target, limit) => connected,
+        () = to.stopped() => return,
+    };
+    let mut node = match connected {
+        Ok(node) => node,
+        Err(error) => return to.refuse(from, error),
+    };
+    // Neither side may mistake a failure of the other for a normal end.
+    if to.write_all(&CONNECTED).await.is_err() || copy_both_ways(&mut node, from, to).await.is_err() {
+        let _ = node.set_zero_linger();
+    }
+}
+
+/// Opens a connection to the first address of a node that accepts one.
+async fn connect(target: Option<Target>, limit: Duration) -> Result<TcpStream, CarryError> {
+    let Target { host, mut addresses, takes_turns, live, .. } = target.ok_or(CarryError::NotCarried)?;
+    if takes_turns {
+        let first = Rng::new().below(addresses.len());
+        addresses.rotate_left(first);
+    }
+    let (until, mut last) = (sys::now() + limit, CarryError::NotCarried);
+    while !addresses.is_empty() {
+        // An unreachable address must not use up the time of the addresses after it.
+        let share = until.saturating_duration_since(sys::now()) / u32::try_from(addresses.len()).unwrap_or(u32::MAX);
+        let address = addresses.remove(0);
+        last = match timeout(share, sys::connect_to_node(&host, address)).await {
+            // The address may have passed to another container.
+            Ok(Ok(_)) if live.is_address_stale() => CarryError::NotCarried,
+            Ok(Ok(stream)) => {
+                sys::tune_connection(&stream);
+                return Ok(stream);
+            }
+            Ok(Err(error)) => match ProbeError::from_connect(&error, address) {
+                ProbeError::Own(_) => CarryError::Busy,
+                ProbeError::TimedOut(_) | ProbeError::Unreachable(_) => CarryError::Unreachable,
+                _ => CarryError::Refused,
+            },
+            Err(_) => CarryError::Unreachable,
+        };
+    }
+    Err(last)
+}
+
+/// Copies until both directions have ended. Returns an error if the entry has aborted the stream.
+async fn copy_both_ways(node: &mut TcpStream, mut from: StreamReader, mut to: StreamWriter) -> Result<(), Failed> {
+    let (mut from_node, mut to_node) = node.split();
+    let up = async {
+        match copy(&mut from, &mut to_node).await {
+            // The node may have responded before it closed its connection.
+            Err(Failed::Sink) => from.stop(),
+            ended => ended?,
+        }
+        Ok(())
+    };
+    let stopped = to.stopped();
+    let down = async {
+        match copy(&mut from_node, &mut to).await {
+            Ok(()) => return,
+            Err(Failed::Source) => to.break_off(),
+            Err(Failed::Sink) => {}
+        }
+        // The end of the stream would look like a normal one.
+        std::future::pending::<()>().await;
+    };
+    let mut down = pin!(async {
+        tokio::select! {
+            biased;
+            () = down => true,
+            () = stopped => false,
+        }
+    });
+    let mut up = pin!(up);
+    let is_complete = tokio::select! {
+        biased;
+        ended = &mut up => {
+            ended?;
+            down.await;
+            return Ok(());
+        }
+        is_complete = &mut down => is_complete,
+    };
+    if is_complete { up.await } else { timeout(LINGER, up).await.unwrap_or(Err(Failed::Sink)) }
+}
+
+/// Copies the bytes of a connection, and then ends the other one. No buffer is kept while nothing arrives.
+async fn copy(from: &mut (impl AsyncRead + Unpin), to: &mut (impl AsyncWrite + Unpin)) -> Result<(), Failed> {
+    loop {
+        let read = poll_fn(|cx| -> Poll<io::Result<Vec<u8>>> {
+            let mut bytes = Vec::with_capacity(RELAY_BUFFER_BYTES / 2);
+            ready!(pin!(from.read_buf(&mut bytes)).poll(cx))?;
+            Poll::Ready(Ok(bytes))
+        });
+        let bytes = read.await.map_err(|_| Failed::Source)?;
+        if bytes.is_empty() {
+            return to.shutdown().await.map_err(|_| Failed::Sink);
+        }
+        to.write_all(&bytes).await.map_err(|_| Failed::Sink)?;
+    }
+}

@@ -1,0 +1,203 @@
+//! The part that requests a path to each peer that reaches nodes which this one does not, gives the paths to these
+//! nodes, and says which nodes this peer carries connections to.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::handshake::HANDSHAKE_TIMEOUT;
+use super::path::{Path, lock};
+use super::paths::{PathObstacle, Paths};
+use super::targets::find_targets;
+use crate::context::PeerContext;
+use crate::link::{Link, LinkState, PeerCall, PeerLink};
+use crate::model::{Member, NodeScope, PeerId};
+use crate::part::{Inbox, Part, Step};
+use crate::peer_path::PeerPath;
+use crate::supervise::ChildSpec;
+use crate::view::{NodeView, View};
+use crate::wire::{PathEnd, Query};
+
+/// Interval at which changes of the view and of the links are applied.
+const TICK: Duration = Duration::from_millis(200);
+/// The longest pause between two requests for a path. The first one is a [`TICK`], and each failure doubles it.
+const PAUSE_MAX: Duration = Duration::from_secs(3);
+
+/// The request of an entry for a path. Both peers dial, because either may be behind NAT or a firewall.
+#[derive(Debug, Deserialize, Serialize)]
+pub struct PathRequest {
+    /// The port of the entry; `None`: it cannot be opened.
+    port: Option<u16>,
+}
+
+/// The port of a carrier, or the reason why it cannot be opened; `None`: the peer carries no connections.
+pub type PathResponse = Option<Result<u16, String>>;
+
+impl PeerCall for PathRequest {
+    type Response = PathResponse;
+
+    fn query(&self) -> serde_json::Result<Query> {
+        serde_json::to_vec(self).map(Query::Path)
+    }
+}
+
+impl Paths {
+    /// Handles the request of a linked peer for a path.
+    pub fn handle_request(&self, link: &dyn Link, from: &PeerId, request: &PathRequest) -> PathResponse {
+        let entry = link.known().peers.into_iter().find(|peer| peer.id == *from && self.has_offer())?;
+        request.port.into_iter().for_each(|port| self.dial_peer(&entry, port, false));
+        Some(self.listen())
+    }
+
+    fn dial_peer(&self, peer: &PeerLink, port: u16, is_outgoing: bool) {
+        let other = PathEnd { id: peer.id.clone(), incarnation: peer.incarnation };
+        self.dial(SocketAddr::new(peer.address.ip(), port), (other, is_outgoing));
+    }
+
+    /// Asks a carrier for a path, and waits for it.
+    async fn request(&self, link: &dyn Link, carrier: &PeerLink) -> Result<(), PathObstacle> {
+        let own_port = self.listen();
+        let request = PathRequest { port: own_port.clone().ok() };
+        let response = link.call(&carrier.id, &request, HANDSHAKE_TIMEOUT).await;
+        let port = response.map_err(|_| PathObstacle::NoLink)?.ok_or(PathObstacle::NoOffer)?;
+        port.iter().for_each(|port| self.dial_peer(carrier, *port, true));
+        let mut list = self.shared.list.subscribe();
+        let found = list.wait_for(|paths| paths.iter().any(|path| is_ready(path) && leads_to(path, carrier)));
+        if timeout(HANDSHAKE_TIMEOUT, found).await.is_ok() {
+            return Ok(());
+        }
+        Err(own_port.and(port).map_or_else(PathObstacle::Port, PathObstacle::Blocked))
+    }
+}
+
+/// Returns the child that keeps the paths of a peer.
+pub fn paths_child(context: &PeerContext, paths: Paths) -> ChildSpec {
+    ChildSpec::part::<PathsPart>(context, paths, Inbox::default())
+}
+
+struct PathsPart {
+    context: PeerContext,
+    link: Arc<dyn Link>,
+    paths: Paths,
+    /// The last request to each carrier to which there is no path.
+    requests: BTreeMap<PeerId, SentRequest>,
+    /// The subscription to the open paths, unless an effect waits for its next change.
+    changes: Option<watch::Receiver<Vec<Arc<Path>>>>,
+}
+
+struct SentRequest {
+    incarnation: u64,
+    /// The pause after this request, if it fails.
+    pause: Duration,
+    /// The time for the next request; `None` until this one has ended.
+    repeats_at: Option<Instant>,
+}
+
+enum Event {
+    Changed(watch::Receiver<Vec<Arc<Path>>>),
+    Requested(PeerId, Result<(), PathObstacle>),
+}
+
+impl Part for PathsPart {
+    const NAME: &'static str = "paths";
+    type Setup = Paths;
+    type Event = Event;
+
+    async fn start(context: PeerContext, paths: Paths) -> Result<Self, String> {
+        let link = context.link.clone().ok_or("the peer is in no cluster")?;
+        Ok(Self { context, link, changes: Some(paths.shared.list.subscribe()), paths, requests: BTreeMap::new() })
+    }
+
+    fn on_event(&mut self, event: Event, step: &mut Step<Event>) {
+        match event {
+            Event::Changed(changes) => self.changes = Some(changes),
+            Event::Requested(peer, result) => {
+                self.requests.entry(peer.clone()).and_modify(|sent| sent.repeats_at = Some(step.now + sent.pause));
+                lock(&self.paths.shared.obstacles).extend(result.err().map(|obstacle| (peer, obstacle)));
+            }
+        }
+    }
+
+    fn advance(&mut self, step: &mut Step<Event>) -> Option<Instant> {
+        if let Some(mut changes) = self.changes.take() {
+            step.spawn(async { changes.changed().await.ok().map(|()| Event::Changed(changes)) });
+        }
+        let view = self.context.view.load();
+        if step.state.is_checked {
+            self.paths.set_targets(find_targets(&view, &self.paths.shared.rules.load(), &step.state.discovered));
+        }
+        let nodes = || view.pools().flat_map(|pool| &pool.nodes).map(|node| &**node);
+        let carried: Vec<&NodeView> = nodes().filter(|node| node.node.is_carried).collect();
+        let mut carriers = if carried.is_empty() { Vec::new() } else { self.link.known().peers };
+        carriers.retain(|peer| {
+            let member = Member { id: peer.id.clone(), region: peer.region.clone() };
+            carried.iter().any(|node| node.node.is_reached_by(&member))
+        });
+        let chosen = self.choose_paths(&view, &carriers);
+        self.request_missing_paths(&carriers, &chosen, step);
+        if carried.is_empty() && !self.paths.has_offer() {
+            self.paths.stop_if_unused();
+        }
+        nodes().any(|node| node.node.scope != NodeScope::Cluster).then_some(step.now + TICK)
+    }
+}
+
+impl PathsPart {
+    /// Gives the newest path of each carrier to the nodes that it offers, and returns these paths. Retires the others
+    /// afterwards, so that no node is without a path in between.
+    fn choose_paths(&self, view: &View, carriers: &[PeerLink]) -> Vec<Arc<Path>> {
+        let ready: Vec<Arc<Path>> = self.paths.shared.list.borrow().iter().filter(|of| is_ready(of)).cloned().collect();
+        let newest = |carrier: &PeerLink| {
+            // Of two paths to one process, the first stays.
+            ready.iter().rev().filter(|path| path.other.id == carrier.id).max_by_key(|path| path.other.incarnation)
+        };
+        let chosen: Vec<Arc<Path>> = carriers.iter().filter_map(newest).cloned().collect();
+        let offers: Vec<_> = chosen.iter().filter_map(|path| Some((path, path.offer.load_full()?))).collect();
+        for pool in view.pools() {
+            for node in pool.nodes.iter().filter(|node| node.node.is_carried) {
+                let works = offers.iter().filter_map(|(_, offer)| offer.get(&node.key)).max();
+                let best = offers.iter().filter(|(_, offer)| works.is_some() && offer.get(&node.key) == works);
+                let lacked_path = node.live.lacks_path();
+                node.live.set_paths(best.map(|(path, _)| Arc::<Path>::clone(path) as Arc<dyn PeerPath>).collect());
+                if lacked_path && works.is_some() {
+                    pool.live.wake_all();
+                }
+            }
+        }
+        ready.iter().filter(|path| !chosen.iter().any(|of| Arc::ptr_eq(of, path))).for_each(|path| path.retire());
+        chosen
+    }
+
+    fn request_missing_paths(&mut self, carriers: &[PeerLink], chosen: &[Arc<Path>], step: &mut Step<Event>) {
+        let missing: Vec<_> = carriers.iter().filter(|of| !chosen.iter().any(|path| leads_to(path, of))).collect();
+        let is_missing = |peer: &PeerId| missing.iter().any(|carrier| carrier.id == *peer);
+        self.requests.retain(|peer, _| is_missing(peer));
+        lock(&self.paths.shared.obstacles).retain(|peer, _| is_missing(peer));
+        for carrier in missing.into_iter().filter(|carrier| carrier.state == LinkState::Up) {
+            let last = self.requests.get(&carrier.id).filter(|sent| sent.incarnation == carrier.incarnation);
+            if last.is_some_and(|sent| sent.repeats_at.is_none_or(|at| step.now < at)) {
+                continue;
+            }
+            let pause = last.map_or(TICK, |sent| PAUSE_MAX.min(2 * sent.pause));
+            self.requests
+                .insert(carrier.id.clone(), SentRequest { incarnation: carrier.incarnation, pause, repeats_at: None });
+            let (paths, link, carrier) = (self.paths.clone(), Arc::clone(&self.link), carrier.clone());
+            step.spawn(async move { Event::Requested(carrier.id.clone(), paths.request(&*link, &carrier).await) });
+        }
+    }
+}
+
+/// Returns true if this peer can send new connections on a path.
+fn is_ready(path: &Path) -> bool {
+    path.is_outgoing && !path.is_retired() && path.offer.load().is_some()
+}
+
+/// Returns true if a path ends at the current process of a peer.
+fn leads_to(path: &Path, peer: &PeerLink) -> bool {
+    path.other.id == peer.id && path.other.incarnation == peer.incarnation
+}

@@ -1,0 +1,290 @@
+//! One path, at its entry or at its carrier.
+//!
+//! The entry ends a path: it retires it, and says when its last stream has ended. So no request that is on its way
+//! meets a closed path.
+
+use std::collections::HashMap;
+use std::pin::pin;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use arc_swap::ArcSwapOption;
+use quinn::{Connection, VarInt};
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, Semaphore, watch};
+use tokio::time::sleep_until;
+
+use super::node_copy::carry;
+use super::stream::{EntryStream, StreamSignals, register};
+use super::targets::Targets;
+use crate::link::{LinkTiming, SilenceTimer};
+use crate::model::{NodeKey, PeerId};
+use crate::peer_path::{CarriedStream, Carrier, CarryError, PeerPath};
+use crate::sys;
+use crate::wire::{Offer, PathEnd, PathMessage};
+
+/// Maximum number of connections on one path.
+const STREAMS_MAX: u32 = 16_384;
+
+/// The state of a path, for people.
+#[derive(Clone, Debug)]
+pub struct PathStatus {
+    /// The peer at the other end.
+    pub peer: PeerId,
+    /// True if that peer carries the connections of this one, and false if this one carries its connections.
+    pub is_outgoing: bool,
+    /// Round-trip time of the path.
+    pub round_trip: Duration,
+    /// Number of open connections.
+    pub streams: usize,
+    /// Bytes sent on the path, including overhead.
+    pub bytes_sent: u64,
+    /// Bytes received on the path, including overhead.
+    pub bytes_received: u64,
+}
+
+impl PathStatus {
+    /// Returns the name of the direction in the API and in metrics.
+    pub fn direction(&self) -> &'static str {
+        if self.is_outgoing { "out" } else { "in" }
+    }
+}
+
+/// The QUIC connection between an entry and a carrier.
+#[derive(Debug)]
+pub(super) struct Path {
+    pub(super) connection: Connection,
+    pub(super) other: PathEnd,
+    /// True at the entry.
+    pub(super) is_outgoing: bool,
+    /// The last offer of the carrier; `None` before the first one.
+    pub(super) offer: ArcSwapOption<Offer>,
+    /// The bytes by which the windows of all streams of this process may grow.
+    pub(super) window_budget: Arc<Semaphore>,
+    runtime: Handle,
+    streams: Mutex<HashMap<u64, Arc<Mutex<StreamSignals>>>>,
+    /// The length of `streams`, which each new connection reads.
+    stream_count: AtomicUsize,
+    is_retired: AtomicBool,
+    /// Notified when a retired path may have no stream left.
+    may_be_unused: Notify,
+}
+
+impl Path {
+    /// Creates a path. Its tasks run on the current runtime.
+    pub(super) fn new(
+        connection: Connection,
+        other: PathEnd,
+        is_outgoing: bool,
+        window_budget: Arc<Semaphore>,
+    ) -> Self {
+        let (offer, streams, stream_count, is_retired, may_be_unused) = Default::default();
+        let runtime = Handle::current();
+        Self {
+            connection,
+            other,
+            is_outgoing,
+            offer,
+            window_budget,
+            runtime,
+            streams,
+            stream_count,
+            is_retired,
+            may_be_unused,
+        }
+    }
+
+    /// Runs the path at its entry until it ends. Calls the function `on_offer` after each offer.
+    pub(super) async fn run_as_entry(&self, on_offer: impl Fn()) {
+        let end_when_unused = async {
+            self.wait_unused().await;
+            send(&self.connection, &PathMessage::Unused).await;
+            self.connection.closed().await;
+        };
+        tokio::select! {
+            () = self.receive_messages(on_offer) => {}
+            () = end_when_unused => {}
+            () = self.wait_for_silence() => {
+                tracing::warn!(peer = %self.other.id, "The path for traffic through another peer is silent; closing it");
+            }
+        }
+        self.close();
+    }
+
+    /// Runs the path at its carrier until it ends.
+    pub(super) async fn run_as_carrier(
+        self: &Arc<Self>,
+        targets: watch::Receiver<Arc<Targets>>,
+        mut offers: watch::Receiver<Offer>,
+    ) {
+        self.connection.set_max_concurrent_bi_streams(VarInt::from_u32(STREAMS_MAX));
+        let send_offers = async {
+            offers.mark_changed();
+            while offers.changed().await.is_ok() {
+                let offer = PathMessage::Offer(offers.borrow_and_update().clone());
+                send(&self.connection, &offer).await;
+            }
+        };
+        let accept_streams = async {
+            while let Ok(stream) = self.connection.accept_bi().await {
+                tokio::spawn(carry(register(Arc::clone(self), stream), targets.clone()));
+            }
+        };
+        tokio::select! {
+            () = self.receive_messages(|| ()) => {}
+            () = send_offers => {}
+            () = accept_streams => {}
+        }
+        // The last data of the entry may still be on its way to a node.
+        self.retire();
+        tokio::select! {
+            () = self.wait_unused() => {}
+            _ = self.connection.closed() => {}
+        }
+        self.close();
+    }
+
+    /// Opens no more streams on the path, and ends it after the last one.
+    pub(super) fn retire(&self) {
+        self.is_retired.store(true, SeqCst);
+        self.may_be_unused.notify_one();
+    }
+
+    /// Closes the path at once, and lets its streams fail.
+    pub(super) fn close(&self) {
+        self.retire();
+        self.connection.close(VarInt::from_u32(0), b"");
+        self.lock_streams().values().for_each(|signals| lock(signals).raise_limit(u64::MAX));
+    }
+
+    pub(super) fn status(&self) -> PathStatus {
+        let stats = self.connection.stats();
+        PathStatus {
+            peer: self.other.id.clone(),
+            is_outgoing: self.is_outgoing,
+            round_trip: stats.path.rtt,
+            streams: self.streams(),
+            bytes_sent: stats.udp_tx.bytes,
+            bytes_received: stats.udp_rx.bytes,
+        }
+    }
+
+    pub(super) fn add_stream(&self, index: u64) -> Arc<Mutex<StreamSignals>> {
+        self.stream_count.fetch_add(1, SeqCst);
+        Arc::clone(self.lock_streams().entry(index).or_default())
+    }
+
+    pub(super) fn remove_stream(&self, index: u64) {
+        self.lock_streams().remove(&index);
+        if self.stream_count.fetch_sub(1, SeqCst) == 1 && self.is_retired.load(SeqCst) {
+            self.may_be_unused.notify_one();
+        }
+    }
+
+    /// Sends a message without waiting. The windows of the streams limit the number of those that wait.
+    pub(super) fn send_soon(&self, message: PathMessage) {
+        let connection = self.connection.clone();
+        self.runtime.spawn(async move { send(&connection, &message).await });
+    }
+
+    fn lock_streams(&self) -> MutexGuard<'_, HashMap<u64, Arc<Mutex<StreamSignals>>>> {
+        lock(&self.streams)
+    }
+
+    async fn wait_unused(&self) {
+        while !self.is_retired.load(SeqCst) || self.stream_count.load(SeqCst) > 0 {
+            self.may_be_unused.notified().await;
+        }
+    }
+
+    async fn wait_for_silence(&self) {
+        let mut timer = SilenceTimer::new(LinkTiming::PATH, sys::now());
+        while let Some(next) = timer.look(self.connection.stats().udp_rx.datagrams, sys::now()) {
+            sleep_until(next.into()).await;
+        }
+    }
+
+    /// Handles the messages of the other side, until the path is closed or unused.
+    async fn receive_messages(&self, on_offer: impl Fn()) {
+        let signal = |index: u64, change: &dyn Fn(&mut StreamSignals)| {
+            self.lock_streams().get(&index).into_iter().for_each(|signals| change(&mut lock(signals)));
+        };
+        while let Some(message) = receive(&self.connection).await {
+            match message {
+                Some(PathMessage::Credit { stream, limit }) => signal(stream, &|signals| signals.raise_limit(limit)),
+                Some(PathMessage::Broken { stream, after }) => signal(stream, &|signals| signals.break_after(after)),
+                Some(PathMessage::Offer(offer)) => {
+                    if offer.is_empty() {
+                        self.retire();
+                    }
+                    self.offer.store(Some(Arc::new(offer)));
+                    on_offer();
+                }
+                Some(PathMessage::Unused) => return,
+                Some(PathMessage::Hello { .. }) | None => {}
+            }
+        }
+    }
+}
+
+impl PeerPath for Path {
+    fn peer(&self) -> &PeerId {
+        &self.other.id
+    }
+
+    fn is_retired(&self) -> bool {
+        self.is_retired.load(Relaxed)
+    }
+
+    fn is_lost(&self) -> bool {
+        self.connection.close_reason().is_some()
+    }
+
+    fn round_trip(&self) -> Duration {
+        self.connection.rtt()
+    }
+
+    fn streams(&self) -> usize {
+        self.stream_count.load(Relaxed)
+    }
+
+    fn open(
+        self: Arc<Self>,
+        node: NodeKey,
+        timeout: Duration,
+        carrier: Arc<Carrier>,
+    ) -> Result<Box<dyn CarriedStream>, CarryError> {
+        let stream = match pin!(self.connection.open_bi()).poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(Ok(stream)) => register(Arc::clone(&self), stream),
+            Poll::Ready(Err(_)) => return Err(CarryError::NoPath),
+            Poll::Pending => return Err(CarryError::Busy),
+        };
+        // The stream counts by now, so a path that is retired later waits for it.
+        if self.is_retired.load(SeqCst) {
+            return Err(CarryError::NoPath);
+        }
+        Ok(Box::new(EntryStream::request(stream, (node, timeout), carrier)?))
+    }
+}
+
+/// Sends a message before the data of all streams. A failure means that the path has ended.
+pub(super) async fn send(connection: &Connection, message: &PathMessage) {
+    if let (Ok(bytes), Ok(mut stream)) = (message.encode(), connection.open_uni().await) {
+        let _ = stream.set_priority(1);
+        let _ = stream.write_all(&bytes).await;
+    }
+}
+
+/// Returns the next message, or `None` in it for one of a later version; `None`: the path has ended.
+pub(super) async fn receive(connection: &Connection) -> Option<Option<PathMessage>> {
+    let bytes = connection.accept_uni().await.ok()?.read_to_end(PathMessage::BYTES_MAX).await;
+    Some(bytes.ok().and_then(|bytes| PathMessage::decode(&bytes).ok()))
+}
+
+/// Takes a lock under which no code panics in the middle of a change.
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,306 @@
+//! All paths of a process, with their threads and their port. They outlive the control plane, as the workers do.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwap;
+use quinn::{Endpoint, Side};
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::{Semaphore, watch};
+use tokio::time::{sleep, timeout, timeout_at};
+
+use super::handshake::{HANDSHAKE_TIMEOUT, NewPath, PathConfig, transport_config};
+use super::path::{Path, PathStatus, lock};
+use super::port::{Port, dialing_endpoint};
+use super::targets::{CarryRule, Targets};
+use crate::link::{Link, LinkState, TrustSource};
+use crate::model::bounds::{HANDSHAKES_MAX, PEERS_MAX};
+use crate::model::{ClusterName, PeerId};
+use crate::peer_path::PeerPath;
+use crate::sys;
+use crate::wire::{Offer, PathEnd};
+
+/// The bytes by which the windows of all streams may grow together.
+pub(super) const WINDOW_BUDGET_BYTES: usize = 512 * 1024 * 1024;
+/// Maximum number of paths: in both directions to each peer, and as many that end.
+const PATHS_MAX: usize = 4 * PEERS_MAX;
+/// Time in which the last packets of closed paths leave.
+const CLOSE_PAUSE: Duration = Duration::from_millis(20);
+
+/// The settings of the paths of a peer.
+#[derive(Clone, Debug)]
+pub struct PathSettings {
+    /// Name of the cluster.
+    pub cluster: ClusterName,
+    /// This process.
+    pub own: PathEnd,
+    /// UDP address at which other peers dial paths.
+    pub listen: SocketAddr,
+    /// Number of threads for the paths.
+    pub threads: usize,
+}
+
+/// The reason why this peer has no path to a carrier.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum PathObstacle {
+    /// The two peers have no link, over which they could agree on a path.
+    NoLink,
+    /// The other peer carries no connections.
+    NoOffer,
+    /// Neither peer reaches the port of the other, which is this one at the carrier.
+    Blocked(u16),
+    /// The carrier or this peer cannot open its port, as the text says.
+    Port(String),
+}
+
+/// The handle to the paths of a process. Threads and a port exist only while there is a use for them.
+#[derive(Clone, Debug)]
+pub struct Paths {
+    pub(super) shared: Arc<SharedPaths>,
+    threads: Arc<Mutex<Option<Threads>>>,
+}
+
+/// The state that the tasks of the paths share.
+#[derive(Debug)]
+pub(super) struct SharedPaths {
+    settings: PathSettings,
+    trust: Mutex<(TrustSource, Option<Arc<PathConfig>>)>,
+    pub(super) rules: ArcSwap<Vec<CarryRule>>,
+    /// The open paths. A new offer counts as a change.
+    pub(super) list: watch::Sender<Vec<Arc<Path>>>,
+    targets: watch::Sender<Arc<Targets>>,
+    offer: watch::Sender<Offer>,
+    pub(super) obstacles: Mutex<BTreeMap<PeerId, PathObstacle>>,
+    phase: Mutex<Phase>,
+    window_budget: Arc<Semaphore>,
+}
+
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+enum Phase {
+    Serving,
+    /// The process shuts down, and offers no node.
+    Withdrawn,
+    /// The process starts no more paths.
+    Ending,
+}
+
+#[derive(Debug)]
+struct Threads {
+    runtime: Option<Runtime>,
+    port: Option<Port>,
+}
+
+impl Drop for Threads {
+    fn drop(&mut self) {
+        // A runtime must not be dropped inside another one.
+        self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
+    }
+}
+
+impl Paths {
+    /// Creates the handle of a process without paths.
+    pub fn new(settings: PathSettings, trust: TrustSource, rules: Vec<CarryRule>) -> Self {
+        let (list, targets, offer, obstacles) = Default::default();
+        let (trust, rules, phase) =
+            (Mutex::new((trust, None)), ArcSwap::from_pointee(rules), Mutex::new(Phase::Serving));
+        let window_budget = Arc::new(Semaphore::new(WINDOW_BUDGET_BYTES));
+        let shared = SharedPaths { settings, trust, rules, list, targets, offer, obstacles, phase, window_budget };
+        Self { shared: Arc::new(shared), threads: Arc::default() }
+    }
+
+    /// Returns the paths that take new connections, and those that still have some.
+    pub fn statuses(&self) -> Vec<PathStatus> {
+        let is_shown = |path: &&Arc<Path>| path.streams() > 0 || !path.is_retired();
+        self.shared.list.borrow().iter().filter(is_shown).map(|path| path.status()).collect()
+    }
+
+    /// Returns the reason why there is no path to a carrier; `None`: there is one, or the first request is on its way.
+    pub fn obstacle(&self, link: &dyn Link, carrier: &PeerId) -> Option<PathObstacle> {
+        let has_path = self.shared.list.borrow().iter().any(|path| path.is_outgoing && path.other.id == *carrier);
+        if !has_path && !link.known().peers.iter().any(|peer| peer.id == *carrier && peer.state == LinkState::Up) {
+            return Some(PathObstacle::NoLink);
+        }
+        lock(&self.shared.obstacles).get(carrier).cloned()
+    }
+
+    /// Replaces the rules for new connections of other peers.
+    pub fn set_rules(&self, rules: Vec<CarryRule>) {
+        self.shared.rules.store(Arc::new(rules));
+    }
+
+    /// Uses new keys or certificates for new paths.
+    pub fn set_trust(&self, trust: TrustSource) {
+        *lock(&self.shared.trust) = (trust, None);
+        if let Some(port) = lock(&self.threads).as_ref().and_then(|threads| threads.port.as_ref()) {
+            port.endpoint.set_server_config(self.shared.config().ok().map(|config| config.server.clone()));
+        }
+    }
+
+    /// Tells the other peers to send no new connections, because this one shuts down.
+    pub fn withdraw(&self) {
+        let mut phase = lock(&self.shared.phase);
+        *phase = Phase::Withdrawn.max(*phase);
+        self.shared.offer.send_replace(Offer::new());
+    }
+
+    /// Leaves the port to the next process. The paths go on until the other peers have new ones.
+    pub fn hand_over(&self) {
+        *lock(&self.shared.phase) = Phase::Ending;
+        let all: Vec<_> = self.shared.list.borrow().iter().map(|path| path.connection.clone()).collect();
+        let accepted: Vec<_> = all.into_iter().filter(|connection| connection.side() == Side::Server).collect();
+        if let Some(Threads { runtime: Some(runtime), port }) = &mut *lock(&self.threads) {
+            let _entered = runtime.enter();
+            if let Some(Err(error)) = port.take().map(|port| port.hand_over(&accepted)) {
+                tracing::error!(%error, "Cannot keep the paths for traffic through other peers during the restart");
+            }
+        }
+    }
+
+    /// Waits until this peer carries no connections for others any more.
+    pub fn carried_ended(&self) -> impl Future<Output = ()> + use<> {
+        let mut list = self.shared.list.subscribe();
+        async move { _ = list.wait_for(|paths| paths.iter().all(|path| path.is_outgoing)).await }
+    }
+
+    /// Lets all paths end until `deadline`, after the workers have. Returns false if that cuts connections.
+    pub async fn finish(&self, deadline: Instant) -> bool {
+        *lock(&self.shared.phase) = Phase::Ending;
+        let mut list = self.shared.list.subscribe();
+        list.borrow().iter().filter(|path| path.is_outgoing).for_each(|path| path.retire());
+        let _ = timeout_at(deadline.into(), list.wait_for(Vec::is_empty)).await;
+        let left = list.borrow().clone();
+        let is_complete = left.iter().all(|path| path.streams() == 0);
+        left.iter().for_each(|path| path.close());
+        if lock(&self.threads).is_some() {
+            sleep(CLOSE_PAUSE).await;
+        }
+        self.close();
+        is_complete
+    }
+
+    /// Ends all paths at once, with their threads and their port.
+    pub fn close(&self) {
+        *lock(&self.shared.phase) = Phase::Ending;
+        self.shared.list.send_replace(Vec::new()).iter().for_each(|path| path.close());
+        lock(&self.threads).take();
+    }
+
+    /// Ends the threads and closes the port if there is no path.
+    pub(super) fn stop_if_unused(&self) {
+        if self.shared.list.borrow().is_empty() {
+            lock(&self.threads).take();
+        }
+    }
+
+    /// Replaces the nodes to which this peer carries connections, and offers them.
+    pub(super) fn set_targets(&self, targets: Targets) {
+        let new: Offer = targets.iter().map(|(node, target)| (*node, target.works)).collect();
+        self.shared.targets.send_replace(Arc::new(targets));
+        let phase = lock(&self.shared.phase);
+        if *phase == Phase::Serving && *self.shared.offer.borrow() != new {
+            self.shared.offer.send_replace(new);
+        }
+    }
+
+    pub(super) fn has_offer(&self) -> bool {
+        !self.shared.offer.borrow().is_empty()
+    }
+
+    /// Opens the port unless it is open, and returns its number. The error is a text for users.
+    pub(super) fn listen(&self) -> Result<u16, String> {
+        let PathSettings { own, listen, .. } = &self.shared.settings;
+        let opened = self.with_threads(|port| {
+            if port.is_none() {
+                let new = Port::open(*listen, self.shared.config()?.server.clone())?;
+                tracing::info!(address = %new.address, "Listening for traffic through other peers (UDP)");
+                tokio::spawn(Arc::clone(&self.shared).accept_paths(new.endpoint.clone()));
+                *port = Some(new);
+            }
+            Ok(port.as_ref().map_or(0, |port| port.address.port()))
+        });
+        opened.map_err(|error| format!("peer {} cannot listen on {listen} (UDP): {error}", own.id))
+    }
+
+    /// Dials a path in the background. `other`: its other end, and true if this one is the entry.
+    pub(super) fn dial(&self, address: SocketAddr, other: (PathEnd, bool)) {
+        let shared = Arc::clone(&self.shared);
+        let started = self.with_threads(|_| {
+            let (config, endpoint) = (shared.config()?, dialing_endpoint(shared.settings.listen.ip())?);
+            tokio::spawn(async move {
+                if let Ok(Some(path)) = timeout(HANDSHAKE_TIMEOUT, config.dial(&endpoint, address, other)).await {
+                    shared.run_path(path).await;
+                }
+            });
+            Ok(())
+        });
+        if let Err(error) = started {
+            tracing::debug!(%address, %error, "Cannot dial a path");
+        }
+    }
+
+    /// Calls the function `work` in the runtime of the paths, which is started if necessary.
+    fn with_threads<T>(&self, work: impl FnOnce(&mut Option<Port>) -> io::Result<T>) -> io::Result<T> {
+        let mut threads = lock(&self.threads);
+        if *lock(&self.shared.phase) == Phase::Ending {
+            return Err(io::Error::other("it restarts or shuts down"));
+        }
+        let Threads { runtime, port } = match &mut *threads {
+            Some(threads) => threads,
+            none => {
+                let mut builder = Builder::new_multi_thread();
+                builder.worker_threads(self.shared.settings.threads).thread_name("traffic");
+                let runtime = builder.on_thread_start(sys::reset_priority).enable_all().build()?;
+                none.insert(Threads { runtime: Some(runtime), port: None })
+            }
+        };
+        let _entered = runtime.as_ref().map(Runtime::enter);
+        work(port)
+    }
+}
+
+impl SharedPaths {
+    fn config(&self) -> io::Result<Arc<PathConfig>> {
+        let PathSettings { cluster, own, .. } = &self.settings;
+        Ok(Arc::clone(match &mut *lock(&self.trust) {
+            (_, Some(config)) => config,
+            (source, none) => none.insert(Arc::new(PathConfig::new(source, (cluster, own), transport_config())?)),
+        }))
+    }
+
+    /// Accepts paths until the endpoint is closed.
+    async fn accept_paths(self: Arc<Self>, endpoint: Endpoint) {
+        let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
+        while let Some(incoming) = endpoint.accept().await {
+            if !incoming.remote_address_validated() {
+                // The source address may be forged. The proof costs this peer one small packet and no memory.
+                let _ = incoming.retry();
+            } else if let (Ok(permit), Ok(config)) = (Arc::clone(&handshakes).try_acquire_owned(), self.config()) {
+                let shared = Arc::clone(&self);
+                tokio::spawn(async move {
+                    if let Ok(Some(path)) = timeout(HANDSHAKE_TIMEOUT, config.accept(incoming)).await {
+                        drop(permit);
+                        shared.run_path(path).await;
+                    }
+                });
+            }
+        }
+    }
+
+    /// Runs a path until it ends.
+    async fn run_path(&self, (connection, other, is_outgoing): NewPath) {
+        if self.list.borrow().len() >= PATHS_MAX || *lock(&self.phase) == Phase::Ending {
+            return;
+        }
+        let path = Arc::new(Path::new(connection, other, is_outgoing, Arc::clone(&self.window_budget)));
+        self.list.send_modify(|list| list.push(Arc::clone(&path)));
+        if is_outgoing {
+            path.run_as_entry(|| self.list.send_modify(|_| ())).await;
+        } else {
+            path.run_as_carrier(self.targets.subscribe(), self.offer.subscribe()).await;
+        }
+        self.list.send_modify(|list| list.retain(|other| !Arc::ptr_eq(other, &path)));
+    }
+}

@@ -1,0 +1,304 @@
+//! One stream of a path, with its flow control.
+//!
+//! The windows of QUIC have one size for all streams. A fast download over a long distance needs megabytes, which each
+//! client that reads nothing would then occupy too. So a stream starts with a small window, which grows only while its
+//! reader waits for data, and only within the budget of the process.
+//!
+//! The entry begins a stream with the key of the node and the timeout in milliseconds. The carrier responds with one
+//! byte when it has connected, or resets the stream with the code of its refusal.
+
+use std::cell::Cell;
+use std::io;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
+
+use quinn::{ReadError, RecvStream, SendStream, VarInt, WriteError};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::path::Path;
+use crate::model::NodeKey;
+use crate::peer_path::{CarriedStream, Carrier, CarryError};
+use crate::wire::PathMessage;
+
+/// The first and smallest window of a stream. It has room for the head and the body of a request that can be repeated.
+pub(super) const WINDOW_MIN: u64 = 128 * 1024;
+/// The largest window of a stream.
+pub(super) const WINDOW_MAX: u64 = 4 * 1024 * 1024;
+/// The part of its window that a reader takes before it gives new credit.
+const CREDIT_PART: u64 = 4;
+/// The byte with which the carrier reports that it has connected.
+pub(super) const CONNECTED: [u8; 1] = [0];
+/// The refusals of a carrier. The code of each is its position plus one; 0 aborts a stream.
+const REFUSALS: [CarryError; 4] =
+    [CarryError::NotCarried, CarryError::Busy, CarryError::Refused, CarryError::Unreachable];
+const ABORTED: VarInt = VarInt::from_u32(0);
+
+/// What the messages of the other side say about a stream.
+#[derive(Debug, Default)]
+pub(super) struct StreamSignals {
+    /// Total number of bytes that may be sent, if it is more than the first window.
+    limit: u64,
+    /// Number of received bytes after which the stream fails.
+    broken_after: Option<u64>,
+    reader: Option<Waker>,
+    writer: Option<Waker>,
+}
+
+impl StreamSignals {
+    pub(super) fn raise_limit(&mut self, limit: u64) {
+        self.limit = self.limit.max(limit);
+        self.writer.take().into_iter().for_each(Waker::wake);
+    }
+
+    pub(super) fn break_after(&mut self, bytes: u64) {
+        self.broken_after = Some(bytes);
+        self.reader.take().into_iter().for_each(Waker::wake);
+    }
+}
+
+/// The entry of a stream in its path, which lasts as long as one of its halves.
+#[derive(Debug)]
+struct Registration {
+    path: Arc<Path>,
+    index: u64,
+    signals: Arc<Mutex<StreamSignals>>,
+}
+
+impl Registration {
+    fn signals(&self) -> MutexGuard<'_, StreamSignals> {
+        self.signals.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        self.path.remove_stream(self.index);
+    }
+}
+
+/// Adds a stream to its path, and returns its halves.
+pub(super) fn register(path: Arc<Path>, (send, recv): (SendStream, RecvStream)) -> (StreamReader, StreamWriter) {
+    let index = send.id().index();
+    let stream = Arc::new(Registration { signals: path.add_stream(index), path, index });
+    let reader =
+        StreamReader { recv, stream: Arc::clone(&stream), read: 0, credited_at: 0, growth: None, has_waited: false };
+    (reader, StreamWriter { send, stream, written: 0, limit: WINDOW_MIN })
+}
+
+/// The receiving half of a stream.
+#[derive(Debug)]
+pub(super) struct StreamReader {
+    recv: RecvStream,
+    stream: Arc<Registration>,
+    read: u64,
+    /// Value of `read` at the last credit.
+    credited_at: u64,
+    /// The part of the window above [`WINDOW_MIN`], one permit for each byte.
+    growth: Option<OwnedSemaphorePermit>,
+    /// True if the reader has waited for data since the last credit.
+    has_waited: bool,
+}
+
+impl StreamReader {
+    /// Reads the node and the timeout with which the entry begins a stream.
+    pub(super) async fn read_request(&mut self) -> io::Result<(NodeKey, Duration)> {
+        let mut key = [0; NodeKey::BYTES];
+        self.read_exact(&mut key).await?;
+        Ok((NodeKey::from_bytes(key), Duration::from_millis(self.read_u32().await?.into())))
+    }
+
+    /// Takes no more data. The writer gets an error, also if it waits for credit.
+    pub(super) fn stop(&mut self) {
+        let _ = self.recv.stop(ABORTED);
+        self.stream.path.send_soon(PathMessage::Credit { stream: self.stream.index, limit: u64::MAX });
+    }
+
+    fn window(&self) -> u64 {
+        WINDOW_MIN + self.growth.as_ref().map_or(0, |growth| growth.num_permits() as u64)
+    }
+
+    fn poll_bytes(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<Result<(), ReadError>> {
+        let before = buf.filled().len();
+        if self.recv.poll_read_buf(cx, buf)?.is_pending() {
+            self.has_waited = true;
+            let mut signals = self.stream.signals();
+            signals.reader = Some(cx.waker().clone());
+            let is_broken = signals.broken_after.is_some_and(|after| self.read >= after);
+            return if is_broken { Poll::Ready(Err(ReadError::Reset(ABORTED))) } else { Poll::Pending };
+        }
+        self.read += (buf.filled().len() - before) as u64;
+        if self.read - self.credited_at >= self.window() / CREDIT_PART {
+            self.give_credit();
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Gives credit for what was read. With each whole window, a reader that waits doubles it, and another halves it.
+    fn give_credit(&mut self) {
+        let taken = self.read - std::mem::replace(&mut self.credited_at, self.read);
+        if std::mem::take(&mut self.has_waited) {
+            let wanted = u32::try_from(taken.min(WINDOW_MAX - self.window())).unwrap_or(0);
+            match (Arc::clone(&self.stream.path.window_budget).try_acquire_many_owned(wanted), &mut self.growth) {
+                (Ok(more), Some(growth)) => growth.merge(more),
+                (Ok(more), growth) => *growth = Some(more),
+                (Err(_), _) => {}
+            }
+        } else if let Some(growth) = &mut self.growth {
+            drop(growth.split(usize::try_from(taken / 2).unwrap_or(0).min(growth.num_permits())));
+        }
+        self.stream.path.send_soon(PathMessage::Credit { stream: self.stream.index, limit: self.read + self.window() });
+    }
+}
+
+impl AsyncRead for StreamReader {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        self.get_mut().poll_bytes(cx, buf).map_err(io::Error::from)
+    }
+}
+
+/// The sending half of a stream. Dropping it ends the data normally.
+#[derive(Debug)]
+pub(super) struct StreamWriter {
+    send: SendStream,
+    stream: Arc<Registration>,
+    written: u64,
+    /// The last known number of bytes that may be written in total.
+    limit: u64,
+}
+
+impl StreamWriter {
+    /// Tells the entry that nothing of its data has reached the node.
+    pub(super) fn refuse(mut self, mut reader: StreamReader, error: CarryError) {
+        let position = (1..).zip(REFUSALS).find(|(_, refusal)| *refusal == error);
+        let code = position.map_or(ABORTED, |(code, _)| VarInt::from_u32(code));
+        // These fail only if the entry has given up.
+        let _ = (self.send.reset(code), reader.recv.stop(code));
+    }
+
+    /// Makes the stream fail when the other side has read what was written.
+    pub(super) fn break_off(&self) {
+        self.stream.path.send_soon(PathMessage::Broken { stream: self.stream.index, after: self.written });
+    }
+
+    /// Waits until the other side reads no more.
+    pub(super) fn stopped(&self) -> impl Future<Output = ()> + use<> {
+        let stopped = self.send.stopped();
+        async { _ = stopped.await }
+    }
+
+    fn poll_bytes(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<Result<usize, WriteError>> {
+        if self.written == self.limit {
+            let mut signals = self.stream.signals();
+            if signals.limit <= self.limit {
+                signals.writer = Some(cx.waker().clone());
+                return Poll::Pending;
+            }
+            self.limit = signals.limit;
+        }
+        let room = usize::try_from(self.limit - self.written).unwrap_or(usize::MAX).min(bytes.len());
+        let count = ready!(Pin::new(&mut self.send).poll_write(cx, &bytes[..room]))?;
+        self.written += count as u64;
+        Poll::Ready(Ok(count))
+    }
+}
+
+impl AsyncWrite for StreamWriter {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.get_mut().poll_bytes(cx, bytes).map_err(io::Error::from)
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // This fails only if the stream has ended already.
+        let _ = self.get_mut().send.finish();
+        Poll::Ready(Ok(()))
+    }
+}
+
+/// A stream at the entry.
+#[derive(Debug)]
+pub(super) struct EntryStream {
+    reader: StreamReader,
+    writer: StreamWriter,
+    carrier: Arc<Carrier>,
+    aborts: Cell<bool>,
+}
+
+impl EntryStream {
+    /// Asks for a connection to a node on a new stream.
+    pub(super) fn request(
+        (reader, mut writer): (StreamReader, StreamWriter),
+        (node, timeout): (NodeKey, Duration),
+        carrier: Arc<Carrier>,
+    ) -> Result<Self, CarryError> {
+        let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
+        let request = [&node.to_bytes()[..], &timeout_ms.to_be_bytes()].concat();
+        match writer.poll_bytes(&mut Context::from_waker(Waker::noop()), &request) {
+            Poll::Ready(Ok(count)) if count == request.len() => {
+                Ok(Self { reader, writer, carrier, aborts: false.into() })
+            }
+            _ => Err(CarryError::NoPath),
+        }
+    }
+
+    /// Stores the refusal that has this code, if any.
+    fn note_refusal(&self, code: VarInt) {
+        let found = (1..).zip(REFUSALS).find(|(of, _)| VarInt::from_u32(*of) == code);
+        found.into_iter().for_each(|(_, refusal)| _ = self.carrier.refusal.set(refusal));
+    }
+}
+
+impl CarriedStream for EntryStream {
+    fn poll_connected(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), CarryError>> {
+        if self.reader.read == 0
+            && let Err(ReadError::Reset(code)) = ready!(self.reader.poll_bytes(cx, &mut ReadBuf::new(&mut [0])))
+        {
+            self.note_refusal(code);
+        }
+        let error = || self.carrier.refusal.get().copied().unwrap_or(CarryError::Lost);
+        Poll::Ready(if self.reader.read > 0 { Ok(()) } else { Err(error()) })
+    }
+
+    fn abort_on_close(&self) {
+        self.aborts.set(true);
+    }
+}
+
+impl AsyncRead for EntryStream {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_connected(cx)).map_err(io::Error::other)?;
+        Pin::new(&mut self.reader).poll_read(cx, buf)
+    }
+}
+
+impl AsyncWrite for EntryStream {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let written = ready!(self.writer.poll_bytes(cx, bytes));
+        if let Err(WriteError::Stopped(code)) = written {
+            self.note_refusal(code);
+        }
+        Poll::Ready(written.map_err(io::Error::from))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.writer).poll_shutdown(cx)
+    }
+}
+
+impl Drop for EntryStream {
+    fn drop(&mut self) {
+        if self.aborts.get() {
+            let _ = self.writer.send.reset(ABORTED);
+        }
+    }
+}

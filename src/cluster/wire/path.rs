@@ -1,0 +1,66 @@
+//! Messages on a path for traffic. Each is the content of one unidirectional stream.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::codec::{WireError, decode, encode};
+use crate::model::bounds::NODES_MAX;
+use crate::model::{NodeKey, PeerId};
+
+/// The nodes to which a carrier connects, each with whether its own checks reach it.
+pub type Offer = BTreeMap<NodeKey, bool>;
+
+/// The process at one end of a path.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct PathEnd {
+    /// Id of the peer.
+    pub id: PeerId,
+    /// Incarnation of the peer. During a restart, two of its processes have paths.
+    pub incarnation: u64,
+}
+
+/// A message on a path.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub enum PathMessage {
+    /// The first message of the side that has dialed.
+    Hello {
+        /// The side that has the clients, and opens the streams.
+        entry: PathEnd,
+        /// The side that connects to the nodes.
+        carrier: PathEnd,
+    },
+    /// The carrier replaces its offer.
+    Offer(Offer),
+    /// The receiver of a stream takes more data.
+    Credit {
+        /// Index of the stream.
+        stream: u64,
+        /// Total number of bytes that may be sent.
+        limit: u64,
+    },
+    /// The node has reset its connection. A reset of the stream would discard what the node had sent before.
+    Broken {
+        /// Index of the stream.
+        stream: u64,
+        /// Number of bytes after which the stream fails.
+        after: u64,
+    },
+    /// The entry has no stream left, and opens no more.
+    Unused,
+}
+
+impl PathMessage {
+    /// Maximum length of a message: an offer of all nodes, with room to spare.
+    pub const BYTES_MAX: usize = 16 * NODES_MAX;
+
+    /// Encodes the message.
+    pub fn encode(&self) -> Result<Vec<u8>, WireError> {
+        encode::<{ Self::BYTES_MAX }>(self)
+    }
+
+    /// Decodes a message.
+    pub fn decode(message: &[u8]) -> Result<Self, WireError> {
+        decode::<Self, { Self::BYTES_MAX }>(message)
+    }
+}

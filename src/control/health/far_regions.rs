@@ -1,0 +1,79 @@
+//! Tests whether this peer reaches the nodes of other regions, which only the peers there check. Otherwise it would
+//! find out on the day when its own region fails.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::check_addresses::CheckBackend;
+use super::manual::{ManualChecker, NodeFilter};
+use crate::model::Health;
+use crate::supervise::ChildSpec;
+use crate::sys::Rng;
+use crate::view::{NodeView, View, ViewCell};
+
+/// Interval at which a region is tested that cannot be reached.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// Interval at which the other regions are tested, in units of [`RETRY_INTERVAL`].
+const ROUNDS: u32 = 12;
+/// Number of nodes of a pool in one region that have to fail.
+const SAMPLES: usize = 2;
+/// Number of tests that run at the same time.
+const AT_ONCE_MAX: usize = 32;
+
+/// Returns the child that marks the nodes of regions that this peer cannot reach.
+pub fn far_regions_child(view: ViewCell, backend: CheckBackend) -> ChildSpec {
+    ChildSpec::task("far-regions", (view, ManualChecker::new(backend)), |(cell, checker)| async move {
+        for round in (0..ROUNDS).cycle() {
+            sleep(RETRY_INTERVAL).await;
+            let view = cell.load();
+            let groups = far_nodes(&view);
+            let tested: HashSet<_> = groups.iter().flatten().map(|node| node.key).collect();
+            let others = view.pools().flat_map(|pool| pool.instances.iter()).filter(|node| !tested.contains(&node.key));
+            others.filter(|node| !node.node.is_carried).for_each(|node| node.live.set_lacks_path(false));
+            let mut tests = JoinSet::new();
+            // At its start, a peer has not heard of the nodes of other regions yet.
+            for nodes in groups.into_iter().filter(|nodes| round == 1 || nodes.iter().any(|of| of.live.lacks_path())) {
+                if tests.len() >= AT_ONCE_MAX {
+                    tests.join_next().await;
+                }
+                tests.spawn(test_nodes(checker.clone(), Arc::clone(&view), nodes));
+            }
+            tests.join_all().await;
+        }
+    })
+}
+
+/// Returns the usable nodes that could take over for the region of this peer, and that it does not check, by pool and
+/// region.
+fn far_nodes(view: &View) -> Vec<Vec<Arc<NodeView>>> {
+    let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for pool in view.pools().filter(|pool| pool.has_regions()) {
+        let direct = pool.instances.current().filter(|node| node.is_usable() && !node.node.is_carried);
+        for node in direct.filter(|node| node.observation.vote.is_none()) {
+            if let Some(region) = node.node.region.as_ref().filter(|region| *region != view.regions().own()) {
+                groups.entry((&pool.pool.name, region)).or_default().push(Arc::clone(node));
+            }
+        }
+    }
+    groups.into_values().collect()
+}
+
+/// Checks some of these nodes, and marks all of them if this peer gets no connection.
+async fn test_nodes(checker: ManualChecker, view: Arc<View>, nodes: Vec<Arc<NodeView>>) {
+    let first = Rng::new().below(nodes.len());
+    let mut is_reached = false;
+    for node in nodes.iter().cycle().skip(first).take(SAMPLES) {
+        let filter = NodeFilter { node: Some(node.node.id.clone()), ..NodeFilter::default() };
+        let rows = checker.check_nodes(&view, &filter).await.items;
+        is_reached =
+            rows.is_empty() || rows.iter().any(|row| row.found != Some(Health::Down) || row.connect_ms.is_some());
+        if is_reached {
+            break;
+        }
+    }
+    nodes.iter().for_each(|node| node.live.set_lacks_path(!is_reached));
+}

@@ -1,0 +1,74 @@
+//! Nodes to which nothing leads from this peer.
+
+use std::collections::BTreeMap;
+
+use super::names::join_names;
+use super::nodes::is_enabled;
+use super::problem::{Problem, ProblemCode};
+use crate::carry::{PathObstacle, PathStatus};
+use crate::model::{Member, NodeScope, PeerId, RegionName, Verdict};
+use crate::view::{NodeView, View};
+
+/// Finds the nodes that the clients of this peer cannot use, although they may work. `obstacle` returns why there is no
+/// path to a peer.
+pub fn path_problems(
+    view: &View,
+    paths: &[PathStatus],
+    obstacle: impl Fn(&PeerId) -> Option<PathObstacle>,
+) -> Vec<Problem> {
+    let mut groups: BTreeMap<_, Vec<&NodeView>> = BTreeMap::new();
+    let lacking = view.pools().flat_map(|pool| pool.instances.iter()).filter(|node| node.live.lacks_path());
+    for node in lacking.filter(|node| is_enabled(node) && node.state.verdict != Verdict::Down) {
+        let owner = if let NodeScope::Peer(peer) = &node.node.scope { Some(peer) } else { None };
+        groups.entry((view.region_of(&node.node), owner)).or_default().push(node);
+    }
+    let describe = |((region, owner), nodes): ((&RegionName, Option<&PeerId>), Vec<&NodeView>)| {
+        let first = &nodes.first()?.node;
+        let carriers: Vec<&Member> = view.members().iter().filter(|member| first.is_reached_by(member)).collect();
+        let (reason, advice) = match carriers.first() {
+            _ if !first.is_carried => (
+                "only the peers there get a connection".to_owned(),
+                format!(
+                    "The region cannot take over for this one. Set `private = true` in [[region]] {region}, and \
+                        `carry_to` in [peer] of its peers."
+                ),
+            ),
+            None => {
+                let reason = owner.map_or("no peer of this private region is alive".to_owned(), |peer| {
+                    format!("peer {peer} is not alive")
+                });
+                (reason, "Start a peer there. No other one connects to these nodes.".to_owned())
+            }
+            Some(Member { id, .. }) => match obstacle(id) {
+                // The first attempt has not ended yet.
+                None if !paths.iter().any(|path| path.is_outgoing && path.peer == *id) => return None,
+                found => describe_obstacle(id, found.unwrap_or(PathObstacle::NoOffer), nodes[0]),
+            },
+        };
+        let of: Vec<String> = nodes.iter().map(|node| node.node.id.to_string()).collect();
+        let message = format!("This peer cannot reach {} in region {region}: {reason}.", join_names(&of, of.len()));
+        let code = if first.is_carried { ProblemCode::PathMissing } else { ProblemCode::RegionUnreachable };
+        let name = owner.map(PeerId::to_string).unwrap_or_default();
+        Some(Problem { region: Some(region.clone()), name, of, ..Problem::new(code, message, advice) })
+    };
+    groups.into_iter().filter_map(describe).collect()
+}
+
+/// Returns the reason why a peer does not carry connections to a node, and the advice.
+fn describe_obstacle(peer: &PeerId, obstacle: PathObstacle, node: &NodeView) -> (String, String) {
+    match obstacle {
+        PathObstacle::NoOffer => (
+            format!("peer {peer} carries no connections to {}", node.node.address),
+            "Add the addresses of the nodes to `carry_to` in [peer] of that peer.".to_owned(),
+        ),
+        PathObstacle::NoLink => (
+            format!("there is no link to peer {peer}"),
+            "One of the two peers needs an address at which the other one reaches it.".to_owned(),
+        ),
+        PathObstacle::Blocked(port) => (
+            format!("no packets for traffic pass between this peer and {peer}"),
+            format!("Open `cluster.traffic_port` for UDP at one of the two peers; at {peer}, it is {port}."),
+        ),
+        PathObstacle::Port(error) => (error, "Set another `traffic_port` in [cluster] of that peer.".to_owned()),
+    }
+}

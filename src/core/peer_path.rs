@@ -1,0 +1,100 @@
+//! Connections to nodes that lead through another peer, the *carrier*. The proxy uses them by these traits, and
+//! `cluster/carry/` implements them with QUIC.
+
+use std::fmt::Debug;
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use crate::model::{NodeKey, PeerId};
+
+/// The longest time for which a path is silent before it counts as lost. Before that, no node is blamed for a delay.
+pub const PATH_SILENCE_MAX: Duration = Duration::from_millis(1_500);
+
+/// The path from this peer to a carrier.
+pub trait PeerPath: Debug + Send + Sync {
+    /// Returns the id of the carrier.
+    fn peer(&self) -> &PeerId;
+
+    /// Returns true if the path gets no new requests: it is lost, or ends with its last stream.
+    fn is_retired(&self) -> bool;
+
+    /// Returns true if the streams of the path have failed with it.
+    fn is_lost(&self) -> bool;
+
+    /// Returns the round-trip time to the carrier.
+    fn round_trip(&self) -> Duration;
+
+    /// Returns the number of open streams.
+    fn streams(&self) -> usize;
+
+    /// Asks the carrier to connect to a node within `timeout`, and returns the stream at once. If the carrier does not
+    /// connect, the stream fails and stores the reason in `carrier`.
+    fn open(
+        self: Arc<Self>,
+        node: NodeKey,
+        timeout: Duration,
+        carrier: Arc<Carrier>,
+    ) -> Result<Box<dyn CarriedStream>, CarryError>;
+}
+
+/// The bytes of one connection to a node through a carrier. They can be written before the carrier has connected.
+pub trait CarriedStream: AsyncRead + AsyncWrite + Debug + Send + Unpin {
+    /// Returns ready once the carrier has connected to the node, or the stream has failed.
+    fn poll_connected(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), CarryError>>;
+
+    /// Makes the carrier reset the connection to the node when this stream is dropped.
+    fn abort_on_close(&self);
+}
+
+/// The reason why a carrier does not connect a stream to its node, or no longer does.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+pub enum CarryError {
+    /// This peer has no path to a carrier of the node.
+    #[error("there is no path to a peer that reaches the node")]
+    NoPath,
+    /// The path was lost. Unlike with all other errors, the node may have received data.
+    #[error("the path to the peer in between was lost")]
+    Lost,
+    /// The carrier does not know the node, or may not connect to it.
+    #[error("the peer in between does not carry connections to the node")]
+    NotCarried,
+    /// The path has its maximum number of streams, or the carrier has no free file descriptors, ports or memory.
+    #[error("the peer in between has too many connections")]
+    Busy,
+    /// The node has refused the connection.
+    #[error("the node refuses the connection of the peer in between")]
+    Refused,
+    /// The machine of the node does not respond.
+    #[error("the peer in between gets no connection to the node")]
+    Unreachable,
+}
+
+/// The carrier of one stream.
+#[derive(Debug)]
+pub struct Carrier {
+    /// The path on which the stream is.
+    pub path: Arc<dyn PeerPath>,
+    /// The reason why the carrier has not connected the stream.
+    pub refusal: OnceLock<CarryError>,
+}
+
+impl Carrier {
+    /// Opens a stream to a node on a path. See [`PeerPath::open`].
+    pub fn open(
+        path: Option<Arc<dyn PeerPath>>,
+        node: NodeKey,
+        timeout: Duration,
+    ) -> Result<(Arc<Self>, Box<dyn CarriedStream>), CarryError> {
+        let carrier = Arc::new(Self { path: path.ok_or(CarryError::NoPath)?, refusal: OnceLock::new() });
+        let stream = Arc::clone(&carrier.path).open(node, timeout, Arc::clone(&carrier))?;
+        Ok((carrier, stream))
+    }
+
+    /// Returns the reason why the stream has failed; `None` if the node has ended it after it was connected.
+    pub fn error(&self) -> Option<CarryError> {
+        self.refusal.get().copied().or_else(|| self.path.is_lost().then_some(CarryError::Lost))
+    }
+}
