@@ -11,7 +11,7 @@ use cluster_tests::procfs;
 use cluster_tests::raw::TlsClient;
 use cluster_tests::settings::Settings;
 
-use crate::work;
+use crate::{pair, work};
 
 /// The kind of proxy.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
@@ -33,7 +33,8 @@ pub(crate) enum Kind {
 pub(crate) struct Contender {
     pub(crate) kind: Kind,
     pub(crate) address: SocketAddr,
-    pid: u32,
+    /// The proxy, or both of a pair.
+    pids: Vec<u32>,
     /// Stops the proxy when dropped.
     running: Running,
 }
@@ -42,6 +43,8 @@ enum Running {
     Evenkeel { peer: Peer },
     Nginx { _nginx: Nginx },
     Haproxy { _haproxy: Haproxy },
+    Peers { _peers: Box<[Peer; 2]> },
+    Nginxes { _nginxes: Box<[Nginx; 2]> },
 }
 
 impl Contender {
@@ -70,25 +73,50 @@ impl Contender {
             }
         };
         work::await_service(address, client);
-        Some(Self { kind, address, pid, running })
+        Some(Self { kind, address, pids: vec![pid], running })
+    }
+
+    /// Starts two proxies in a row like [`Self::start`]. nginx needs a certificate for the connections between them.
+    pub(crate) fn start_pair(
+        kind: Kind,
+        settings: &Settings,
+        binary: Option<&Path>,
+        certificate: &Path,
+    ) -> Option<Self> {
+        let (address, pids, running) = match kind {
+            Kind::Evenkeel => {
+                let peers = Box::new(pair::start_peers(binary?, settings));
+                (peers[0].listener("bench"), peers.each_ref().map(Peer::pid), Running::Peers { _peers: peers })
+            }
+            Kind::Nginx | Kind::NewNginx => {
+                let nginxes = Box::new(pair::start_nginxes(binary?, settings, certificate));
+                (nginxes[0].address(), nginxes.each_ref().map(Nginx::pid), Running::Nginxes { _nginxes: nginxes })
+            }
+            Kind::Before | Kind::Haproxy => return None,
+        };
+        work::await_service(address, None);
+        Some(Self { kind, address, pids: pids.into(), running })
     }
 
     /// Returns the peer; `None` for other proxies.
     pub(crate) fn peer(&self) -> Option<&Peer> {
         match &self.running {
             Running::Evenkeel { peer } => Some(peer),
-            Running::Nginx { .. } | Running::Haproxy { .. } => None,
+            _ => None,
         }
     }
 
     /// Returns the CPU time of all processes of the proxy.
     pub(crate) fn cpu_time(&self) -> Duration {
-        procfs::cpu_time(self.pid) + procfs::children(self.pid).into_iter().map(procfs::cpu_time).sum::<Duration>()
+        self.processes().map(procfs::cpu_time).sum()
     }
 
     /// Returns the resident memory of all processes of the proxy.
     pub(crate) fn resident_bytes(&self) -> u64 {
-        procfs::resident_bytes(self.pid)
-            + procfs::children(self.pid).into_iter().map(procfs::resident_bytes).sum::<u64>()
+        self.processes().map(procfs::resident_bytes).sum()
+    }
+
+    fn processes(&self) -> impl Iterator<Item = u32> {
+        self.pids.iter().flat_map(|pid| procfs::children(*pid).into_iter().chain([*pid]))
     }
 }

@@ -7,6 +7,7 @@
 mod contender;
 mod machine;
 mod measure;
+mod pair;
 mod readers;
 mod table;
 mod work;
@@ -36,11 +37,12 @@ struct Arguments {
     /// Workloads: http (128 bytes), limit (the same with a rate limit, only Evenkeel), http-1m (1 MiB), https and
     /// https-1m (the same over TLS), http2 and http2-1m (the same over HTTP/2 with TLS), http2-nodes (HTTP/2 on both
     /// sides), grpc (unary calls), handshake and resume (a new TLS connection for each request, with a full handshake
-    /// or a resumed session), tcp and tcp-1m (the same through a TCP proxy)
+    /// or a resumed session), tcp and tcp-1m (the same through a TCP proxy), pair and pair-1m (through two peers, or
+    /// two nginx with TLS between them)
     #[arg(
         long,
         value_delimiter = ',',
-        default_value = "http,http-1m,https,https-1m,http2,http2-1m,http2-nodes,grpc,handshake,resume,tcp,tcp-1m"
+        default_value = "http,http-1m,https,https-1m,http2,http2-1m,http2-nodes,grpc,handshake,resume,tcp,tcp-1m,pair"
     )]
     works: Vec<Work>,
     /// Proxies to measure: evenkeel, nginx, new-nginx, haproxy
@@ -144,6 +146,9 @@ fn run(work: Work, arguments: &Arguments, binary: Option<&std::path::Path>, orig
                 Kind::NewNginx => new_nginx.as_deref(),
                 Kind::Evenkeel | Kind::Haproxy => binary,
             };
+            if matches!(work, Work::Pair | Work::Pair1m) {
+                return Contender::start_pair(kind, &settings, binary, &origin.certificate);
+            }
             Contender::start(kind, &settings, binary, client.as_ref())
         })
         .collect();

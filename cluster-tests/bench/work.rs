@@ -47,6 +47,11 @@ pub(crate) enum Work {
     /// The requests of `http-1m` through a TCP relay.
     #[value(name = "tcp-1m")]
     Tcp1m,
+    /// The requests of `http` through two proxies in a row, with encryption between them.
+    Pair,
+    /// The requests of `http-1m` through the same two.
+    #[value(name = "pair-1m")]
+    Pair1m,
 }
 
 impl Work {
@@ -60,9 +65,10 @@ impl Work {
             | Self::Http2Nodes
             | Self::Handshake
             | Self::Resume
-            | Self::Tcp => "/small",
+            | Self::Tcp
+            | Self::Pair => "/small",
             Self::Grpc => "/call.grpc",
-            Self::Http1m | Self::Https1m | Self::Http21m | Self::Tcp1m => "/1m",
+            Self::Http1m | Self::Https1m | Self::Http21m | Self::Tcp1m | Self::Pair1m => "/1m",
         }
     }
 
@@ -108,7 +114,7 @@ pub(crate) struct Origin {
     grpc_nodes: Vec<Nghttpd>,
     authority: Authority,
     /// The certificate and private key of the proxies.
-    certificate: PathBuf,
+    pub(crate) certificate: PathBuf,
     _folder: TempDir,
 }
 

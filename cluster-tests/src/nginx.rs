@@ -114,9 +114,18 @@ impl Nginx {
 
     /// Starts a server with these lines in its `http` section, which listens at this address.
     pub fn start_http(lines: &str, address: SocketAddr) -> Self {
-        let program = need::program("nginx");
+        Self::start_http_with(&need::program("nginx"), (lines, address), Shape::Single, None)
+    }
+
+    /// Starts this program of nginx like [`Self::start_http`], bound to a core if one is given.
+    pub fn start_http_with(
+        program: &Path,
+        (lines, address): (&str, SocketAddr),
+        shape: Shape,
+        core: Option<usize>,
+    ) -> Self {
         let folder = tempfile::tempdir().expect("can create a temporary folder");
-        let mut server = Self { address, process: start(&program, folder, Shape::Single, None, lines, "") };
+        let mut server = Self { address, process: start(program, folder, shape, core, lines, "") };
         server.process.wait_log("an open port", WAIT_TIMEOUT, |_| std::net::TcpStream::connect(address).ok());
         server
     }

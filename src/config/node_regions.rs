@@ -1,10 +1,9 @@
 //! Warnings about settings for regions in which there are no nodes, and about addresses that several regions have.
 
 use std::collections::{BTreeSet, HashMap};
-use std::net::IpAddr;
 
 use super::finding::MissingPart;
-use crate::model::{FinalAction, Forward, ForwardTarget, Host, Pool, RegionName, Route};
+use crate::model::{FinalAction, Forward, ForwardTarget, Node, Pool, RegionName, Route};
 use crate::peer::Settings;
 
 /// Finds settings for regions in which a pool, or every pool, has no nodes.
@@ -26,30 +25,21 @@ pub(super) fn find_problems(peer: &Settings) -> Vec<MissingPart> {
     found
 }
 
-/// Finds nodes whose address is also that of a node in another region. Unless their own region is private, peers of the
-/// other region reach the wrong machine there.
+/// Finds the pools that have one address in two regions. Unless both are private, a peer reaches the wrong machine.
 pub(super) fn find_shared_addresses(peer: &Settings) -> Vec<MissingPart> {
-    let mut regions: HashMap<_, BTreeSet<&RegionName>> = HashMap::new();
-    let placed = || peer.catalog.nodes().filter_map(|(pool, node)| Some((pool, node, node.region.as_ref()?)));
-    let is_private_ip = |host: &Host| match host {
-        Host::Ip(IpAddr::V4(ip)) => ip.is_private(),
-        Host::Ip(IpAddr::V6(ip)) => ip.is_unique_local(),
-        Host::Name(_) => false,
-    };
-    for (_, node, region) in placed().filter(|(_, node, _)| is_private_ip(&node.address.host)) {
-        regions.entry(&node.address).or_default().insert(region);
-    }
-    let mut reported = BTreeSet::new();
-    let found = placed().filter(|(_, _, region)| !peer.catalog.is_private(region)).filter_map(|(pool, node, region)| {
-        let other = regions.get(&node.address)?.iter().find(|other| **other != region && reported.insert(region))?;
+    let is_open = |node: &Node| !node.region.as_ref().is_some_and(|region| peer.catalog.is_private(region));
+    let find = |pool: &Pool| {
+        let mut seen = HashMap::new();
+        let mut pairs = pool.nodes.iter().filter_map(|node| Some((seen.insert(&node.address, node)?, node)));
+        let (first, node) = pairs.find(|(a, b)| a.region != b.region && (is_open(a) || is_open(b)))?;
         let message = format!(
-            "regions \"{region}\" and \"{other}\" both have a node at {}, so a peer may reach the wrong machine; write \
-             private = true in [[region]] \"{region}\"",
-            node.address
+            "node \"{}\" in another region has the same address, so a peer may reach the wrong machine; correct the \
+             address, or write private = true in a [[region]] for both regions",
+            first.id
         );
-        Some(MissingPart::new("pool", pool.name.as_str(), "node", message))
-    });
-    found.collect()
+        Some(MissingPart::new("pool", pool.name.as_str(), &format!("node \"{}\" address", node.id), message))
+    };
+    peer.catalog.pools().iter().filter_map(find).collect()
 }
 
 /// Finds the regions to which a route sends requests although the pool has no nodes there.

@@ -66,6 +66,7 @@ fn needs_paths(view: &View, is_restart: bool) -> bool {
             && node.state.verdict != Verdict::Down
             && crate::problems::is_enabled(node)
             && !is_ready(node)
+            && (is_restart || view.members().iter().any(|peer| node.node.is_reached_by(peer)))
     };
     let waits = |pool: &PoolView| is_restart || !pool.nodes.iter().any(|node| is_ready(node));
     view.pools().any(|pool| pool.nodes.iter().any(|node| is_missing(node)) && waits(pool))

@@ -103,7 +103,7 @@ counts! {
         proxy_headers_untrusted,
         /// Connections closed because their PROXY header was malformed, incomplete or too long.
         proxy_headers_malformed,
-        /// Connections to nodes that this peer could not open because of its own resources or TLS settings.
+        /// Connections to nodes that this peer could not open because of its own resources, TLS settings or paths.
         connects_own_fault,
         /// Requests rejected because the queue was full.
         queue_full,

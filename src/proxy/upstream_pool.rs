@@ -20,6 +20,9 @@ use crate::view::{NodeView, PoolView, View};
 /// Maximum idle time of a connection for a request that cannot be sent twice. The longer a connection was idle, the
 /// more likely the node is just closing it.
 const FRESH: Duration = Duration::from_secs(2);
+/// Value of [`FRESH`] for a connection through another peer without TLS. The news of its end needs longer, and a new one
+/// costs no round trip.
+const FRESH_CARRIED: Duration = Duration::from_millis(100);
 /// Idle time of an open connection that shows that its node does not close connections soon after each response.
 const KEPT_OPEN: Duration = Duration::from_millis(500);
 /// Maximum time in which a server sends a body that does not belong to the response. Until then, the connection is not
@@ -148,7 +151,8 @@ impl ConnectionPool {
                 shelf.closes_early |= idle < FRESH;
                 continue;
             }
-            if (is_replayable || idle < FRESH) && !(*may_receive_more && idle < STRAY_BODY_MAX) {
+            let fresh = if matches!(connection.stream, Stream::Carried(_)) { FRESH_CARRIED } else { FRESH };
+            if (is_replayable || idle < fresh) && !(*may_receive_more && idle < STRAY_BODY_MAX) {
                 return Some((idle_connection.connection, idle));
             }
             shelf.connections.insert(position, idle_connection);

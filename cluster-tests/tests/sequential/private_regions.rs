@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use cluster_tests::api::{Api, Request};
+use cluster_tests::cluster::{Cluster, ClusterOptions, Shape};
 use cluster_tests::grpc::{self, Grpc};
 use cluster_tests::load::{Load, Outcome, Plan, failures};
 use cluster_tests::mosquitto::{self, Mosquitto};
@@ -20,6 +22,7 @@ use cluster_tests::websocket::WebSocket;
 use cluster_tests::{assert_in_time, report, tcp_server};
 use evenkeel::sys;
 use rustix::process::Signal;
+use serde_json::json;
 
 const SIX: [&str; 6] = ["eu-1", "us-1", "ap-1", "eu-2", "us-2", "ap-2"];
 const CARRY_TO: &str = "carry_to = [\"10.99.0.0/24\"]\n";
@@ -130,6 +133,7 @@ fn the_first_spilled_request_takes_one_round_trip() {
             assert_in_time!(took < Duration::from_millis(170), "{took:?}");
         }
         // The peer in between finds one node dead before anybody else, and the other one gets these requests once.
+        pause(Duration::from_millis(200));
         regions.nodes.remove("ap-n1");
         let body = Pattern::shared().body(60_000);
         let post = [b"POST /digest HTTP/1.1\r\nHost: test\r\nContent-Length: 60000\r\n\r\n", &body[..]].concat();
@@ -178,7 +182,7 @@ fn other_protocols_pass_unchanged() {
 
         let mut calls = grpc::start_client("streams", &[at(8_001)]);
         let log = calls.wait_log("the last call", WAIT_TIMEOUT, |log| log.contains("end: ").then(|| log.to_owned()));
-        assert!(log.contains("large: True\nserver stream: 20\nend: b'abc'"), "{log}");
+        assert!(log.contains("large: True\nserver stream: 20\nend: b'ABC'"), "{log}");
 
         let publish = mosquitto::client("mosquitto_pub", at(8_002)).args(["-t", "a", "-r", "-m", SECRET]).status();
         assert!(publish.unwrap().success());
@@ -357,5 +361,66 @@ fn problems_name_the_missing_settings() {
         wait_until("the path", || !problems(&regions).contains("path_missing") && regions.paths("us-1").len() == 1);
         let _there = regions.visit("us-1");
         assert_eq!(get_once(WEB, "/").unwrap().text(), "eu-n1\n");
+    });
+}
+
+#[test]
+#[ignore = "system: needs root and network namespaces"]
+fn transfers_that_fill_all_cores_cause_no_election() {
+    run_alone(|| {
+        let options = ClusterOptions {
+            peer_regions: vec!["ap", "eu", "eu"],
+            node_regions: vec!["ap"],
+            catalog: "[[region]]\nname = \"ap\"\nprivate = true\n",
+            variables: vec![("EVENKEEL_PEER_CARRY_TO", "10.77.0.0/24".into())],
+            ..ClusterOptions::default()
+        };
+        let cluster = Cluster::start_with_options(Shape { peers: 3, nodes: 1, preset: "lan", health: None }, options);
+        let (leader, _) = cluster.wait_for_leader(&[0, 1, 2]);
+        let loads = cluster.client().within(|| {
+            [1, 2].map(|peer| {
+                wait_until("a path", || get_once(cluster.traffic(peer), "/").is_some_and(|of| of.status == 200));
+                let request = "GET /bytes/2000000 HTTP/1.1\r\nHost: test\r\n\r\n".to_owned();
+                Load::start(&Plan { request, ..Plan::busy(cluster.traffic(peer), 8) })
+            })
+        });
+        pause(Duration::from_secs(5));
+        let outcomes = loads.map(Load::stop).concat();
+        assert_served(&outcomes);
+        report::figure("MB through a peer in 5 s", 2 * outcomes.len());
+        assert!(outcomes.len() >= 16, "{} downloads", outcomes.len());
+        assert_eq!(cluster.wait_for_leader(&[0, 1, 2]).0, leader);
+    });
+}
+
+#[test]
+#[ignore = "system: needs root and network namespaces"]
+fn discovered_nodes_may_have_the_same_address_in_two_regions() {
+    run_beside_others(|| {
+        let mut regions = Regions::new(0.0);
+        let source = "[[command]]\nname = \"list\"\ncommand = [\"/bin/echo\", '[\"10.99.0.11:9000\"]']\n\
+            [[discover]]\nfrom = \"exec\"\ncommand = \"list\"\npool = \"web\"\n";
+        let catalog = catalog().replace(POOL, "[[pool]]\nname = \"web\"\n");
+        let ids = ["eu-1", "ap-1"];
+        regions.start(&ids, |_| format!("{CARRY_TO}{LISTENER}{source}{catalog}"));
+        for id in ids {
+            let _there = regions.visit(id);
+            let request = Request::write(
+                "PUT",
+                "/api/v1/pools/web/nodes/self",
+                json!({ "address": "10.99.0.12", "port": 9_000, "ttl": "5m" }),
+            );
+            let api = Api { address: ([127, 0, 0, 1], 8_080).into(), namespace: None };
+            assert_eq!(api.request(&request, WAIT_TIMEOUT).unwrap().status, 200);
+        }
+        wait_for_paths(&regions, &ids);
+        for (id, region) in [("eu-1", "ap"), ("eu-1", "eu"), ("ap-1", "eu")] {
+            let (_there, mut names) = (regions.visit(id), BTreeSet::new());
+            wait_until("both nodes", || {
+                names.insert(get_once(WEB, &format!("/{region}/data")).unwrap().text());
+                names.len() == 2
+            });
+            assert_eq!(Vec::from_iter(names), [1, 2].map(|n| format!("{region}-n{n}\n")));
+        }
     });
 }

@@ -81,3 +81,19 @@ fn a_relative_path_is_in_the_working_directory_or_else_beside_the_settings_file(
         assert_eq!(loaded.settings.peer.data_dir, Path::new("data"));
     }
 }
+
+#[test]
+fn regions_may_have_the_same_address_if_both_are_private() {
+    let short = with_pool("nodes = { eu = ['10.0.0.1:80'], us = ['10.0.0.1:80'] }");
+    let node = |region| format!("{{ id = 'web-{region}-10.0.0.1-80', address = '10.0.0.1:80', region = '{region}' }}");
+    assert_same(&short, &with_pool(&format!("node = [{}, {}]", node("eu"), node("us"))));
+    for (private, is_warned) in [(&[][..], true), (&["eu"], true), (&["eu", "us"], false)] {
+        let regions: String =
+            private.iter().map(|name| format!("\n[[region]]\nname = '{name}'\nprivate = true")).collect();
+        let warnings = of_text(&(short.clone() + &regions)).unwrap().warnings;
+        let found: Vec<String> =
+            warnings.iter().map(ToString::to_string).filter(|of| of.contains("same address")).collect();
+        assert_eq!(found.len(), usize::from(is_warned), "{found:?}");
+        assert!(found.iter().all(|warning| warning.contains("private = true")));
+    }
+}

@@ -61,6 +61,25 @@ fn containers_of_two_podman_engines_get_traffic_while_they_run() {
     });
 }
 
+#[test]
+#[ignore = "system: needs root"]
+fn other_peers_reach_a_container_without_a_published_port_through_its_peer() {
+    run_beside_others(|| {
+        let sections = |peer| if peer == 0 { settings(peer) + "through_peer = true\n" } else { String::new() };
+        let cluster = start_cluster(2, ClusterOptions { sections: Some(sections), ..ClusterOptions::default() });
+        let engine = HostEngine::start(EngineKind::Docker, cluster.network().host(0), file("0"));
+        run(&engine, "wiki-1", WIKI, &[]);
+        wait_until("the path", || get(&cluster, 1, "/", &format!("Host: {WIKI}")).text() == "wiki-1\n");
+        let loads = [0, 1].map(|peer| start_load(&cluster, peer, WIKI));
+        run(&engine, "wiki-2", WIKI, &[]);
+        wait_for_traffic(&loads, &["wiki-1", "wiki-2"]);
+        engine.run(&["stop", "wiki-1"]);
+        wait_for_traffic(&loads, &["wiki-2"]);
+        assert_eq!(failures(&loads.map(Load::stop).concat(), 5), [""; 0]);
+        assert_eq!(refusals(&cluster, 1), [""; 0]);
+    });
+}
+
 fn follow_containers(kind: EngineKind) {
     let catalog = "[[pool]]\nname = \"wiki.example.com\"\nstrategy = \"round_robin\"\nslow_start = \"0s\"\n\
             health = { type = \"http\", interval = \"250ms\" }\n\

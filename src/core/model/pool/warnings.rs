@@ -29,7 +29,7 @@ impl Pool {
         let first = &self.checks.first().kind;
         let mut addresses = HashMap::new();
         for node in &self.nodes {
-            if let Some(other) = addresses.insert(&node.address, &node.id) {
+            if let Some(other) = addresses.insert((&node.address, &node.region), &node.id) {
                 let consequence = "so this server gets the traffic of both; correct the address, or remove a node";
                 warn(node, "address", format!("node \"{other}\" has the same address, {consequence}"));
             }
