@@ -96,7 +96,9 @@ use evenkeel_control::{
     addresses, alert, certificates, containers, discovery, dns, failover, health, history, limits, problems,
     speed_test, users,
 };
-use evenkeel_core::{balance, geo, http_client, keys, login, rate_limit, report, route, settings, telemetry, tls};
+use evenkeel_core::{
+    balance, geo, http_client, keys, login, peer_path, rate_limit, report, route, settings, telemetry, tls,
+};
 use evenkeel_driver as driver;
 use evenkeel_proxy as proxy;
 

@@ -13,11 +13,11 @@ use serde::Serialize;
 use super::error::ApiError;
 use super::list::{PageRequest, QueryParams};
 use super::timestamp::whole_ms;
-use crate::carry::PathStatus;
 use crate::gossip::PeerRow;
 use crate::link::{LinkState, PeerLink, SeenRefusal};
 use crate::model::{PeerId, PeerState, RegionName, Revision};
 use crate::peer::{ClusterHandles, Handles};
+use crate::peer_path::PathStatus;
 use crate::sys;
 
 /// `GET /api/v1/peers`: lists the peers, including refused ones.

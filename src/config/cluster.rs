@@ -73,8 +73,8 @@ section! {
 /// Reads the section with its files, for the peer `id`. Returns `None` if it is invalid, which is reported. Without an
 /// id, the peer is in no cluster, and only the keys are checked.
 pub(super) fn read_cluster(s: &mut SectionReader<'_>, id: Option<&PeerId>) -> Option<ClusterSettings> {
-    let ClusterKeys { name, listen, advertise, traffic_port, seeds, preset, election_timeout, files, electors, expect } =
-        ClusterKeys::read(s)?;
+    let keys = ClusterKeys::read(s)?;
+    let ClusterKeys { name, listen, advertise, traffic_port, seeds, preset, election_timeout, files, .. } = keys;
     let id = id?;
     let Some(listen) = listen else {
         let hint = format!("write listen = \"10.0.0.1:{PORT}\" in section [cluster], with the address of this machine");
@@ -88,10 +88,10 @@ pub(super) fn read_cluster(s: &mut SectionReader<'_>, id: Option<&PeerId>) -> Op
         let hint = format!("write \"{}\"", SocketAddr::new(address.ip(), PORT));
         return s.reject("advertise", "it needs a port, because `listen` has none", &hint);
     }
-    if let Some(warning) = electors.as_ref().and_then(Electors::warning) {
+    if let Some(warning) = keys.electors.as_ref().and_then(Electors::warning) {
         s.warn("electors", warning.to_string());
     }
-    let founders = match (electors, expect) {
+    let founders = match (keys.electors, keys.expect) {
         (None, None) => Founders::Seeds,
         (None, Some(expect)) => Founders::Expect(expect),
         (Some(electors), None) => Founders::Named(electors),

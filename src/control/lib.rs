@@ -4,7 +4,7 @@
 
 // These modules have the same paths here as in the crate `evenkeel`.
 use evenkeel_cluster::{
-    carry, catalog, context, election, gossip, link, part, readiness, rebalance, saved, secrets, state, supervise, wire,
+    catalog, context, election, gossip, link, part, readiness, rebalance, saved, secrets, state, supervise, wire,
 };
 use evenkeel_core::{
     balance, geo, http_client, login, model, peer_path, probe, rate_limit, report, route, settings, sys, telemetry,

@@ -27,6 +27,9 @@ pub trait PeerPath: Debug + Send + Sync {
     /// Returns the round-trip time to the carrier.
     fn round_trip(&self) -> Duration;
 
+    /// Returns the number of packets that have arrived. It grows several times a second while the carrier lives.
+    fn packets_received(&self) -> u64;
+
     /// Returns the number of open streams.
     fn streams(&self) -> usize;
 
@@ -97,4 +100,41 @@ impl Carrier {
     pub fn error(&self) -> Option<CarryError> {
         self.refusal.get().copied().or_else(|| self.path.is_lost().then_some(CarryError::Lost))
     }
+}
+
+/// The state of a path, for people.
+#[derive(Clone, Debug)]
+pub struct PathStatus {
+    /// The peer at the other end.
+    pub peer: PeerId,
+    /// True if that peer carries the connections of this one, and false if this one carries its connections.
+    pub is_outgoing: bool,
+    /// Round-trip time of the path.
+    pub round_trip: Duration,
+    /// Number of open connections.
+    pub streams: usize,
+    /// Bytes sent on the path, including overhead.
+    pub bytes_sent: u64,
+    /// Bytes received on the path, including overhead.
+    pub bytes_received: u64,
+}
+
+impl PathStatus {
+    /// Returns the name of the direction in the API and in metrics.
+    pub fn direction(&self) -> &'static str {
+        if self.is_outgoing { "out" } else { "in" }
+    }
+}
+
+/// The reason why this peer has no path to a carrier.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum PathObstacle {
+    /// The two peers have no link, over which they could agree on a path.
+    NoLink,
+    /// The other peer carries no connections.
+    NoOffer,
+    /// Neither peer reaches the port of the other, which is this one at the carrier.
+    Blocked(u16),
+    /// The carrier or this peer cannot open its port, as the text says.
+    Port(String),
 }

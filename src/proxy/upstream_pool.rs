@@ -20,8 +20,8 @@ use crate::view::{NodeView, PoolView, View};
 /// Maximum idle time of a connection for a request that cannot be sent twice. The longer a connection was idle, the
 /// more likely the node is just closing it.
 const FRESH: Duration = Duration::from_secs(2);
-/// Value of [`FRESH`] for a connection through another peer without TLS. The news of its end needs longer, and a new one
-/// costs no round trip.
+/// Value of [`FRESH`] for a connection through another peer without TLS. The news of its end needs longer, and a new
+/// one costs no round trip.
 const FRESH_CARRIED: Duration = Duration::from_millis(100);
 /// Idle time of an open connection that shows that its node does not close connections soon after each response.
 const KEPT_OPEN: Duration = Duration::from_millis(500);

@@ -27,6 +27,7 @@ use serde_json::json;
 const SIX: [&str; 6] = ["eu-1", "us-1", "ap-1", "eu-2", "us-2", "ap-2"];
 const CARRY_TO: &str = "carry_to = [\"10.99.0.0/24\"]\n";
 const LISTENER: &str = "[[listener]]\nname = \"web\"\nlisten = \"127.0.0.1:8000\"\npool = \"web\"\n";
+const API: Api = Api { address: SocketAddr::new(WEB.ip(), 8_080), namespace: None };
 const LOSS: f64 = 0.01;
 /// The longest time for which a request may wait when the peer in between fails.
 const WAIT_MAX: Duration = Duration::from_secs(3);
@@ -76,7 +77,8 @@ fn assert_served(outcomes: &[Outcome]) -> Duration {
 
 fn counted(regions: &Regions, id: &str, metric: &str) -> Vec<String> {
     let _there = regions.visit(id);
-    let page = get_once(([127, 0, 0, 1], 8_080).into(), "/metrics").expect("the API responds").text();
+    let mut client = RawClient::connect(API.address);
+    let page = client.request("GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n").expect("the API responds").text();
     page.lines().filter(|line| line.starts_with(metric)).map(str::to_owned).collect()
 }
 
@@ -112,7 +114,8 @@ fn the_nearest_region_takes_over_and_nothing_is_readable_on_the_way() {
         assert!(explained.contains("this time, through peer eu-"), "{explained}");
         let peers = regions.command("us-1", "peers").out;
         assert!(peers.contains("Traffic through eu-1: ") && peers.contains("Traffic for ap-2: "), "{peers}");
-        assert_eq!(counted(&regions, "us-1", "evenkeel_paths{").len(), 8);
+        // Four metrics for both directions to four peers.
+        assert_eq!(counted(&regions, "us-1", "evenkeel_path").len(), 32);
     });
 }
 
@@ -262,10 +265,40 @@ fn requests_survive_a_peer_in_between_that_is_frozen_cut_off_or_killed() {
         let seen = regions.nodes.values().flat_map(|node| node.seen().requests);
         let posts: Vec<String> = seen.map(|request| request.line).filter(|line| line.starts_with("POST")).collect();
         assert_eq!(posts.iter().collect::<BTreeSet<_>>().len(), posts.len(), "a POST was sent twice");
-        let blamed = ["connect_failures", "exchange_failures", "timeouts"]
-            .map(|of| counted(&regions, "us-1", &format!("evenkeel_node_{of}")))
-            .concat();
-        assert!(!blamed.is_empty() && blamed.iter().all(|line| line.ends_with(" 0")), "{blamed:#?}");
+        assert_no_node_is_blamed(&regions);
+    });
+}
+
+#[track_caller]
+fn assert_no_node_is_blamed(regions: &Regions) {
+    let metrics = ["connect_failures", "exchange_failures", "timeouts", "ejected"];
+    let blamed = metrics.map(|of| counted(regions, "us-1", &format!("evenkeel_node_{of}"))).concat();
+    assert!(!blamed.is_empty() && blamed.iter().all(|line| line.ends_with(" 0.0")), "{blamed:#?}");
+}
+
+#[test]
+#[ignore = "system: needs root and network namespaces"]
+fn slow_requests_blame_no_node_for_a_frozen_peer_in_between() {
+    run_alone(|| {
+        let (mut regions, ids) = (Regions::new(0.0), ["us-1", "ap-1", "ap-2"]);
+        let pool = "[[pool]]\nname = \"web\"\nresponse_timeout = \"3s\"\nnodes = { ap = [\"10.99.0.11:9000\"] }\n";
+        regions.start(&ids, |_| format!("{CARRY_TO}{LISTENER}[[region]]\nname = \"ap\"\nprivate = true\n{pool}"));
+        regions.wait_for_nodes("us-1", 1);
+        wait_until("both paths", || regions.paths("us-1").len() == 2);
+        let _there = regions.visit("us-1");
+        thread::scope(|scope| {
+            for _ in 0..8 {
+                scope.spawn(|| assert_eq!(get_once(WEB, "/delay/2500").unwrap().status, 200));
+            }
+            pause(Duration::from_millis(2_200));
+            let (used, _) = regions.paths("us-1").into_iter().max_by_key(|(_, connections)| *connections).unwrap();
+            regions.peer(&used).process().signal(Signal::STOP);
+            wait_until("the loss of the path", || {
+                assert_no_node_is_blamed(&regions);
+                !regions.paths("us-1").contains_key(&used)
+            });
+        });
+        assert_no_node_is_blamed(&regions);
     });
 }
 
@@ -410,8 +443,7 @@ fn discovered_nodes_may_have_the_same_address_in_two_regions() {
                 "/api/v1/pools/web/nodes/self",
                 json!({ "address": "10.99.0.12", "port": 9_000, "ttl": "5m" }),
             );
-            let api = Api { address: ([127, 0, 0, 1], 8_080).into(), namespace: None };
-            assert_eq!(api.request(&request, WAIT_TIMEOUT).unwrap().status, 200);
+            assert_eq!(API.request(&request, WAIT_TIMEOUT).unwrap().status, 200);
         }
         wait_for_paths(&regions, &ids);
         for (id, region) in [("eu-1", "ap"), ("eu-1", "eu"), ("ap-1", "eu")] {

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::writer::{EncodeResult, MetricReader, MetricsWriter};
-use crate::carry::PathStatus;
 use crate::link::{Channel, ChannelCounts, LinkCounts};
 use crate::peer::Handles;
+use crate::peer_path::PathStatus;
 use crate::telemetry::metrics;
 use crate::wire::RejectReason;
 

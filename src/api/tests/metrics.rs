@@ -48,7 +48,9 @@ async fn a_scrape_has_every_metric_exactly_once() {
     assert!(page.ends_with("# EOF\n"));
 
     let samples = page.lines().filter(|line| !line.starts_with('#'));
-    let expected: Vec<_> = crate::telemetry::metrics::ALL.iter().map(|metric| metric.name).collect();
+    let mut expected: Vec<_> = crate::telemetry::metrics::ALL.iter().map(|metric| metric.name).collect();
+    // Those of paths need another process. The tests of private regions have them.
+    expected.retain(|name| !name.starts_with("evenkeel_path"));
     let named = samples.map(|line| line.split(['{', ' ']).next().unwrap()).map(|sample| {
         // The samples of a histogram have three suffixes.
         let base_name = ["_bucket", "_sum", "_count"].iter().find_map(|part| sample.strip_suffix(part));

@@ -21,6 +21,5 @@ mod targets;
 mod tests;
 
 pub use part::{PathRequest, PathResponse, paths_child};
-pub use path::PathStatus;
-pub use paths::{PathObstacle, PathSettings, Paths};
+pub use paths::{PathSettings, Paths};
 pub use targets::CarryRule;

@@ -4,6 +4,8 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Poll, ready};
 use std::time::Duration;
 
@@ -81,19 +83,25 @@ async fn connect(target: Option<Target>, limit: Duration) -> Result<TcpStream, C
 /// Copies until both directions have ended. Returns an error if the entry has aborted the stream.
 async fn copy_both_ways(node: &mut TcpStream, mut from: StreamReader, mut to: StreamWriter) -> Result<(), Failed> {
     let (mut from_node, mut to_node) = node.split();
+    // The kernel reports a reset once. If a write gets the error, the next read sees a normal end.
+    let is_rejected = AtomicBool::new(false);
     let up = async {
         match copy(&mut from, &mut to_node).await {
+            Err(Failed::Source) => return Err(Failed::Source),
+            Ok(()) if to_node.shutdown().await.is_ok() => {}
             // The node may have responded before it closed its connection.
-            Err(Failed::Sink) => from.stop(),
-            ended => ended?,
+            ended => {
+                is_rejected.store(ended.is_err(), Relaxed);
+                from.stop();
+            }
         }
         Ok(())
     };
     let stopped = to.stopped();
     let down = async {
         match copy(&mut from_node, &mut to).await {
-            Ok(()) => return,
-            Err(Failed::Source) => to.break_off(),
+            Ok(()) if !is_rejected.load(Relaxed) => return to.shutdown().await.unwrap_or_default(),
+            Ok(()) | Err(Failed::Source) => to.break_off(),
             Err(Failed::Sink) => {}
         }
         // The end of the stream would look like a normal one.
@@ -119,7 +127,7 @@ async fn copy_both_ways(node: &mut TcpStream, mut from: StreamReader, mut to: St
     if is_complete { up.await } else { timeout(LINGER, up).await.unwrap_or(Err(Failed::Sink)) }
 }
 
-/// Copies the bytes of a connection, and then ends the other one. No buffer is kept while nothing arrives.
+/// Copies the bytes of a connection until its end. No buffer is kept while nothing arrives.
 async fn copy(from: &mut (impl AsyncRead + Unpin), to: &mut (impl AsyncWrite + Unpin)) -> Result<(), Failed> {
     loop {
         let read = poll_fn(|cx| -> Poll<io::Result<Vec<u8>>> {
@@ -129,7 +137,7 @@ async fn copy(from: &mut (impl AsyncRead + Unpin), to: &mut (impl AsyncWrite + U
         });
         let bytes = read.await.map_err(|_| Failed::Source)?;
         if bytes.is_empty() {
-            return to.shutdown().await.map_err(|_| Failed::Sink);
+            return Ok(());
         }
         to.write_all(&bytes).await.map_err(|_| Failed::Sink)?;
     }

@@ -12,13 +12,13 @@ use tokio::time::timeout;
 
 use super::handshake::HANDSHAKE_TIMEOUT;
 use super::path::{Path, lock};
-use super::paths::{PathObstacle, Paths};
+use super::paths::Paths;
 use super::targets::find_targets;
 use crate::context::PeerContext;
 use crate::link::{Link, LinkState, PeerCall, PeerLink};
 use crate::model::{Member, NodeScope, PeerId};
 use crate::part::{Inbox, Part, Step};
-use crate::peer_path::PeerPath;
+use crate::peer_path::{PathObstacle, PeerPath};
 use crate::supervise::ChildSpec;
 use crate::view::{NodeView, View};
 use crate::wire::{PathEnd, Query};

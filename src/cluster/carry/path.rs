@@ -22,36 +22,12 @@ use super::stream::{EntryStream, StreamSignals, register};
 use super::targets::Targets;
 use crate::link::{LinkTiming, SilenceTimer};
 use crate::model::{NodeKey, PeerId};
-use crate::peer_path::{CarriedStream, Carrier, CarryError, PeerPath};
+use crate::peer_path::{CarriedStream, Carrier, CarryError, PathStatus, PeerPath};
 use crate::sys;
 use crate::wire::{Offer, PathEnd, PathMessage};
 
 /// Maximum number of connections on one path.
 const STREAMS_MAX: u32 = 16_384;
-
-/// The state of a path, for people.
-#[derive(Clone, Debug)]
-pub struct PathStatus {
-    /// The peer at the other end.
-    pub peer: PeerId,
-    /// True if that peer carries the connections of this one, and false if this one carries its connections.
-    pub is_outgoing: bool,
-    /// Round-trip time of the path.
-    pub round_trip: Duration,
-    /// Number of open connections.
-    pub streams: usize,
-    /// Bytes sent on the path, including overhead.
-    pub bytes_sent: u64,
-    /// Bytes received on the path, including overhead.
-    pub bytes_received: u64,
-}
-
-impl PathStatus {
-    /// Returns the name of the direction in the API and in metrics.
-    pub fn direction(&self) -> &'static str {
-        if self.is_outgoing { "out" } else { "in" }
-    }
-}
 
 /// The QUIC connection between an entry and a carrier.
 #[derive(Debug)]
@@ -62,7 +38,7 @@ pub(super) struct Path {
     pub(super) is_outgoing: bool,
     /// The last offer of the carrier; `None` before the first one.
     pub(super) offer: ArcSwapOption<Offer>,
-    /// The bytes by which the windows of all streams of this process may grow.
+    /// The unread bytes that all streams of this process may have sent beyond their smallest windows.
     pub(super) window_budget: Arc<Semaphore>,
     runtime: Handle,
     streams: Mutex<HashMap<u64, Arc<Mutex<StreamSignals>>>>,
@@ -108,7 +84,7 @@ impl Path {
             () = self.receive_messages(on_offer) => {}
             () = end_when_unused => {}
             () = self.wait_for_silence() => {
-                tracing::warn!(peer = %self.other.id, "The path for traffic through another peer is silent; closing it");
+                tracing::warn!(peer = %self.other.id, "A path for traffic is silent; closing it");
             }
         }
         self.close();
@@ -157,7 +133,7 @@ impl Path {
     pub(super) fn close(&self) {
         self.retire();
         self.connection.close(VarInt::from_u32(0), b"");
-        self.lock_streams().values().for_each(|signals| lock(signals).raise_limit(u64::MAX));
+        self.lock_streams().values().for_each(|signals| lock(signals).credit(u64::MAX, u64::MAX));
     }
 
     pub(super) fn status(&self) -> PathStatus {
@@ -202,7 +178,7 @@ impl Path {
 
     async fn wait_for_silence(&self) {
         let mut timer = SilenceTimer::new(LinkTiming::PATH, sys::now());
-        while let Some(next) = timer.look(self.connection.stats().udp_rx.datagrams, sys::now()) {
+        while let Some(next) = timer.look(self.packets_received(), sys::now()) {
             sleep_until(next.into()).await;
         }
     }
@@ -214,7 +190,7 @@ impl Path {
         };
         while let Some(message) = receive(&self.connection).await {
             match message {
-                Some(PathMessage::Credit { stream, limit }) => signal(stream, &|signals| signals.raise_limit(limit)),
+                Some(PathMessage::Credit { stream, read, limit }) => signal(stream, &|of| of.credit(read, limit)),
                 Some(PathMessage::Broken { stream, after }) => signal(stream, &|signals| signals.break_after(after)),
                 Some(PathMessage::Offer(offer)) => {
                     if offer.is_empty() {
@@ -245,6 +221,10 @@ impl PeerPath for Path {
 
     fn round_trip(&self) -> Duration {
         self.connection.rtt()
+    }
+
+    fn packets_received(&self) -> u64 {
+        self.connection.stats().udp_rx.datagrams
     }
 
     fn streams(&self) -> usize {

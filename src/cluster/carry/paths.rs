@@ -13,17 +13,18 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout, timeout_at};
 
 use super::handshake::{HANDSHAKE_TIMEOUT, NewPath, PathConfig, transport_config};
-use super::path::{Path, PathStatus, lock};
+use super::path::{Path, lock};
 use super::port::{Port, dialing_endpoint};
 use super::targets::{CarryRule, Targets};
 use crate::link::{Link, LinkState, TrustSource};
 use crate::model::bounds::{HANDSHAKES_MAX, PEERS_MAX};
 use crate::model::{ClusterName, PeerId};
 use crate::peer_path::PeerPath;
+use crate::peer_path::{PathObstacle, PathStatus};
 use crate::sys;
 use crate::wire::{Offer, PathEnd};
 
-/// The bytes by which the windows of all streams may grow together.
+/// The unread bytes that all streams together may have sent beyond their smallest windows.
 pub(super) const WINDOW_BUDGET_BYTES: usize = 512 * 1024 * 1024;
 /// Maximum number of paths: in both directions to each peer, and as many that end.
 const PATHS_MAX: usize = 4 * PEERS_MAX;
@@ -41,19 +42,6 @@ pub struct PathSettings {
     pub listen: SocketAddr,
     /// Number of threads for the paths.
     pub threads: usize,
-}
-
-/// The reason why this peer has no path to a carrier.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub enum PathObstacle {
-    /// The two peers have no link, over which they could agree on a path.
-    NoLink,
-    /// The other peer carries no connections.
-    NoOffer,
-    /// Neither peer reaches the port of the other, which is this one at the carrier.
-    Blocked(u16),
-    /// The carrier or this peer cannot open its port, as the text says.
-    Port(String),
 }
 
 /// The handle to the paths of a process. Threads and a port exist only while there is a use for them.

@@ -2,7 +2,8 @@
 //!
 //! The windows of QUIC have one size for all streams. A fast download over a long distance needs megabytes, which each
 //! client that reads nothing would then occupy too. So a stream starts with a small window, which grows only while its
-//! reader waits for data, and only within the budget of the process.
+//! reader waits for data. Beyond that small window, the writer pays for each unread byte from the budget of its
+//! process. So an idle stream costs nothing, however large its window has become.
 //!
 //! The entry begins a stream with the key of the node and the timeout in milliseconds. The carrier responds with one
 //! byte when it has connected, or resets the stream with the code of its refusal.
@@ -16,7 +17,7 @@ use std::time::Duration;
 
 use quinn::{ReadError, RecvStream, SendStream, VarInt, WriteError};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::path::Path;
 use crate::model::NodeKey;
@@ -27,7 +28,7 @@ use crate::wire::PathMessage;
 pub(super) const WINDOW_MIN: u64 = 128 * 1024;
 /// The largest window of a stream.
 pub(super) const WINDOW_MAX: u64 = 4 * 1024 * 1024;
-/// The part of its window that a reader takes before it gives new credit.
+/// The part of its window that a reader takes before it gives new credit, but at most [`WINDOW_MIN`].
 const CREDIT_PART: u64 = 4;
 /// The byte with which the carrier reports that it has connected.
 pub(super) const CONNECTED: [u8; 1] = [0];
@@ -41,6 +42,10 @@ const ABORTED: VarInt = VarInt::from_u32(0);
 pub(super) struct StreamSignals {
     /// Total number of bytes that may be sent, if it is more than the first window.
     limit: u64,
+    /// Total number of bytes that the other side has read.
+    read: u64,
+    /// The part of the budget for the unread bytes beyond [`WINDOW_MIN`], one permit for each byte.
+    paid: Option<OwnedSemaphorePermit>,
     /// Number of received bytes after which the stream fails.
     broken_after: Option<u64>,
     reader: Option<Waker>,
@@ -48,9 +53,27 @@ pub(super) struct StreamSignals {
 }
 
 impl StreamSignals {
-    pub(super) fn raise_limit(&mut self, limit: u64) {
-        self.limit = self.limit.max(limit);
+    pub(super) fn credit(&mut self, read: u64, limit: u64) {
+        if let Some(paid) = &mut self.paid {
+            let taken = usize::try_from(read.saturating_sub(self.read)).unwrap_or(usize::MAX);
+            drop(paid.split(taken.min(paid.num_permits())));
+        }
+        (self.read, self.limit) = (self.read.max(read), self.limit.max(limit));
         self.writer.take().into_iter().for_each(Waker::wake);
+    }
+
+    /// Returns the total number of bytes that may be written now, at most `wanted`, and pays for them.
+    fn reserve(&mut self, wanted: u64, budget: &Arc<Semaphore>) -> u64 {
+        let wanted = wanted.min(self.limit.max(WINDOW_MIN));
+        let paid = self.paid.as_ref().map_or(0, |paid| paid.num_permits() as u64);
+        let covered = self.read.saturating_add(WINDOW_MIN + paid);
+        let Ok(missing @ 1..) = u32::try_from(wanted.saturating_sub(covered)) else { return wanted.min(covered) };
+        match (Arc::clone(budget).try_acquire_many_owned(missing), &mut self.paid) {
+            (Ok(more), Some(paid)) => paid.merge(more),
+            (Ok(more), paid) => *paid = Some(more),
+            (Err(_), _) => return covered,
+        }
+        wanted
     }
 
     pub(super) fn break_after(&mut self, bytes: u64) {
@@ -83,9 +106,8 @@ impl Drop for Registration {
 pub(super) fn register(path: Arc<Path>, (send, recv): (SendStream, RecvStream)) -> (StreamReader, StreamWriter) {
     let index = send.id().index();
     let stream = Arc::new(Registration { signals: path.add_stream(index), path, index });
-    let reader =
-        StreamReader { recv, stream: Arc::clone(&stream), read: 0, credited_at: 0, growth: None, has_waited: false };
-    (reader, StreamWriter { send, stream, written: 0, limit: WINDOW_MIN })
+    let writer = StreamWriter { send, stream: Arc::clone(&stream), written: 0 };
+    (StreamReader { recv, stream, read: 0, credited_at: 0, window: WINDOW_MIN, has_waited: false }, writer)
 }
 
 /// The receiving half of a stream.
@@ -96,8 +118,7 @@ pub(super) struct StreamReader {
     read: u64,
     /// Value of `read` at the last credit.
     credited_at: u64,
-    /// The part of the window above [`WINDOW_MIN`], one permit for each byte.
-    growth: Option<OwnedSemaphorePermit>,
+    window: u64,
     /// True if the reader has waited for data since the last credit.
     has_waited: bool,
 }
@@ -113,11 +134,7 @@ impl StreamReader {
     /// Takes no more data. The writer gets an error, also if it waits for credit.
     pub(super) fn stop(&mut self) {
         let _ = self.recv.stop(ABORTED);
-        self.stream.path.send_soon(PathMessage::Credit { stream: self.stream.index, limit: u64::MAX });
-    }
-
-    fn window(&self) -> u64 {
-        WINDOW_MIN + self.growth.as_ref().map_or(0, |growth| growth.num_permits() as u64)
+        self.stream.path.send_soon(PathMessage::Credit { stream: self.stream.index, read: u64::MAX, limit: u64::MAX });
     }
 
     fn poll_bytes(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<Result<(), ReadError>> {
@@ -130,7 +147,7 @@ impl StreamReader {
             return if is_broken { Poll::Ready(Err(ReadError::Reset(ABORTED))) } else { Poll::Pending };
         }
         self.read += (buf.filled().len() - before) as u64;
-        if self.read - self.credited_at >= self.window() / CREDIT_PART {
+        if self.read - self.credited_at >= WINDOW_MIN.min(self.window / CREDIT_PART) {
             self.give_credit();
         }
         Poll::Ready(Ok(()))
@@ -139,17 +156,14 @@ impl StreamReader {
     /// Gives credit for what was read. With each whole window, a reader that waits doubles it, and another halves it.
     fn give_credit(&mut self) {
         let taken = self.read - std::mem::replace(&mut self.credited_at, self.read);
-        if std::mem::take(&mut self.has_waited) {
-            let wanted = u32::try_from(taken.min(WINDOW_MAX - self.window())).unwrap_or(0);
-            match (Arc::clone(&self.stream.path.window_budget).try_acquire_many_owned(wanted), &mut self.growth) {
-                (Ok(more), Some(growth)) => growth.merge(more),
-                (Ok(more), growth) => *growth = Some(more),
-                (Err(_), _) => {}
-            }
-        } else if let Some(growth) = &mut self.growth {
-            drop(growth.split(usize::try_from(taken / 2).unwrap_or(0).min(growth.num_permits())));
+        self.window = if std::mem::take(&mut self.has_waited) {
+            self.window + taken
+        } else {
+            self.window.saturating_sub(taken / 2)
         }
-        self.stream.path.send_soon(PathMessage::Credit { stream: self.stream.index, limit: self.read + self.window() });
+        .clamp(WINDOW_MIN, WINDOW_MAX);
+        let (stream, read) = (self.stream.index, self.read);
+        self.stream.path.send_soon(PathMessage::Credit { stream, read, limit: read + self.window });
     }
 }
 
@@ -165,8 +179,6 @@ pub(super) struct StreamWriter {
     send: SendStream,
     stream: Arc<Registration>,
     written: u64,
-    /// The last known number of bytes that may be written in total.
-    limit: u64,
 }
 
 impl StreamWriter {
@@ -190,15 +202,14 @@ impl StreamWriter {
     }
 
     fn poll_bytes(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<Result<usize, WriteError>> {
-        if self.written == self.limit {
-            let mut signals = self.stream.signals();
-            if signals.limit <= self.limit {
-                signals.writer = Some(cx.waker().clone());
-                return Poll::Pending;
-            }
-            self.limit = signals.limit;
+        let mut signals = self.stream.signals();
+        let end = signals.reserve(self.written + bytes.len() as u64, &self.stream.path.window_budget);
+        let room = usize::try_from(end.saturating_sub(self.written)).unwrap_or(0);
+        if room == 0 && !bytes.is_empty() {
+            signals.writer = Some(cx.waker().clone());
+            return Poll::Pending;
         }
-        let room = usize::try_from(self.limit - self.written).unwrap_or(usize::MAX).min(bytes.len());
+        drop(signals);
         let count = ready!(Pin::new(&mut self.send).poll_write(cx, &bytes[..room]))?;
         self.written += count as u64;
         Poll::Ready(Ok(count))

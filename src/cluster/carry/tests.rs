@@ -138,6 +138,21 @@ async fn a_reset_reaches_the_other_side_after_the_response_of_the_node() {
 }
 
 #[tokio::test]
+async fn a_reset_is_no_normal_end_if_a_write_to_the_node_notices_it() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (_entry, _carrier, path) = connect(listener.local_addr().unwrap()).await;
+    let (_, mut client) = open(&path, key());
+    let (mut node, _) = listener.accept().await.unwrap();
+    // The carrier stops reading, because the client does.
+    let _ = timeout(Duration::from_millis(500), node.write_all(&vec![0; 50_000_000])).await.unwrap_err();
+    node.set_zero_linger().unwrap();
+    drop(node);
+    client.write_all(b"ping").await.unwrap();
+    sleep(Duration::from_millis(200)).await;
+    assert_eq!(client.read_to_end(&mut Vec::new()).await.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
+}
+
+#[tokio::test]
 async fn only_a_refusal_says_that_nothing_was_sent() {
     let closed = tokio::net::TcpSocket::new_v4().unwrap();
     closed.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();

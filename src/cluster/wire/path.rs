@@ -36,6 +36,8 @@ pub enum PathMessage {
     Credit {
         /// Index of the stream.
         stream: u64,
+        /// Total number of bytes that were read.
+        read: u64,
         /// Total number of bytes that may be sent.
         limit: u64,
     },

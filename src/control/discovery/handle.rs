@@ -111,7 +111,7 @@ impl DiscoveryHandle {
         (handle, children)
     }
 
-    /// Returns the region of this peer if it is private, so that its addresses may be those of other machines elsewhere.
+    /// Returns the region of this peer if it is private, so that other regions may have the same addresses.
     pub(super) fn private_region(&self) -> Option<&RegionName> {
         self.own.region.as_ref().filter(|region| self.context.state.load().applied.catalog.is_private(region))
     }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::names::join_names;
 use super::nodes::is_enabled;
 use super::problem::{Problem, ProblemCode};
-use crate::carry::{PathObstacle, PathStatus};
 use crate::model::{Member, NodeScope, PeerId, RegionName, Verdict};
+use crate::peer_path::{PathObstacle, PathStatus};
 use crate::view::{NodeView, View};
 
 /// Finds the nodes that the clients of this peer cannot use, although they may work. `obstacle` returns why there is no

@@ -33,6 +33,8 @@ use crate::view::PickedNode;
 const CONTINUE_WAIT: Duration = Duration::from_secs(1);
 /// The same time while a check finds out whether the node is frozen. The request can leave it only before its body.
 const CONTINUE_WAIT_AT_SILENT_NODE: Duration = Duration::from_secs(3);
+/// Interval at which a request that has reached a timeout looks for a sign of life of the peer in between.
+const PATH_LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The result of sending a request.
 pub(crate) enum SendResult {
@@ -75,6 +77,7 @@ pub(super) async fn send_request(
         clock: BodyDeadlines::new(started, continue_by),
         upload: UploadState::Running,
         silence: None,
+        path_seen: None,
         elsewhere,
         hedged,
         first: None,
@@ -103,6 +106,8 @@ enum UploadState {
 
 struct RequestSender<'s, 'a> {
     silence: Option<SilenceMonitor>,
+    /// The number of packets that the path through another peer had received at the last look, and its time.
+    path_seen: Option<(u64, Instant)>,
     elsewhere: &'s AlternativeFinder<'s>,
     hedged: &'s mut HedgedRequests,
     /// The request at a silent node that has responded before this one.
@@ -296,7 +301,7 @@ impl RequestSender<'_, '_> {
         if let UploadState::Ended(sent) = self.upload
             && self.interim_count == 0
             && self.elsewhere.checks_for_silence()
-            && self.path_doubted_until(sent, now).is_none()
+            && self.upstream.connection.setup.carrier.is_none()
             && SilenceMonitor::is_hanging(live, sent, now)
         {
             increment(&live.counts.exchange_failures);
@@ -307,6 +312,19 @@ impl RequestSender<'_, '_> {
     /// to the node; `None`: it is over, or the connection is direct.
     fn path_doubted_until(&self, since: Instant, now: Instant) -> Option<Instant> {
         self.upstream.connection.setup.carrier.as_ref().map(|_| since + PATH_SILENCE_MAX).filter(|until| now < *until)
+    }
+
+    /// Postpones a timeout until the peer in between shows that it lives, or its path is lost. Returns true if it does.
+    fn waits_for_path(&mut self) -> bool {
+        let Some(carrier) = &self.upstream.connection.setup.carrier else { return false };
+        let (packets, now) = (carrier.path.packets_received(), sys::now());
+        let before = self.path_seen.replace((packets, now));
+        let is_alive = before.is_some_and(|(count, at)| count != packets && now < at + 4 * PATH_LOOK_INTERVAL);
+        let waits = !is_alive && !carrier.path.is_lost();
+        if waits {
+            self.connection.timer.set_deadline(now + PATH_LOOK_INTERVAL);
+        }
+        waits
     }
 
     /// Returns true if the client has disconnected while the node reads nothing of the request body.
@@ -335,6 +353,9 @@ impl RequestSender<'_, '_> {
         let is_client_blocking = !self.interim.is_empty();
         if self.client_ended || is_client_blocking && !is_uploading {
             return Some(SendResult::ClientGone);
+        }
+        if self.waits_for_path() {
+            return None;
         }
         if let ControlFlow::Break(sent) = self.check_silence() {
             return sent;

@@ -18,7 +18,7 @@ use tokio::time::{Sleep, sleep};
 use super::super::handshake::{PathConfig, transport_config};
 use super::super::path::Path;
 use super::super::paths::WINDOW_BUDGET_BYTES;
-use super::super::stream::{StreamReader, WINDOW_MIN, register};
+use super::super::stream::{StreamReader, StreamWriter, WINDOW_MIN, register};
 use super::{end, trust};
 use crate::peer_path::PeerPath;
 use crate::sys::{self, Rng};
@@ -136,10 +136,11 @@ async fn connect(line: Line, transport: fn() -> TransportConfig) -> Arc<Path> {
     });
     let accepted = async { far.accept(accepting.accept().await?).await };
     let ends: [_; 2] = tokio::join!(near.dial(&dialing, addresses[1], (end("ap", 1), true)), accepted).into();
+    let budget = Arc::new(Semaphore::new(WINDOW_BUDGET_BYTES));
     let [entry, carrier] = ends.map(|new| {
         let (connection, other, is_outgoing) = new.unwrap();
         connection.set_max_concurrent_bi_streams(1_000_u32.into());
-        let path = Arc::new(Path::new(connection, other, is_outgoing, Arc::new(Semaphore::new(WINDOW_BUDGET_BYTES))));
+        let path = Arc::new(Path::new(connection, other, is_outgoing, Arc::clone(&budget)));
         let running = Arc::clone(&path);
         tokio::spawn(async move { running.run_as_entry(|| ()).await });
         path
@@ -152,7 +153,8 @@ async fn connect(line: Line, transport: fn() -> TransportConfig) -> Arc<Path> {
                 while left > 0 {
                     left -= to.write(&part[..left.min(part.len())]).await?;
                 }
-                io::Result::Ok(())
+                to.shutdown().await?;
+                from.read_to_end(&mut Vec::new()).await
             });
         }
     });
@@ -160,15 +162,15 @@ async fn connect(line: Line, transport: fn() -> TransportConfig) -> Arc<Path> {
     entry
 }
 
-async fn request(path: &Arc<Path>, bytes: u64) -> StreamReader {
+async fn request(path: &Arc<Path>, bytes: u64) -> (StreamReader, StreamWriter) {
     let (from, mut to) = register(Arc::clone(path), path.connection.open_bi().await.unwrap());
     to.write_u64(bytes).await.unwrap();
-    from
+    (from, to)
 }
 
 /// Returns the time for a download.
 async fn download(path: &Arc<Path>, bytes: u64) -> Duration {
-    let (began, mut from) = (sys::now(), request(path, bytes).await);
+    let (began, (mut from, _to)) = (sys::now(), request(path, bytes).await);
     let (mut buffer, mut received) = (vec![0; 64 * 1024], 0);
     while let count @ 1.. = from.read(&mut buffer).await.unwrap() {
         received += count as u64;
@@ -194,7 +196,7 @@ async fn a_request_takes_one_round_trip_and_a_stream_carries_100_mbit() {
     assert!(first < ROUND_TRIP + Duration::from_millis(20), "{first:?}");
     let speed = mbit_per_s(&path, 64 * MIB).await;
     assert!(speed > 100.0, "{speed} Mbit/s");
-    assert_eq!((path.streams(), path.window_budget.available_permits()), (0, WINDOW_BUDGET_BYTES));
+    assert_eq!(path.streams(), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -210,6 +212,27 @@ async fn a_hundred_clients_that_read_nothing_delay_no_other_stream() {
     let small = download(&path, 1_000).await;
     assert!(small < ROUND_TRIP + Duration::from_millis(20), "{small:?}");
     assert!(download(&path, 8 * MIB).await < Duration::from_secs(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_unread_bytes_use_the_budget() {
+    let path = connect(CLEAN, transport_config).await;
+    let used = || (WINDOW_BUDGET_BYTES - path.window_budget.available_permits()) as u64;
+    let ((mut from, _to), mut buffer) = (request(&path, 16 * MIB).await, vec![0; 8 << 20]);
+    from.read_exact(&mut buffer).await.unwrap();
+    sleep(Duration::from_secs(2)).await;
+    assert!((2 * MIB..=4 * MIB).contains(&used()), "{}", used());
+
+    // Without a budget, another stream keeps the smallest window.
+    let rest = u32::try_from(path.window_budget.available_permits()).unwrap();
+    let rest = path.window_budget.try_acquire_many(rest).unwrap();
+    let round_trips = download(&path, 10 * WINDOW_MIN).await.div_duration_f64(ROUND_TRIP);
+    assert!((9.0..15.0).contains(&round_trips), "{round_trips}");
+    drop(rest);
+
+    from.read_exact(&mut buffer).await.unwrap();
+    sleep(ROUND_TRIP).await;
+    assert_eq!((path.streams(), used()), (1, 0));
 }
 
 #[tokio::test(start_paused = true)]

@@ -77,7 +77,8 @@ impl KnownContainers<'_> {
             let is_identified = pool.pool.checks.identify_nodes();
             let Pool { failover, scaling, .. } = &*pool.pool;
             let has_driver = scaling.is_some() || failover.as_ref().is_some_and(|policy| policy.by.driver().is_some());
-            for node in &pool.nodes {
+            // The address of a carried node means another machine here. Its carrier looks after it.
+            for node in pool.nodes.iter().filter(|node| !node.node.is_carried) {
                 let Some(address) = node.node.address.literal() else { continue };
                 let id = &node.node.id;
                 let connection = self.connections.take_history(node.key);
@@ -334,6 +335,13 @@ mod tests {
             peer = Peer::with_failover(Some(FailoverPolicy { by, ..FailoverPolicy::default() }));
             peer.own = located_containers(&[("de", FR)], Some(sys::now()));
             assert_eq!(peer.excluded(sys::now()), peer.keys(excluded));
+
+            // In another private region, the same address is another machine.
+            let mut pool = Pool::clone(&peer.view.pools().next().unwrap().pool);
+            pool.nodes[0].is_carried = true;
+            peer.view =
+                view::first_view(&Catalog::new(vec![pool]).unwrap(), Arc::clone(peer.view.members()), sys::now());
+            assert_eq!(peer.excluded(sys::now()), BTreeSet::new());
         }
     }
 
