@@ -40,6 +40,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// The network of the regions, with the processes in it.
 #[derive(Debug)]
 pub struct Regions {
+    /// The addresses that peers advertise instead of their own.
+    pub advertised: BTreeMap<&'static str, &'static str>,
     peers: BTreeMap<String, Peer>,
     /// The nodes by their names, such as `eu-n1`. A node that is removed refuses connections.
     pub nodes: BTreeMap<String, TestNode>,
@@ -92,7 +94,15 @@ impl Regions {
         let folder = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("can create a folder");
         let key = ClusterKey::generate().expect("can generate a cluster key").to_text();
         std::fs::write(folder.path().join("cluster.key"), key.as_bytes()).expect("can write to the temporary folder");
-        Self { peers: BTreeMap::new(), nodes, successors: Vec::new(), distance, hosts, folder }
+        Self {
+            advertised: BTreeMap::new(),
+            peers: BTreeMap::new(),
+            nodes,
+            successors: Vec::new(),
+            distance,
+            hosts,
+            folder,
+        }
     }
 
     /// Takes the public addresses from the peers of a region. Their packets get that of the router.
@@ -114,6 +124,12 @@ impl Regions {
         );
     }
 
+    /// Makes the host of a peer drop the packets that it sends from its port for traffic.
+    pub fn block_sent_traffic(&self, id: &str) {
+        let rules = "table ip filter {\nchain out { type filter hook output priority 0; udp sport 7941 drop; }\n}\n";
+        self.hosts[id].run("nft", &["-f", "-"], rules).expect("the host accepts the rules");
+    }
+
     /// Disconnects the host of a peer, or connects it again.
     pub fn set_plugged(&self, id: &str, is_plugged: bool) {
         ip(&self.hosts[&id[..2]], &format!("link set {id} {}", if is_plugged { "master lan" } else { "nomaster" }));
@@ -127,9 +143,10 @@ impl Regions {
             electors.iter().map(|id| format!("198.18.{}.{}:7940", number_of(id), &id[3..])).collect();
         for id in ids {
             let (region, data, key) = (&id[..2], self.folder.path().join(id), self.folder.path().join("cluster.key"));
+            let advertise = self.advertised.get(*id).map(|ip| format!("advertise = {ip:?}\n")).unwrap_or_default();
             let toml = format!(
                 "[api]\nlisten = \"127.0.0.1:8080\"\n[cluster]\nlisten = \"0.0.0.0:7940\"\nseeds = {seeds:?}\n\
-                 electors = {electors:?}\npreset = \"wan\"\nkey_file = {key:?}\n\
+                 electors = {electors:?}\npreset = \"wan\"\nkey_file = {key:?}\n{advertise}\
                  [peer]\nid = {id:?}\nregion = {region:?}\ndata_dir = {data:?}\n{}",
                 settings(id)
             );

@@ -133,8 +133,13 @@ pub enum PathObstacle {
     NoLink,
     /// The other peer carries no connections.
     NoOffer,
-    /// Neither peer reaches the port of the other, which is this one at the carrier.
-    Blocked(u16),
+    /// Neither peer reaches the port of the other.
+    Blocked {
+        /// The port of this peer.
+        here: u16,
+        /// The port of the carrier.
+        there: u16,
+    },
     /// The carrier or this peer cannot open its port, as the text says.
     Port(String),
 }

@@ -361,6 +361,30 @@ fn two_peers_behind_nat_serve_a_site_through_the_others() {
 
 #[test]
 #[ignore = "system: needs root and network namespaces"]
+fn a_server_at_home_is_reached_despite_other_mistakes_until_the_port_is_blocked() {
+    run_beside_others(|| {
+        let mut regions = Regions::new(0.0);
+        regions.put_behind_nat("ap");
+        // The address of a cloud machine that does not know its public one.
+        regions.advertised.insert("us-1", "10.99.0.250");
+        let never_checked = "[[pool]]\nname = \"other\"\nhealth = { type = \"exec\", command = \"missing\" }\n\
+            nodes = { ap = [\"10.99.0.11:9001\"] }\n";
+        let own = |id: &str| if id == "ap-1" { CARRY_TO } else { LISTENER };
+        regions.start(&["us-1", "ap-1"], |id| format!("{}{}{never_checked}", own(id), catalog()));
+        let _there = regions.visit("us-1");
+        wait_until("a response", || get_once(WEB, "/ap/data").is_some_and(|response| response.status == 200));
+
+        regions.block_sent_traffic("us-1");
+        let began = sys::now();
+        assert!(get_once(WEB, "/ap/data").unwrap().status >= 502);
+        assert_in_time!(began.elapsed() < WAIT_MAX, "{:?}", began.elapsed());
+        let problems = || regions.json("us-1", "/api/v1/problems").to_string();
+        wait_until("the problem", || problems().contains("Open UDP port 7941 at this peer"));
+    });
+}
+
+#[test]
+#[ignore = "system: needs root and network namespaces"]
 fn problems_name_the_missing_settings() {
     run_beside_others(|| {
         let mut regions = Regions::new(0.0);

@@ -58,6 +58,7 @@ pub(super) fn in_cluster() -> Handles {
             id: "fra-1".parse().unwrap(),
             region: "eu-west".parse().unwrap(),
             address: "10.0.0.2:7940".parse().unwrap(),
+            remote: None,
             incarnation: 7,
             software: "evenkeel 0.1.0".into(),
             state: LinkState::Up,

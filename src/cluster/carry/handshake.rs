@@ -20,7 +20,7 @@ use crate::wire::{PathEnd, PathMessage};
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The name of the protocol in TLS, so that no link ends at the port for traffic.
 const PROTOCOL: &[u8] = b"evenkeel-path/1";
-/// Time without a packet after which a carrier closes a path, in milliseconds. The entry does so much sooner.
+/// Time without a packet after which QUIC closes a path, in milliseconds. A path in use is closed much sooner.
 const IDLE_TIMEOUT_MS: u32 = 6_000;
 /// The assumed round-trip time to a new peer. A first packet is sent again after three times this time.
 const INITIAL_RTT: Duration = Duration::from_millis(100);

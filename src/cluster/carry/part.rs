@@ -1,7 +1,7 @@
 //! The part that requests a path to each peer that reaches nodes which this one does not, gives the paths to these
 //! nodes, and says which nodes this peer carries connections to.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,6 +20,7 @@ use crate::model::{Member, NodeScope, PeerId};
 use crate::part::{Inbox, Part, Step};
 use crate::peer_path::{PathObstacle, PeerPath};
 use crate::supervise::ChildSpec;
+use crate::sys;
 use crate::view::{NodeView, View};
 use crate::wire::{PathEnd, Query};
 
@@ -27,6 +28,9 @@ use crate::wire::{PathEnd, Query};
 const TICK: Duration = Duration::from_millis(200);
 /// The longest pause between two requests for a path. The first one is a [`TICK`], and each failure doubles it.
 const PAUSE_MAX: Duration = Duration::from_secs(3);
+/// The longest time for which a starting carrier waits for its first checks. Some nodes never get one, for example
+/// without their TLS profile.
+const CHECKS_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The request of an entry for a path. Both peers dial, because either may be behind NAT or a firewall.
 #[derive(Debug, Deserialize, Serialize)]
@@ -56,7 +60,10 @@ impl Paths {
 
     fn dial_peer(&self, peer: &PeerLink, port: u16, is_outgoing: bool) {
         let other = PathEnd { id: peer.id.clone(), incarnation: peer.incarnation };
-        self.dial(SocketAddr::new(peer.address.ip(), port), (other, is_outgoing));
+        // Behind NAT, or after a change of its address, a peer is not where it says.
+        for ip in BTreeSet::from([peer.address.ip(), peer.remote.unwrap_or(peer.address).ip()]) {
+            self.dial(SocketAddr::new(ip, port), (other.clone(), is_outgoing));
+        }
     }
 
     /// Asks a carrier for a path, and waits for it.
@@ -71,7 +78,10 @@ impl Paths {
         if timeout(HANDSHAKE_TIMEOUT, found).await.is_ok() {
             return Ok(());
         }
-        Err(own_port.and(port).map_or_else(PathObstacle::Port, PathObstacle::Blocked))
+        Err(PathObstacle::Blocked {
+            here: own_port.map_err(PathObstacle::Port)?,
+            there: port.map_err(PathObstacle::Port)?,
+        })
     }
 }
 
@@ -84,6 +94,7 @@ struct PathsPart {
     context: PeerContext,
     link: Arc<dyn Link>,
     paths: Paths,
+    started: Instant,
     /// The last request to each carrier to which there is no path.
     requests: BTreeMap<PeerId, SentRequest>,
     /// The subscription to the open paths, unless an effect waits for its next change.
@@ -110,7 +121,8 @@ impl Part for PathsPart {
 
     async fn start(context: PeerContext, paths: Paths) -> Result<Self, String> {
         let link = context.link.clone().ok_or("the peer is in no cluster")?;
-        Ok(Self { context, link, changes: Some(paths.shared.list.subscribe()), paths, requests: BTreeMap::new() })
+        let changes = Some(paths.shared.list.subscribe());
+        Ok(Self { context, link, paths, started: sys::now(), requests: BTreeMap::new(), changes })
     }
 
     fn on_event(&mut self, event: Event, step: &mut Step<Event>) {
@@ -128,7 +140,7 @@ impl Part for PathsPart {
             step.spawn(async { changes.changed().await.ok().map(|()| Event::Changed(changes)) });
         }
         let view = self.context.view.load();
-        if step.state.is_checked {
+        if step.state.is_checked || step.now >= self.started + CHECKS_WAIT_MAX {
             self.paths.set_targets(find_targets(&view, &self.paths.shared.rules.load(), &step.state.discovered));
         }
         let nodes = || view.pools().flat_map(|pool| &pool.nodes).map(|node| &**node);

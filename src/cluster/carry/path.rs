@@ -113,6 +113,8 @@ impl Path {
             () = self.receive_messages(|| ()) => {}
             () = send_offers => {}
             () = accept_streams => {}
+            // If only one direction is blocked, the entry still hears this side, and learns of the loss by the close.
+            () = self.wait_for_silence() => return self.close(),
         }
         // The last data of the entry may still be on its way to a node.
         self.retire();

@@ -32,6 +32,7 @@ mod tests {
             id: "peer".parse().unwrap(),
             region: region.parse().unwrap(),
             address: ([192, 0, 2, 1], 7_940).into(),
+            remote: None,
             incarnation: 1,
             software: String::new(),
             state: if rtt_us.is_some() { LinkState::Up } else { LinkState::Lost },

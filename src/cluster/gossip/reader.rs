@@ -248,6 +248,7 @@ mod tests {
             id: id.parse().unwrap(),
             region: "eu-west".parse().unwrap(),
             address: other_peer.gossip_advertise_addr,
+            remote: None,
             incarnation,
             software: String::new(),
             state: LinkState::Up,

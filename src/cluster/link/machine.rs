@@ -412,6 +412,7 @@ impl LinkMachine {
                 id: id.clone(),
                 region: peer.hello.region.clone(),
                 address,
+                remote: None,
                 incarnation: peer.hello.incarnation,
                 software: peer.hello.software.as_str().to_owned(),
                 state: match peer.link {

@@ -29,6 +29,8 @@ pub struct PeerLink {
     pub region: RegionName,
     /// Address at which the peer can be dialed.
     pub address: SocketAddr,
+    /// Address of the other end of the current connection, as this peer sees it.
+    pub remote: Option<SocketAddr>,
     /// Last known incarnation of the peer.
     pub incarnation: u64,
     /// Name and version of the peer's software.

@@ -167,6 +167,7 @@ mod tests {
             id: id.parse().unwrap(),
             region: region("eu"),
             address: "192.0.2.1:7940".parse().unwrap(),
+            remote: None,
             incarnation: 1,
             software: String::new(),
             state: LinkState::Up,

@@ -37,7 +37,7 @@ pub fn path_problems(
                 let reason = owner.map_or("no peer of this private region is alive".to_owned(), |peer| {
                     format!("peer {peer} is not alive")
                 });
-                (reason, "Start a peer there. No other one connects to these nodes.".to_owned())
+                (reason, "Start a peer there, or correct `region` in [peer] of the one that runs there.".to_owned())
             }
             Some(Member { id, .. }) => match obstacle(id) {
                 // The first attempt has not ended yet.
@@ -65,9 +65,9 @@ fn describe_obstacle(peer: &PeerId, obstacle: PathObstacle, node: &NodeView) -> 
             format!("there is no link to peer {peer}"),
             "One of the two peers needs an address at which the other one reaches it.".to_owned(),
         ),
-        PathObstacle::Blocked(port) => (
+        PathObstacle::Blocked { here, there } => (
             format!("no packets for traffic pass between this peer and {peer}"),
-            format!("Open `cluster.traffic_port` for UDP at one of the two peers; at {peer}, it is {port}."),
+            format!("Open UDP port {here} at this peer, or {there} at {peer} if that one is not behind NAT."),
         ),
         PathObstacle::Port(error) => (error, "Set another `traffic_port` in [cluster] of that peer.".to_owned()),
     }

@@ -229,6 +229,6 @@ async fn send_hello_response(to: &mut SendStream, response: &HelloResponse) -> R
 }
 
 /// Converts IPv4 addresses from the IPv6 form, which a socket for both families reports.
-fn canonical(address: SocketAddr) -> SocketAddr {
+pub(super) fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }

@@ -178,6 +178,7 @@ impl Link for QuicLink {
             if let Some(peer_connection) = core.connections.get(&token) {
                 let stats = peer_connection.connection.stats();
                 (link.rtt, link.min_rtt) = (Some(stats.path.rtt), Some(stats.path.min_rtt));
+                link.remote = Some(handshake::canonical(peer_connection.connection.remote_address()));
                 link.bytes_sent = stats.udp_tx.bytes;
                 link.bytes_received = stats.udp_rx.bytes;
                 link.datagrams_received = stats.udp_rx.datagrams;
