@@ -351,6 +351,8 @@ fn two_peers_behind_nat_serve_a_site_through_the_others() {
         let longest = assert_served(&gets.stop());
         assert_in_time!(longest < WAIT_MAX, "{longest:?}");
 
+        // If it leads through this peer, the shutdown waits for it.
+        drop(tunnel);
         assert!(regions.peer("ap-2").process().terminate().success());
         let health = || regions.command("us-1", "health").out.split_whitespace().collect::<Vec<_>>().join(" ");
         wait_until("the problem", || health().contains("no peer of this private region is alive"));

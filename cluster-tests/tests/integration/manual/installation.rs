@@ -78,9 +78,14 @@ impl<'n> Installation<'n> {
     /// Waits until each node has been checked, as it is by the time that a reader has typed a command.
     pub(super) fn wait_for_checks(&mut self) {
         wait_until("the first checks", || {
-            let nodes: Value =
-                serde_json::from_str(&self.run("evenkeel api /api/v1/nodes").expect("the nodes")).expect("JSON");
-            nodes["items"].as_array().expect("a list").iter().all(|node| node["state"]["verdict"] != "unknown")
+            let [nodes, problems] = ["nodes", "problems"].map(|list| {
+                let text = self.run(&format!("evenkeel api /api/v1/{list}")).expect("the API responds");
+                serde_json::from_str::<Value>(&text).expect("JSON")["items"].as_array().expect("a list").clone()
+            });
+            // No peer checks the nodes of a private region that has none.
+            let missing = problems.iter().filter(|problem| problem["code"] == "path_missing");
+            let unreached: Vec<&Value> = missing.flat_map(|problem| problem["of"].as_array()).flatten().collect();
+            nodes.iter().all(|node| node["state"]["verdict"] != "unknown" || unreached.contains(&&node["id"]))
         });
     }
 
