@@ -117,10 +117,11 @@ fn find_problems(handles: &Handles, alerts: &[ActiveAlert], now: Now) -> Vec<Pro
         let links = cluster.link.known().peers;
         let farthest = links.iter().filter_map(|link| Some((link.min_rtt?, &link.id))).max();
         found.extend(problems::unsuitable_preset(cluster.preset, &state.peers, farthest));
-        if let Some(paths) = cluster.paths.as_ref().filter(|_| !handles.listeners.now().is_empty()) {
-            found
-                .extend(problems::path_problems(&view, &paths.statuses(), |peer| paths.obstacle(&*cluster.link, peer)));
-        }
+    }
+    if !handles.listeners.now().is_empty() {
+        let cluster = handles.cluster.as_ref();
+        let obstacle = |peer: &_| cluster.and_then(|of| of.paths.as_ref()?.obstacle(&*of.link, peer));
+        found.extend(problems::path_problems(&view, &handles.path_statuses(), obstacle));
     }
     found.extend(handles.disk_error().map(|error| problems::disk_failing(&error)));
     found.extend(handles.children.children().iter().filter_map(own::failed_child));
