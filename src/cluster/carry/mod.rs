@@ -20,6 +20,6 @@ mod targets;
 #[cfg(test)]
 mod tests;
 
-pub use part::{PathRequest, PathResponse, paths_child};
+pub use part::{PathOutcome, PathRequest, paths_child};
 pub use paths::{PathSettings, Paths};
 pub use targets::CarryRule;

@@ -40,10 +40,10 @@ pub struct PathRequest {
 }
 
 /// The port of a carrier, or the reason why it cannot be opened; `None`: the peer carries no connections.
-pub type PathResponse = Option<Result<u16, String>>;
+pub type PathOutcome = Option<Result<u16, String>>;
 
 impl PeerCall for PathRequest {
-    type Response = PathResponse;
+    type Response = PathOutcome;
 
     fn query(&self) -> serde_json::Result<Query> {
         serde_json::to_vec(self).map(Query::Path)
@@ -52,7 +52,7 @@ impl PeerCall for PathRequest {
 
 impl Paths {
     /// Handles the request of a linked peer for a path.
-    pub fn handle_request(&self, link: &dyn Link, from: &PeerId, request: &PathRequest) -> PathResponse {
+    pub fn handle_request(&self, link: &dyn Link, from: &PeerId, request: &PathRequest) -> PathOutcome {
         let entry = link.known().peers.into_iter().find(|peer| peer.id == *from && self.has_offer())?;
         request.port.into_iter().for_each(|port| self.dial_peer(&entry, port, false));
         Some(self.listen())

@@ -62,12 +62,12 @@ pub(super) struct SharedPaths {
     targets: watch::Sender<Arc<Targets>>,
     offer: watch::Sender<Offer>,
     pub(super) obstacles: Mutex<BTreeMap<PeerId, PathObstacle>>,
-    phase: Mutex<Phase>,
+    phase: Mutex<PathsPhase>,
     window_budget: Arc<Semaphore>,
 }
 
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-enum Phase {
+enum PathsPhase {
     Serving,
     /// The process shuts down, and offers no node.
     Withdrawn,
@@ -93,7 +93,7 @@ impl Paths {
     pub fn new(settings: PathSettings, trust: TrustSource, rules: Vec<CarryRule>) -> Self {
         let (list, targets, offer, obstacles) = Default::default();
         let (trust, rules, phase) =
-            (Mutex::new((trust, None)), ArcSwap::from_pointee(rules), Mutex::new(Phase::Serving));
+            (Mutex::new((trust, None)), ArcSwap::from_pointee(rules), Mutex::new(PathsPhase::Serving));
         let window_budget = Arc::new(Semaphore::new(WINDOW_BUDGET_BYTES));
         let shared = SharedPaths { settings, trust, rules, list, targets, offer, obstacles, phase, window_budget };
         Self { shared: Arc::new(shared), threads: Arc::default() }
@@ -130,13 +130,13 @@ impl Paths {
     /// Tells the other peers to send no new connections, because this one shuts down.
     pub fn withdraw(&self) {
         let mut phase = lock(&self.shared.phase);
-        *phase = Phase::Withdrawn.max(*phase);
+        *phase = PathsPhase::Withdrawn.max(*phase);
         self.shared.offer.send_replace(Offer::new());
     }
 
     /// Leaves the port to the next process. The paths go on until the other peers have new ones.
     pub fn hand_over(&self) {
-        *lock(&self.shared.phase) = Phase::Ending;
+        *lock(&self.shared.phase) = PathsPhase::Ending;
         let all: Vec<_> = self.shared.list.borrow().iter().map(|path| path.connection.clone()).collect();
         let accepted: Vec<_> = all.into_iter().filter(|connection| connection.side() == Side::Server).collect();
         if let Some(Threads { runtime: Some(runtime), port }) = &mut *lock(&self.threads) {
@@ -155,7 +155,7 @@ impl Paths {
 
     /// Lets all paths end until `deadline`, after the workers have. Returns false if that cuts connections.
     pub async fn finish(&self, deadline: Instant) -> bool {
-        *lock(&self.shared.phase) = Phase::Ending;
+        *lock(&self.shared.phase) = PathsPhase::Ending;
         let mut list = self.shared.list.subscribe();
         list.borrow().iter().filter(|path| path.is_outgoing).for_each(|path| path.retire());
         let _ = timeout_at(deadline.into(), list.wait_for(Vec::is_empty)).await;
@@ -171,7 +171,7 @@ impl Paths {
 
     /// Ends all paths at once, with their threads and their port.
     pub fn close(&self) {
-        *lock(&self.shared.phase) = Phase::Ending;
+        *lock(&self.shared.phase) = PathsPhase::Ending;
         self.shared.list.send_replace(Vec::new()).iter().for_each(|path| path.close());
         lock(&self.threads).take();
     }
@@ -188,7 +188,7 @@ impl Paths {
         let new: Offer = targets.iter().map(|(node, target)| (*node, target.works)).collect();
         self.shared.targets.send_replace(Arc::new(targets));
         let phase = lock(&self.shared.phase);
-        if *phase == Phase::Serving && *self.shared.offer.borrow() != new {
+        if *phase == PathsPhase::Serving && *self.shared.offer.borrow() != new {
             self.shared.offer.send_replace(new);
         }
     }
@@ -232,7 +232,7 @@ impl Paths {
     /// Calls the function `work` in the runtime of the paths, which is started if necessary.
     fn with_threads<T>(&self, work: impl FnOnce(&mut Option<Port>) -> io::Result<T>) -> io::Result<T> {
         let mut threads = lock(&self.threads);
-        if *lock(&self.shared.phase) == Phase::Ending {
+        if *lock(&self.shared.phase) == PathsPhase::Ending {
             return Err(io::Error::other("it restarts or shuts down"));
         }
         let Threads { runtime, port } = match &mut *threads {
@@ -279,7 +279,7 @@ impl SharedPaths {
 
     /// Runs a path until it ends.
     async fn run_path(&self, (connection, other, is_outgoing): NewPath) {
-        if self.list.borrow().len() >= PATHS_MAX || *lock(&self.phase) == Phase::Ending {
+        if self.list.borrow().len() >= PATHS_MAX || *lock(&self.phase) == PathsPhase::Ending {
             return;
         }
         let path = Arc::new(Path::new(connection, other, is_outgoing, Arc::clone(&self.window_budget)));

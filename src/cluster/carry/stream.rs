@@ -37,7 +37,7 @@ const REFUSALS: [CarryError; 4] =
     [CarryError::NotCarried, CarryError::Busy, CarryError::Refused, CarryError::Unreachable];
 const ABORTED: VarInt = VarInt::from_u32(0);
 
-/// What the messages of the other side say about a stream.
+/// The credit and the failure of a stream, as the other side has reported them.
 #[derive(Debug, Default)]
 pub(super) struct StreamSignals {
     /// Total number of bytes that may be sent, if it is more than the first window.
@@ -84,19 +84,19 @@ impl StreamSignals {
 
 /// The entry of a stream in its path, which lasts as long as one of its halves.
 #[derive(Debug)]
-struct Registration {
+struct StreamRegistration {
     path: Arc<Path>,
     index: u64,
     signals: Arc<Mutex<StreamSignals>>,
 }
 
-impl Registration {
+impl StreamRegistration {
     fn signals(&self) -> MutexGuard<'_, StreamSignals> {
         self.signals.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Drop for Registration {
+impl Drop for StreamRegistration {
     fn drop(&mut self) {
         self.path.remove_stream(self.index);
     }
@@ -105,7 +105,7 @@ impl Drop for Registration {
 /// Adds a stream to its path, and returns its halves.
 pub(super) fn register(path: Arc<Path>, (send, recv): (SendStream, RecvStream)) -> (StreamReader, StreamWriter) {
     let index = send.id().index();
-    let stream = Arc::new(Registration { signals: path.add_stream(index), path, index });
+    let stream = Arc::new(StreamRegistration { signals: path.add_stream(index), path, index });
     let writer = StreamWriter { send, stream: Arc::clone(&stream), written: 0 };
     (StreamReader { recv, stream, read: 0, credited_at: 0, window: WINDOW_MIN, has_waited: false }, writer)
 }
@@ -114,7 +114,7 @@ pub(super) fn register(path: Arc<Path>, (send, recv): (SendStream, RecvStream)) 
 #[derive(Debug)]
 pub(super) struct StreamReader {
     recv: RecvStream,
-    stream: Arc<Registration>,
+    stream: Arc<StreamRegistration>,
     read: u64,
     /// Value of `read` at the last credit.
     credited_at: u64,
@@ -177,7 +177,7 @@ impl AsyncRead for StreamReader {
 #[derive(Debug)]
 pub(super) struct StreamWriter {
     send: SendStream,
-    stream: Arc<Registration>,
+    stream: Arc<StreamRegistration>,
     written: u64,
 }
 
