@@ -1,32 +1,54 @@
-//! Starts the proxies to measure.
+//! The proxies to measure, and the CPU time and memory that they use.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
 use cluster_tests::haproxy::Haproxy;
-use cluster_tests::nginx::{Nginx, Shape};
+use cluster_tests::nginx::Nginx;
 use cluster_tests::peer::Peer;
-use cluster_tests::procfs;
-use cluster_tests::raw::TlsClient;
-use cluster_tests::settings::Settings;
+use cluster_tests::raw::RawClient;
+use cluster_tests::{procfs, wait};
+use tempfile::TempDir;
 
-use crate::{pair, work};
+use crate::origin::Origin;
+use crate::work::{Job, Work};
+use crate::{peers, rivals};
 
 /// The kind of proxy.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, clap::ValueEnum)]
 pub(crate) enum Kind {
     /// An Evenkeel peer.
     Evenkeel,
     /// An Evenkeel peer of the version to compare with.
     #[value(skip)]
     Before,
-    /// nginx with one worker.
+    /// An Evenkeel peer with one worker, in a workload in which the others have two.
+    #[value(skip)]
+    OneWorker,
+    /// The nginx of Debian.
     Nginx,
-    /// A later nginx than Debian's, with one worker.
+    /// A later nginx than Debian's.
     NewNginx,
-    /// HAProxy with one thread.
+    /// HAProxy.
     Haproxy,
+}
+
+impl Kind {
+    /// The proxies with the best of which Evenkeel is compared.
+    pub(crate) const RIVALS: [Self; 3] = [Self::Nginx, Self::NewNginx, Self::Haproxy];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Evenkeel => "evenkeel",
+            Self::Before => "before",
+            Self::OneWorker => "one-worker",
+            Self::Nginx => "nginx",
+            Self::NewNginx => "new-nginx",
+            Self::Haproxy => "haproxy",
+        }
+    }
 }
 
 /// A running proxy.
@@ -40,80 +62,83 @@ pub(crate) struct Contender {
 }
 
 enum Running {
-    Evenkeel { peer: Peer },
-    Nginx { _nginx: Nginx },
+    Evenkeel { peers: Vec<Peer>, _logs: TempDir },
+    Nginx { _nginxes: Vec<Nginx> },
     Haproxy { _haproxy: Haproxy },
-    Peers { _peers: Box<[Peer; 2]> },
-    Nginxes { _nginxes: Box<[Nginx; 2]> },
+}
+
+/// The CPU time of each thread of a proxy at one moment.
+pub(crate) struct CpuTimes(BTreeMap<u32, Duration>);
+
+impl CpuTimes {
+    /// Returns the CPU time since an earlier moment. Threads that have ended meanwhile were idle.
+    pub(crate) fn since(&self, earlier: &Self) -> Duration {
+        self.0.iter().map(|(thread, time)| *time - earlier.0.get(thread).copied().unwrap_or_default()).sum()
+    }
 }
 
 impl Contender {
-    /// Starts a proxy and waits until it serves requests. Returns `None` if it has no program or does not support the
-    /// workload.
-    pub(crate) fn start(
-        kind: Kind,
-        settings: &Settings,
-        binary: Option<&Path>,
-        client: Option<&TlsClient>,
-    ) -> Option<Self> {
-        let settings = settings.clone();
-        let (address, pid, running) = match kind {
-            Kind::Evenkeel | Kind::Before => {
-                let peer = Peer::start_binary(binary?, &settings);
-                (peer.listener("bench"), peer.pid(), Running::Evenkeel { peer })
+    /// Starts a proxy and waits until it serves requests. Returns `None` if it takes no part in the workload.
+    pub(crate) fn start(kind: Kind, program: &Path, work: Work, origin: &Origin) -> Option<Self> {
+        let (address, pids, running) = match kind {
+            Kind::OneWorker if work.workers == 1 => return None,
+            Kind::Evenkeel | Kind::Before | Kind::OneWorker => {
+                let logs = tempfile::tempdir().expect("can create a temporary folder");
+                let workers = if kind == Kind::OneWorker { 1 } else { work.workers };
+                let peers = peers::start_peers(program, work, workers, origin, logs.path());
+                let (address, pids) = (peers[0].listener(peers::NAME), peers.iter().map(Peer::pid).collect());
+                (address, pids, Running::Evenkeel { peers, _logs: logs })
             }
-            Kind::NewNginx if settings.listeners.iter().any(|listener| listener.protocol == "tcp") => return None,
+            // Only Debian's nginx has the module for TCP.
+            Kind::NewNginx if work.job == Job::Relay => return None,
+            Kind::Nginx | Kind::NewNginx if work.job == Job::Limit => return None,
             Kind::Nginx | Kind::NewNginx => {
-                let nginx = Nginx::start_front_with(binary?, &settings.with_own_ports(), Shape::Worker);
-                (nginx.address(), nginx.pid(), Running::Nginx { _nginx: nginx })
+                let nginxes = rivals::start_nginxes(program, work, origin);
+                (nginxes[0].address(), nginxes.iter().map(Nginx::pid).collect(), Running::Nginx { _nginxes: nginxes })
             }
             Kind::Haproxy => {
-                let haproxy = Haproxy::start_front(&settings.with_own_ports());
-                (haproxy.address(), haproxy.pid(), Running::Haproxy { _haproxy: haproxy })
+                let haproxy = rivals::start_haproxy(work, origin)?;
+                (haproxy.address(), vec![haproxy.pid()], Running::Haproxy { _haproxy: haproxy })
             }
         };
-        work::await_service(address, client);
-        Some(Self { kind, address, pids: vec![pid], running })
+        let contender = Self { kind, address, pids, running };
+        contender.await_service(work, origin);
+        Some(contender)
     }
 
-    /// Starts two proxies in a row like [`Self::start`]. nginx needs a certificate for the connections between them.
-    pub(crate) fn start_pair(
-        kind: Kind,
-        settings: &Settings,
-        binary: Option<&Path>,
-        certificate: &Path,
-    ) -> Option<Self> {
-        let (address, pids, running) = match kind {
-            Kind::Evenkeel => {
-                let peers = Box::new(pair::start_peers(binary?, settings));
-                (peers[0].listener("bench"), peers.each_ref().map(Peer::pid), Running::Peers { _peers: peers })
-            }
-            Kind::Nginx | Kind::NewNginx => {
-                let nginxes = Box::new(pair::start_nginxes(binary?, settings, certificate));
-                (nginxes[0].address(), nginxes.each_ref().map(Nginx::pid), Running::Nginxes { _nginxes: nginxes })
-            }
-            Kind::Before | Kind::Haproxy => return None,
-        };
-        work::await_service(address, None);
-        Some(Self { kind, address, pids: pids.into(), running })
+    /// Waits until the proxy serves requests, which may require a first health check. One that is to compress must do so.
+    fn await_service(&self, work: Work, origin: &Origin) {
+        let path = if work.job == Job::Gzip { work.path } else { "/small" };
+        let request =
+            format!("GET {path} HTTP/1.1\r\nHost: test\r\nAccept-Encoding: gzip\r\nConnection: close\r\n\r\n");
+        let client = origin.client();
+        wait::wait_until("a successful response through the proxy", || {
+            let connected = match work.is_over_tls() {
+                true => RawClient::try_connect_tls(self.address, &client),
+                false => RawClient::try_connect(self.address),
+            };
+            connected.ok().and_then(|mut raw| raw.request(&request).ok()).is_some_and(|response| {
+                response.status == 200 && response.field("content-encoding").is_some() == (work.job == Job::Gzip)
+            })
+        });
     }
 
     /// Returns the peer; `None` for other proxies.
     pub(crate) fn peer(&self) -> Option<&Peer> {
         match &self.running {
-            Running::Evenkeel { peer } => Some(peer),
-            _ => None,
+            Running::Evenkeel { peers, .. } => peers.first(),
+            Running::Nginx { .. } | Running::Haproxy { .. } => None,
         }
     }
 
     /// Returns the CPU time of all processes of the proxy.
-    pub(crate) fn cpu_time(&self) -> Duration {
-        self.processes().map(procfs::cpu_time).sum()
+    pub(crate) fn cpu_times(&self) -> CpuTimes {
+        CpuTimes(self.processes().flat_map(procfs::cpu_time_by_thread).collect())
     }
 
-    /// Returns the resident memory of all processes of the proxy.
-    pub(crate) fn resident_bytes(&self) -> u64 {
-        self.processes().map(procfs::resident_bytes).sum()
+    /// Returns the highest resident memory of all processes of the proxy so far.
+    pub(crate) fn peak_resident_bytes(&self) -> u64 {
+        self.processes().map(procfs::peak_resident_bytes).sum()
     }
 
     fn processes(&self) -> impl Iterator<Item = u32> {

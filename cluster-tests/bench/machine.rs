@@ -4,11 +4,19 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use rustix::thread::{CpuSet, Pid, sched_setaffinity};
 use serde_json::{Value, json};
 
 /// Returns the number of cores.
 pub(crate) fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
+}
+
+/// Binds a thread to a core; `None`: the calling thread.
+pub(crate) fn bind_thread(thread: Option<Pid>, core: usize) -> rustix::io::Result<()> {
+    let mut cores = CpuSet::new();
+    cores.set(core);
+    sched_setaffinity(thread, &cores)
 }
 
 /// Returns the properties of the machine and the versions of the programs.
@@ -27,6 +35,7 @@ pub(crate) fn describe(evenkeel: Option<&Path>, new_nginx: &Path) -> Value {
         "nginx": first_line("nginx", "-v"),
         "new-nginx": first_line(&new_nginx.display().to_string(), "-v"),
         "haproxy": first_line("haproxy", "-v"),
+        "h2load": first_line("h2load", "--version"),
         "wrk": first_line("wrk", "-v"),
     })
 }

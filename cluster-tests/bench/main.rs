@@ -7,43 +7,41 @@
 mod contender;
 mod machine;
 mod measure;
-mod pair;
+mod origin;
+mod paced;
+mod peers;
 mod readers;
+mod rivals;
 mod table;
 mod work;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{Parser, ValueEnum};
+use clap::Parser;
 use cluster_tests::{binary, need, report};
 use serde_json::json;
 
 use crate::contender::{Contender, Kind};
-use crate::measure::Measured;
-use crate::work::{Origin, Work};
+use crate::measure::Load;
+use crate::origin::Origin;
+use crate::table::Outcome;
+use crate::work::{Clients, Work};
 
 /// The core of the proxies.
 const PROXY_CORE: usize = 0;
 /// The core of the load generator and the upstream nodes.
 const LOAD_CORE: usize = 1;
 /// Duration of a run before the first round, which fills caches and opens connections.
-const WARM_UP: Duration = Duration::from_secs(1);
+const WARM_UP: Duration = Duration::from_millis(500);
 
 #[derive(Parser)]
 #[command(about = "Compare the CPU time per request of Evenkeel, nginx and HAProxy on the same workload")]
+#[command(after_help = format!("Workloads:\n{}", work::list()))]
 struct Arguments {
-    /// Workloads: http (128 bytes), limit (the same with a rate limit, only Evenkeel), http-1m (1 MiB), https and
-    /// https-1m (the same over TLS), http2 and http2-1m (the same over HTTP/2 with TLS), http2-nodes (HTTP/2 on both
-    /// sides), grpc (unary calls), handshake and resume (a new TLS connection for each request, with a full handshake
-    /// or a resumed session), tcp and tcp-1m (the same through a TCP proxy), pair and pair-1m (through two peers, or
-    /// two nginx with TLS between them)
-    #[arg(
-        long,
-        value_delimiter = ',',
-        default_value = "http,http-1m,https,https-1m,http2,http2-1m,http2-nodes,grpc,handshake,resume,tcp,tcp-1m,pair"
-    )]
+    /// Workloads to measure; the default is all
+    #[arg(long, value_delimiter = ',', value_parser = Work::parse)]
     works: Vec<Work>,
     /// Proxies to measure: evenkeel, nginx, new-nginx, haproxy
     #[arg(long, value_delimiter = ',', default_value = "evenkeel,nginx,new-nginx,haproxy")]
@@ -53,15 +51,15 @@ struct Arguments {
     #[arg(long, default_value = "target/nginx/sbin/nginx")]
     new_nginx: PathBuf,
     /// Number of rounds; each measures every proxy once
-    #[arg(long, default_value_t = 7, value_parser = clap::value_parser!(u32).range(1..=100))]
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
     /// Duration of one measurement, in seconds
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=60))]
-    seconds: u64,
-    /// Number of client connections, which are kept open
+    #[arg(long, default_value = "0.5", value_parser = parse_seconds)]
+    seconds: Duration,
+    /// Number of clients, unless the workload names one
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=4096))]
     connections: u32,
-    /// Measure only three rounds of one second, for a first impression
+    /// Measure only three rounds, for a first impression
     #[arg(long)]
     quick: bool,
     /// Path of the evenkeel binary to measure; the default is a `dist` build of this source
@@ -81,22 +79,22 @@ struct Arguments {
     json: Option<PathBuf>,
 }
 
-/// The measurements of one workload.
-struct Outcome {
-    work: Work,
-    rounds: Vec<Vec<(Kind, Measured)>>,
+fn parse_seconds(text: &str) -> Result<Duration, &'static str> {
+    let seconds = text.parse().ok().filter(|seconds| (0.2..=60.0).contains(seconds));
+    seconds.map(Duration::from_secs_f64).ok_or("use a number from 0.2 to 60")
 }
 
 fn main() -> ExitCode {
     let mut arguments = Arguments::parse();
     if arguments.quick {
-        (arguments.rounds, arguments.seconds) = (3, 1);
+        arguments.rounds = 3;
     }
-    for program in ["wrk", "taskset", "openssl", "h2load"] {
+    evenkeel::sys::raise_descriptor_limit();
+    for program in ["wrk", "taskset", "h2load", "nghttpd", "nginx"] {
         if need::find(program).is_none() {
             report::print_error(&format!(
-                "{program} is not installed, but the load generator requires it \
-                    (Debian: apt install wrk util-linux openssl nghttp2-client)"
+                "{program} is not installed, but the benchmark requires it (Debian: apt install wrk \
+                    nghttp2-client nghttp2-server nginx-light libnginx-mod-stream haproxy)"
             ));
             return ExitCode::FAILURE;
         }
@@ -116,9 +114,10 @@ fn main() -> ExitCode {
         let Some(found) = readers::run(reads, &arguments, binary, &origin) else { return ExitCode::FAILURE };
         json!({ "machine": machine, "api_reads": found })
     } else {
-        let works = arguments.works.iter();
+        let works = if arguments.works.is_empty() { work::ALL.iter() } else { arguments.works.iter() };
         let outcomes: Vec<Outcome> =
             works.filter_map(|&work| run(work, &arguments, binary.as_deref(), &origin)).collect();
+        report::line(&table::summary(&outcomes));
         table::json(&machine, &outcomes)
     };
     if let Some(file) = &arguments.json
@@ -131,49 +130,28 @@ fn main() -> ExitCode {
 }
 
 /// Measures one workload and prints its table; returns `None` if no proxy supports it.
-fn run(work: Work, arguments: &Arguments, binary: Option<&std::path::Path>, origin: &Origin) -> Option<Outcome> {
-    let settings = work.settings(origin, PROXY_CORE);
-    let client = work.is_over_tls().then(|| origin.client());
-    let before = arguments.before.as_deref();
-    let (nginx, new_nginx) = (need::find("nginx"), arguments.new_nginx.canonicalize().ok());
-    let kinds = arguments.only.iter().copied().chain(before.map(|_| Kind::Before));
-    let contenders: Vec<Contender> = kinds
-        .filter(|kind| work != Work::Limit || matches!(kind, Kind::Evenkeel | Kind::Before))
-        .filter_map(|kind| {
-            let binary = match kind {
-                Kind::Before => before,
-                Kind::Nginx => nginx.as_deref(),
-                Kind::NewNginx => new_nginx.as_deref(),
-                Kind::Evenkeel | Kind::Haproxy => binary,
-            };
-            if matches!(work, Work::Pair | Work::Pair1m) {
-                return Contender::start_pair(kind, &settings, binary, &origin.certificate);
-            }
-            Contender::start(kind, &settings, binary, client.as_ref())
-        })
-        .collect();
-    if contenders.is_empty() {
-        return None;
-    }
-    let load = |contender: &Contender, time| measure::measure(contender, work, arguments.connections, time, LOAD_CORE);
-    for contender in &contenders {
-        load(contender, WARM_UP);
-    }
-    let mut rounds = Vec::new();
-    for round in 0..arguments.rounds as usize {
-        let mut measured: Vec<(Kind, Measured)> = Vec::new();
-        for turn in 0..contenders.len() {
-            let contender = &contenders[(round + turn) % contenders.len()];
-            measured.push((contender.kind, load(contender, Duration::from_secs(arguments.seconds))));
-        }
-        rounds.push(measured);
-    }
-    let outcome = Outcome { work, rounds };
+fn run(work: Work, arguments: &Arguments, binary: Option<&Path>, origin: &Origin) -> Option<Outcome> {
+    let start = |kind| {
+        let program = match kind {
+            Kind::Evenkeel | Kind::OneWorker => binary.map(Path::to_owned),
+            Kind::Before => arguments.before.clone(),
+            Kind::Nginx => need::find("nginx"),
+            Kind::NewNginx => arguments.new_nginx.canonicalize().ok(),
+            Kind::Haproxy => need::find("haproxy"),
+        };
+        Contender::start(kind, &program?, work, origin)
+    };
+    let kinds = arguments.only.iter().copied().chain([Kind::Before, Kind::OneWorker]);
+    let contenders: Vec<Contender> = kinds.filter_map(start).collect();
+    let warm_up = Load { work, origin, connections: arguments.connections, time: WARM_UP, rate: None };
+    let greatest = contenders.iter().map(|of| warm_up.measure(of).requests_per_second).max_by(f64::total_cmp)?;
+    let load =
+        Load { time: arguments.seconds, rate: (work.clients == Clients::Paced).then_some(greatest / 2.0), ..warm_up };
+    let measure_round = |round: usize| {
+        let in_turn = contenders.iter().cycle().skip(round).take(contenders.len());
+        in_turn.map(|contender| (contender.kind, load.measure(contender))).collect()
+    };
+    let outcome = Outcome { work, rounds: (0..arguments.rounds as usize).map(measure_round).collect() };
     report::line(&table::text(&outcome));
     Some(outcome)
-}
-
-/// Returns the name of a value on the command line.
-fn name_of(value: &impl ValueEnum) -> String {
-    value.to_possible_value().map_or_else(|| "before".to_owned(), |value| value.get_name().to_owned())
 }

@@ -13,16 +13,17 @@ use std::time::{Duration, Instant};
 
 use cluster_tests::procfs;
 use cluster_tests::raw::RawClient;
-use cluster_tests::settings::Settings;
 use cluster_tests::wait::pause_until;
 use evenkeel::sys;
-use rustix::thread::{CpuSet, Pid, sched_setaffinity};
+use rustix::thread::Pid;
 use serde_json::{Value, json};
 
 use crate::contender::{Contender, Kind};
+use crate::measure::Load;
+use crate::origin::Origin;
 use crate::table::Spread;
-use crate::work::{Origin, Work};
-use crate::{Arguments, LOAD_CORE, PROXY_CORE, WARM_UP, measure};
+use crate::work::HTTP;
+use crate::{Arguments, LOAD_CORE, PROXY_CORE, WARM_UP, machine};
 
 /// The paths to read in turn, which scripts poll.
 const PATHS: [&str; 4] = ["/api/v1/cluster", "/api/v1/nodes", "/api/v1/pools", "/api/v1/lb/status"];
@@ -48,8 +49,7 @@ struct Round {
 
 /// Runs the measurement and prints the result; returns `None` if a peer does not start.
 pub(crate) fn run(reads: u32, arguments: &Arguments, binary: &Path, origin: &Origin) -> Option<Value> {
-    let settings = Settings { core: None, ..Work::Http.settings(origin, PROXY_CORE) };
-    let start = || Contender::start(Kind::Evenkeel, &settings, Some(binary), None);
+    let start = || Contender::start(Kind::Evenkeel, binary, HTTP, origin);
     let (measured, other) = (start()?, start()?);
     let (peer, other) = (measured.peer()?, other.peer()?);
     bind_threads(peer.pid(), PROXY_CORE);
@@ -68,7 +68,8 @@ pub(crate) fn run(reads: u32, arguments: &Arguments, binary: &Path, origin: &Ori
                 scope.spawn(move || dashboard(read, first, is_over, pages));
             }
             let before = worker();
-            let requests = measure::measure(&measured, Work::Http, arguments.connections, time, LOAD_CORE).requests;
+            let load = Load { work: HTTP, origin, connections: arguments.connections, time, rate: None };
+            let requests = load.measure(&measured).requests;
             let cpu_us = (worker() - before).as_secs_f64() * 1e6 / requests as f64;
             is_over.store(true, Ordering::Relaxed);
             let per_second = |count: &AtomicU64| count.load(Ordering::Relaxed) as f64 / began.elapsed().as_secs_f64();
@@ -76,7 +77,7 @@ pub(crate) fn run(reads: u32, arguments: &Arguments, binary: &Path, origin: &Ori
         })
     };
     load(WARM_UP, other.api());
-    let time = Duration::from_secs(arguments.seconds);
+    let time = arguments.seconds;
     let rounds: Vec<Round> = (0..arguments.rounds)
         .map(|round| {
             // Alternate the order, as when proxies are compared.
@@ -125,19 +126,13 @@ fn bind_threads(pid: u32, worker_core: usize) {
         let core = if name.starts_with("worker-") { worker_core } else { LOAD_CORE };
         let id = thread.file_name().and_then(|id| id.to_str()?.parse().ok()).and_then(Pid::from_raw);
         // The thread may have ended.
-        let _ = id.map(|id| sched_setaffinity(Some(id), &single_core(core)));
+        let _ = id.map(|id| machine::bind_thread(Some(id), core));
     }
-}
-
-fn single_core(core: usize) -> CpuSet {
-    let mut set = CpuSet::new();
-    set.set(core);
-    set
 }
 
 /// Reads from the API at this rate until `is_over` is set. Late reads are made up for.
 fn reader(api: SocketAddr, per_second: u32, is_over: &AtomicBool, done: &AtomicU64) {
-    sched_setaffinity(None, &single_core(LOAD_CORE)).expect("can bind the thread to the core of the load");
+    machine::bind_thread(None, LOAD_CORE).expect("can bind the thread to the core of the load");
     let mut raw = RawClient::connect(api);
     let began = sys::now();
     for number in 0_u32.. {
@@ -158,7 +153,7 @@ fn reader(api: SocketAddr, per_second: u32, is_over: &AtomicBool, done: &AtomicU
 fn dashboard(api: SocketAddr, first: Instant, is_over: &AtomicBool, pages: &AtomicU64) {
     /// Longest time until the thread notices the end.
     const POLL_INTERVAL: Duration = Duration::from_millis(20);
-    sched_setaffinity(None, &single_core(LOAD_CORE)).expect("can bind the thread to the core of the load");
+    machine::bind_thread(None, LOAD_CORE).expect("can bind the thread to the core of the load");
     let mut raw = RawClient::connect(api);
     let mut get = |path: &str, fields: &str| {
         let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n{fields}\r\n");

@@ -1,12 +1,19 @@
 //! Formats the results as tables and as JSON.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use serde_json::{Value, json};
 
 use crate::contender::Kind;
 use crate::measure::Measured;
-use crate::{Outcome, name_of};
+use crate::work::Work;
+
+/// The measurements of one workload.
+pub(crate) struct Outcome {
+    pub(crate) work: Work,
+    pub(crate) rounds: Vec<BTreeMap<Kind, Measured>>,
+}
 
 /// The median, minimum and maximum of some numbers.
 pub(crate) struct Spread {
@@ -35,31 +42,29 @@ impl Spread {
 }
 
 impl Outcome {
-    fn kinds(&self) -> Vec<Kind> {
-        let mut kinds: Vec<Kind> = self.rounds[0].iter().map(|(kind, _)| *kind).collect();
-        kinds.sort_by_key(|kind| *kind as u8);
-        kinds
+    fn kinds(&self) -> impl Iterator<Item = Kind> {
+        self.rounds[0].keys().copied()
     }
 
-    fn spread(&self, kind: Kind, value_of: impl Fn(&Measured) -> f64) -> Spread {
-        let measurements = self.rounds.iter().flatten().filter(|(measured_kind, _)| *measured_kind == kind);
-        Spread::of(measurements.map(|(_, measured)| value_of(measured)).collect())
-            .expect("every proxy was measured in every round")
+    fn measurements(&self, kind: Kind) -> impl Iterator<Item = &Measured> {
+        self.rounds.iter().filter_map(move |round| round.get(&kind))
     }
 
-    /// Returns the CPU time per request relative to the best of nginx and HAProxy in the same round; `None` if
-    /// none was measured.
-    fn ratio(&self, kind: Kind) -> Option<Spread> {
-        self.relative_to(kind, &[Kind::Nginx, Kind::NewNginx, Kind::Haproxy])
+    /// Returns a value of a proxy over all rounds; `None` if it was not measured.
+    fn spread(&self, kind: Kind, value_of: impl Fn(&Measured) -> Option<f64>) -> Option<Spread> {
+        Spread::of(self.measurements(kind).filter_map(value_of).collect())
+    }
+
+    fn cpu_us(&self, kind: Kind) -> Option<Spread> {
+        self.spread(kind, |measured| Some(measured.cpu_us))
     }
 
     /// Returns the CPU time per request relative to the best of these proxies in the same round; `None` if none of them
     /// was measured.
-    fn relative_to(&self, kind: Kind, others: &[Kind]) -> Option<Spread> {
+    fn ratio(&self, kind: Kind, others: &[Kind]) -> Option<Spread> {
         let ratios = self.rounds.iter().filter_map(|round| {
-            let of = |wanted: Kind| round.iter().find(|(kind, _)| *kind == wanted).map(|(_, measured)| measured.cpu_us);
-            let best = others.iter().copied().filter_map(of).min_by(f64::total_cmp)?;
-            Some(of(kind)? / best)
+            let of = |kind: &Kind| round.get(kind).map(|measured| measured.cpu_us);
+            Some(of(&kind)? / others.iter().filter_map(of).min_by(f64::total_cmp)?)
         });
         Spread::of(ratios.collect())
     }
@@ -67,67 +72,61 @@ impl Outcome {
 
 /// Formats the results of one workload as a table.
 pub(crate) fn text(outcome: &Outcome) -> String {
-    let mut text =
-        format!("\n{}: {} rounds, median (least to greatest)\n", name_of(&outcome.work), outcome.rounds.len());
-    let _ = writeln!(
-        text,
-        "{:<9} {:>26} {:>20} {:>11} {:>9} {:>8} {:>7}",
-        "proxy", "CPU a request, µs", "beside the best", "requests/s", "p99, ms", "MiB", "failed"
-    );
+    let mut text = format!("\n{}: {} rounds, median (least to greatest)\n", outcome.work.name, outcome.rounds.len());
+    let mut add_row = |[proxy, cpu, ratio, rate, latency, memory, failed]: [&str; 7]| {
+        let _ = writeln!(text, "{proxy:<10} {cpu:>30} {ratio:>20} {rate:>11} {latency:>8} {memory:>9} {failed:>7}");
+    };
+    add_row(["proxy", "CPU a request, µs", "beside the best", "requests/s", "p99, µs", "peak MiB", "failed"]);
     for kind in outcome.kinds() {
-        let cpu = outcome.spread(kind, |measured| measured.cpu_us);
-        let ratio = outcome.ratio(kind).map_or_else(String::new, |ratio| ratio.text());
-        let failed: u64 = outcome
-            .rounds
-            .iter()
-            .flatten()
-            .filter(|(measured_kind, _)| *measured_kind == kind)
-            .map(|(_, measured)| measured.failed)
-            .sum();
-        let _ = writeln!(
-            text,
-            "{:<9} {:>26} {:>20} {:>11.0} {:>9.2} {:>8.1} {:>7}",
-            name_of(&kind),
-            cpu.text(),
-            ratio,
-            outcome.spread(kind, |measured| measured.requests_per_second).median,
-            outcome.spread(kind, |measured| measured.latency_us_p99).median / 1e3,
-            outcome.spread(kind, |measured| measured.resident_kib as f64).max / 1024.0,
-            failed
-        );
+        let whole = |spread: Option<Spread>| spread.map_or_else(String::new, |spread| format!("{:.0}", spread.median));
+        let peak_kib = outcome.measurements(kind).map(|measured| measured.resident_kib).max().unwrap_or(0);
+        add_row([
+            kind.name(),
+            &outcome.cpu_us(kind).map_or_else(String::new, |cpu| cpu.text()),
+            &outcome.ratio(kind, &Kind::RIVALS).map_or_else(String::new, |ratio| ratio.text()),
+            &whole(outcome.spread(kind, |measured| Some(measured.requests_per_second))),
+            &whole(outcome.spread(kind, |measured| measured.latency_us_p99)),
+            &format!("{:.1}", peak_kib as f64 / 1024.0),
+            &outcome.measurements(kind).map(|measured| measured.failed).sum::<u64>().to_string(),
+        ]);
     }
-    if let Some(ratio) = outcome.relative_to(Kind::Evenkeel, &[Kind::Before]) {
-        let _ = writeln!(text, "evenkeel beside the version before: {}", ratio.text());
+    for (other, name) in [(Kind::Before, "the version before"), (Kind::OneWorker, "itself with one worker")] {
+        if let Some(ratio) = outcome.ratio(Kind::Evenkeel, &[other]) {
+            let _ = writeln!(text, "evenkeel beside {name}: {}", ratio.text());
+        }
+    }
+    text
+}
+
+/// Formats the CPU times of all workloads as one table in Markdown.
+pub(crate) fn summary(outcomes: &[Outcome]) -> String {
+    let mut text = "| workload | `--works` | Evenkeel | nginx | later nginx | HAProxy | ratio | target |\n".to_owned();
+    text += &format!("{}|\n", "| --- ".repeat(8));
+    for outcome @ Outcome { work, .. } in outcomes {
+        let times = [Kind::Evenkeel, Kind::Nginx, Kind::NewNginx, Kind::Haproxy].map(|kind| {
+            let format = |cpu: Spread| format!("{:.*}", usize::from(cpu.median < 100.0), cpu.median);
+            outcome.cpu_us(kind).map_or_else(String::new, format)
+        });
+        let ratio = outcome.ratio(Kind::Evenkeel, &Kind::RIVALS).map_or_else(String::new, |ratio| ratio.text());
+        let target =
+            work.target_percent.map_or_else(String::new, |percent| format!("{:.2}", f64::from(percent) / 100.0));
+        let _ = writeln!(text, "| {} | `{}` | {} | {ratio} | {target} |", work.title, work.name, times.join(" | "));
     }
     text
 }
 
 /// Returns all results as JSON, including each single measurement.
 pub(crate) fn json(machine: &Value, outcomes: &[Outcome]) -> Value {
-    let works: Vec<Value> = outcomes
-        .iter()
-        .map(|outcome| {
-            let proxies: serde_json::Map<String, Value> = outcome
-                .kinds()
-                .into_iter()
-                .map(|kind| {
-                    let rounds: Vec<&Measured> = outcome
-                        .rounds
-                        .iter()
-                        .flatten()
-                        .filter(|(measured_kind, _)| *measured_kind == kind)
-                        .map(|(_, measured)| measured)
-                        .collect();
-                    let summary = json!({
-                        "cpu_us": outcome.spread(kind, |measured| measured.cpu_us).json(),
-                        "ratio": outcome.ratio(kind).map(|ratio| ratio.json()),
-                        "rounds": rounds,
-                    });
-                    (name_of(&kind), summary)
-                })
-                .collect();
-            json!({ "work": name_of(&outcome.work), "proxies": proxies })
-        })
-        .collect();
-    json!({ "machine": machine, "works": works })
+    let of_work = |outcome: &Outcome| {
+        let of_proxy = |kind: Kind| {
+            let summary = json!({
+                "cpu_us": outcome.cpu_us(kind).map(|cpu| cpu.json()),
+                "ratio": outcome.ratio(kind, &Kind::RIVALS).map(|ratio| ratio.json()),
+                "rounds": outcome.measurements(kind).collect::<Vec<_>>(),
+            });
+            (kind.name(), summary)
+        };
+        json!({ "work": outcome.work.name, "proxies": outcome.kinds().map(of_proxy).collect::<BTreeMap<_, _>>() })
+    };
+    json!({ "machine": machine, "works": outcomes.iter().map(of_work).collect::<Vec<_>>() })
 }

@@ -1,148 +1,148 @@
-//! Defines the workloads and the upstream nodes that serve them.
+//! The workloads: what the clients request and how, and what the proxies do with it.
 
-use std::path::PathBuf;
-
-use cluster_tests::certificates::Authority;
-use cluster_tests::nghttpd::Nghttpd;
-use cluster_tests::nginx::{Nginx, Shape};
-use cluster_tests::raw::{RawClient, TlsClient};
-use cluster_tests::settings::{Pool, Settings};
-use cluster_tests::{ports, wait};
-use tempfile::TempDir;
-
-/// Number of nodes behind each proxy.
-const NODES: usize = 2;
-
-/// A workload.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
-pub(crate) enum Work {
-    /// Responses of 128 bytes over kept HTTP/1.1 connections.
-    Http,
-    /// The requests of `http`, each of which a rate limit counts. Only for Evenkeel.
+/// The task of the proxy.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Job {
+    /// Forwards requests to nodes over HTTP/1.1.
+    Forward,
+    /// The same, with an access log in the format `combined`. Clients send the header fields of a browser.
+    Site,
+    /// The same as `Forward`, and compresses the responses with gzip at level 4.
+    Gzip,
+    /// The same as `Forward`, with a rate limit that counts each request. Only for Evenkeel.
     Limit,
-    /// Responses of 1 MiB over kept HTTP/1.1 connections.
-    #[value(name = "http-1m")]
-    Http1m,
-    /// The requests of `http` over kept TLS connections.
-    Https,
-    /// The requests of `http-1m` over kept TLS connections.
-    #[value(name = "https-1m")]
-    Https1m,
-    /// The requests of `http` over HTTP/2 with TLS.
-    Http2,
-    /// The requests of `http-1m` over HTTP/2 with TLS.
-    #[value(name = "http2-1m")]
-    Http21m,
-    /// The requests of `http2`, which nodes get over HTTP/2 too.
-    #[value(name = "http2-nodes")]
-    Http2Nodes,
-    /// Unary gRPC calls with 128 bytes in each direction, over TLS.
-    Grpc,
-    /// A new connection with a full TLS handshake for every request of `http`.
-    Handshake,
-    /// A new connection with a resumed TLS session for every request of `http`.
-    Resume,
-    /// The requests of `http` through a TCP relay.
-    Tcp,
-    /// The requests of `http-1m` through a TCP relay.
-    #[value(name = "tcp-1m")]
-    Tcp1m,
-    /// The requests of `http` through two proxies in a row, with encryption between them.
+    /// The same as `Forward`, through a second proxy, with encryption between the two.
     Pair,
-    /// The requests of `http-1m` through the same two.
-    #[value(name = "pair-1m")]
-    Pair1m,
+    /// Forwards requests to nodes over HTTP/2.
+    Http2Nodes,
+    /// Forwards unary gRPC calls.
+    Grpc,
+    /// Relays TCP connections.
+    Relay,
+    /// Serves static files.
+    Files,
 }
 
+/// The protocol between clients and proxy.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Protocol {
+    Http,
+    Https,
+    /// HTTP/2 over TLS, with eight streams on each connection.
+    Http2,
+}
+
+/// The way in which clients send their requests.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Clients {
+    /// Each keeps its connection, and sends a request as soon as it has the last response.
+    Usual,
+    /// The same, with this number of clients instead of `--connections`.
+    Exactly(u32),
+    /// Each request has a new connection, which resumes the TLS session of an earlier one.
+    Reconnecting,
+    /// Each request has a new connection, with a full TLS handshake.
+    Strangers,
+    /// They send requests on a schedule, at half of the greatest throughput that any of the proxies has.
+    Paced,
+}
+
+/// A workload.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) struct Work {
+    /// The name on the command line.
+    pub(crate) name: &'static str,
+    pub(crate) title: &'static str,
+    pub(crate) job: Job,
+    pub(crate) protocol: Protocol,
+    pub(crate) path: &'static str,
+    pub(crate) clients: Clients,
+    /// The number of workers of each proxy. With more than one, no process is bound to a core.
+    pub(crate) workers: u32,
+    /// The highest ratio to the best rival that Evenkeel is to have, in percent.
+    pub(crate) target_percent: Option<u32>,
+}
+
+/// The path to which clients post 64 KiB.
+pub(crate) const UPLOAD_PATH: &str = "/upload";
+
+/// Small responses over kept HTTP/1.1 connections. The other workloads are described by their differences.
+pub(crate) const HTTP: Work = Work {
+    name: "http",
+    title: "128 bytes, HTTP/1.1",
+    job: Job::Forward,
+    protocol: Protocol::Http,
+    path: "/small",
+    clients: Clients::Usual,
+    workers: 1,
+    target_percent: Some(100),
+};
+const HTTPS: Work = Work { name: "https", title: "128 bytes, HTTPS", protocol: Protocol::Https, ..HTTP };
+const HTTP2: Work = Work { name: "http2", title: "128 bytes, HTTP/2", protocol: Protocol::Http2, ..HTTP };
+const TCP: Work = Work { name: "tcp", title: "128 bytes, TCP relay", job: Job::Relay, ..HTTP };
+const PAIR: Work = Work { job: Job::Pair, ..HTTP };
+
+/// All workloads, in the order of the report.
+pub(crate) const ALL: [Work; 28] = [
+    Work { name: "site", title: "page of a site, HTTPS", job: Job::Site, path: "/page", ..HTTPS },
+    Work { name: "site-http2", title: "page of a site, HTTP/2", job: Job::Site, path: "/page", ..HTTP2 },
+    Work { name: "file", title: "static file of 10 KiB, HTTP/1.1", job: Job::Files, path: "/10k", ..HTTP }.target(110),
+    Work { name: "file-http2", title: "static file of 200 KiB, HTTP/2", job: Job::Files, path: "/200k", ..HTTP2 }
+        .target(110),
+    Work { name: "gzip", title: "50 KiB of HTML, gzip at level 4", job: Job::Gzip, path: "/text.html", ..HTTP }
+        .target(86),
+    HTTP.target(95),
+    HTTPS,
+    HTTP2,
+    TCP,
+    Work { name: "one-client", title: "128 bytes, one client", clients: Clients::Exactly(1), ..HTTP },
+    Work { name: "crowd", title: "128 bytes, 5,000 clients", clients: Clients::Exactly(5_000), ..HTTP },
+    Work { name: "half-load", title: "128 bytes, half of the greatest load", clients: Clients::Paced, ..HTTP }
+        .without_target(),
+    Work { name: "two-workers", title: "128 bytes, two workers", workers: 2, ..HTTP }.without_target(),
+    Work { name: "connect", title: "new connection, HTTP/1.1", clients: Clients::Reconnecting, ..HTTP },
+    Work { name: "resume", title: "new connection, resumed TLS session", clients: Clients::Reconnecting, ..HTTPS },
+    Work { name: "handshake", title: "new connection, full TLS handshake", clients: Clients::Strangers, ..HTTPS },
+    Work { name: "tcp-connect", title: "new connection, TCP relay", clients: Clients::Reconnecting, ..TCP },
+    Work { name: "http-1m", title: "1 MiB, HTTP/1.1", path: "/1m", ..HTTP }.target(90),
+    Work { name: "https-1m", title: "1 MiB, HTTPS", path: "/1m", ..HTTPS },
+    Work { name: "http2-1m", title: "1 MiB, HTTP/2", path: "/1m", ..HTTP2 },
+    Work { name: "tcp-1m", title: "1 MiB, TCP relay", path: "/1m", ..TCP }.target(58),
+    Work { name: "post", title: "POST of 64 KiB, HTTP/1.1", path: UPLOAD_PATH, ..HTTP }.target(97),
+    Work { name: "post-http2", title: "POST of 64 KiB, HTTP/2", path: UPLOAD_PATH, ..HTTP2 }.target(95),
+    Work { name: "http2-nodes", title: "128 bytes, HTTP/2 on both sides", job: Job::Http2Nodes, ..HTTP2 }.target(81),
+    Work { name: "grpc", title: "gRPC, 128 bytes each way", job: Job::Grpc, path: "/call.grpc", ..HTTP2 }.target(47),
+    Work { name: "pair", title: "128 bytes, two proxies in a row", ..PAIR }.target(150),
+    Work { name: "pair-1m", title: "1 MiB, two proxies in a row", path: "/1m", ..PAIR }.without_target(),
+    Work { name: "limit", title: "128 bytes, with a rate limit", job: Job::Limit, ..HTTP }.without_target(),
+];
+
 impl Work {
-    /// Returns the path that the client requests.
-    pub(crate) fn path(self) -> &'static str {
-        match self {
-            Self::Http
-            | Self::Limit
-            | Self::Https
-            | Self::Http2
-            | Self::Http2Nodes
-            | Self::Handshake
-            | Self::Resume
-            | Self::Tcp
-            | Self::Pair => "/small",
-            Self::Grpc => "/call.grpc",
-            Self::Http1m | Self::Https1m | Self::Http21m | Self::Tcp1m | Self::Pair1m => "/1m",
-        }
+    const fn target(self, percent: u32) -> Self {
+        Self { target_percent: Some(percent), ..self }
     }
 
-    /// Returns the settings of the proxies: one listener, and the nodes with health checks.
-    pub(crate) fn settings(self, origin: &Origin, core: usize) -> Settings {
-        let (protocol, check) = match self {
-            Self::Tcp | Self::Tcp1m => ("tcp", "{ type = \"tcp\" }"),
-            _ => ("http", "{ type = \"http\", path = \"/health\" }"),
-        };
-        let pool = Pool::new("bench").checked(check).line("strategy = \"round_robin\"");
-        let pool = match self {
-            Self::Http2Nodes => pool.line("http2 = true").nodes(origin.http2_nodes.iter().map(Nghttpd::address)),
-            Self::Grpc => pool.line("http2 = true").nodes(origin.grpc_nodes.iter().map(Nghttpd::address)),
-            _ => pool.nodes(origin.nodes.iter().map(Nginx::address)),
-        };
-        let settings = Settings::default().peer_line("workers = 1").serve(protocol, pool);
-        let settings = if self.is_over_tls() { settings.over_tls(&origin.certificate) } else { settings };
-        let limit = "[[route]]\nname = \"limit\"\nthen.rate_limit.rate = \"1000000/s\"";
-        let settings = if self == Self::Limit { settings.listener_line(limit) } else { settings };
-        Settings { core: Some(core), ..settings }
+    const fn without_target(self) -> Self {
+        Self { target_percent: None, ..self }
+    }
+
+    /// Returns the workload with this name.
+    pub(crate) fn parse(name: &str) -> Result<Self, String> {
+        ALL.into_iter().find(|work| work.name == name).ok_or_else(|| format!("use one of these:\n{}", list()))
     }
 
     /// Returns whether clients use TLS.
     pub(crate) fn is_over_tls(self) -> bool {
-        matches!(self, Self::Https | Self::Https1m | Self::Handshake | Self::Resume) || self.is_http2()
+        self.protocol != Protocol::Http
     }
 
-    /// Returns whether clients use HTTP/2.
-    pub(crate) fn is_http2(self) -> bool {
-        matches!(self, Self::Http2 | Self::Http21m | Self::Http2Nodes | Self::Grpc)
-    }
-
-    /// Returns an additional header field for the requests of wrk.
-    pub(crate) fn field(self) -> Option<&'static str> {
-        (self == Self::Resume).then_some("Connection: close")
+    /// Returns this core if the processes are bound to cores.
+    pub(crate) fn bound_to(self, core: usize) -> Option<usize> {
+        (self.workers == 1).then_some(core)
     }
 }
 
-/// The upstream nodes: nginx with one worker, and nghttpd for HTTP/2, on the core of the load generator.
-pub(crate) struct Origin {
-    nodes: Vec<Nginx>,
-    http2_nodes: Vec<Nghttpd>,
-    grpc_nodes: Vec<Nghttpd>,
-    authority: Authority,
-    /// The certificate and private key of the proxies.
-    pub(crate) certificate: PathBuf,
-    _folder: TempDir,
-}
-
-impl Origin {
-    /// Starts the nodes.
-    pub(crate) fn start(core: usize) -> Self {
-        let nodes: Vec<Nginx> = (0..NODES)
-            .map(|number| Nginx::start_node_at(&format!("node-{number}"), ports::free(), Shape::Worker, Some(core)))
-            .collect();
-        let (authority, folder) = (Authority::new(), tempfile::tempdir().expect("can create a temporary folder"));
-        let certificate = authority.issue_in_one(folder.path(), &["bench.test", "127.0.0.1"]);
-        let start = |arguments| (0..NODES).map(|_| Nghttpd::start(arguments, None, Some(core))).collect();
-        let (http2_nodes, grpc_nodes) = (start(&[]), start(&["--no-content-length", "--trailer=grpc-status: 0"]));
-        Self { nodes, http2_nodes, grpc_nodes, authority, certificate, _folder: folder }
-    }
-
-    /// Returns the TLS settings for clients of the proxies.
-    pub(crate) fn client(&self) -> TlsClient {
-        self.authority.client("bench.test")
-    }
-}
-
-/// Waits until a proxy serves requests, which may require a first health check.
-pub(crate) fn await_service(address: std::net::SocketAddr, client: Option<&TlsClient>) {
-    let request = "GET /small HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n";
-    wait::wait_until("a successful response through the proxy", || {
-        let connected = client
-            .map_or_else(|| RawClient::try_connect(address), |client| RawClient::try_connect_tls(address, client));
-        connected.is_ok_and(|mut raw| raw.request(request).is_ok_and(|response| response.status == 200))
-    });
+/// Returns the names and titles of all workloads, one on each line.
+pub(crate) fn list() -> String {
+    ALL.map(|work| format!("  {:<12} {}", work.name, work.title)).join("\n")
 }

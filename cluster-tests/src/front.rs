@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 
 use crate::haproxy::Haproxy;
-use crate::nginx::{Nginx, Shape};
+use crate::nginx::Nginx;
 use crate::peer::Peer;
 use crate::process::Process;
 use crate::settings::Settings;
@@ -55,7 +55,7 @@ impl Front {
         let listeners = settings.listeners.iter().map(|listener| (listener.name.clone(), listener.listen)).collect();
         match Kind::chosen() {
             Kind::Haproxy => Self::Haproxy(Haproxy::start_front(&settings), listeners),
-            _ => Self::Nginx(Nginx::start_front(&settings, Shape::Single), listeners),
+            _ => Self::Nginx(Nginx::start_front(&settings), listeners),
         }
     }
 

@@ -79,14 +79,13 @@ fn configuration(settings: &Settings) -> String {
         let listener = settings.listeners.iter().find(|listener| listener.pool == pool.name);
         let mode = listener.map_or("http", |listener| listener.protocol);
         let _ = writeln!(text, "backend {}\n mode {mode}", pool.name);
-        if mode == "http" && pool.is_checked() && !pool.uses_http2() {
+        if mode == "http" && pool.is_checked() {
             let _ = writeln!(text, " option httpchk GET /health");
         }
         let check = if pool.is_checked() { " check inter 250ms fall 2 rise 1" } else { "" };
-        let protocol = if pool.uses_http2() { " proto h2" } else { "" };
         for node in &pool.nodes {
             let backup = if node.lines.iter().any(|line| line == "backup = true") { " backup" } else { "" };
-            let _ = writeln!(text, " server {} {}{protocol}{check}{backup}", node.id, node.address);
+            let _ = writeln!(text, " server {} {}{check}{backup}", node.id, node.address);
         }
     }
     text

@@ -15,7 +15,7 @@ use crate::wait::WAIT_TIMEOUT;
 use crate::{need, ports};
 
 /// The module for TCP proxying, from Debian's package `libnginx-mod-stream`.
-const STREAM_MODULE: &str = "/usr/lib/nginx/modules/ngx_stream_module.so";
+pub const STREAM_MODULE: &str = "/usr/lib/nginx/modules/ngx_stream_module.so";
 
 /// A running nginx.
 #[derive(Debug)]
@@ -24,24 +24,11 @@ pub struct Nginx {
     process: Process,
 }
 
-/// The process model of nginx.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Shape {
-    /// A single process, so that a kill stops the whole server.
-    Single,
-    /// A master and one worker, as in production.
-    Worker,
-}
-
 impl Nginx {
     /// Starts a node with the files `/1k`, `/64k` and `/1m`, which contain the shared pattern and are also available
     /// below `/static/`. `/health` is the health check, and `/` returns the name.
     pub fn start_node(name: &str) -> Self {
-        Self::start_node_at(name, ports::free(), Shape::Single, None)
-    }
-
-    /// Starts a node at this address, bound to a core if one is given; see [`Self::start_node`].
-    pub fn start_node_at(name: &str, address: SocketAddr, shape: Shape, core: Option<usize>) -> Self {
+        let address = ports::free();
         let program = need::program("nginx");
         let folder = tempfile::tempdir().expect("can create a temporary folder");
         let www = folder.path().join("www");
@@ -57,45 +44,32 @@ impl Nginx {
         let server = format!(
             "server {{ listen {address} backlog=4096; root {}; etag on; add_header Node {name};\n\
              location = / {{ return 200 \"{name}\\n\"; }}\n\
-             location = /small {{ return 200 \"{}\"; }}\n\
              location = /health {{ return 200 \"up\\n\"; }} location /static/ {{ alias {}/; }} }}",
             www.display(),
-            "n".repeat(128),
             www.display(),
         );
-        let mut node = Self { address, process: start(&program, folder, shape, core, &server, "") };
+        let mut node = Self { address, process: start(&program, folder, None, &configuration(&server, "")) };
         node.process.wait_log("an answer", WAIT_TIMEOUT, |_| get_once(address, "/health"));
         node
     }
 
     /// Starts a node that accepts only TLS and responds to `/health` with this text.
     pub fn start_tls(certificate: &Path, key: &Path, health: &str) -> Self {
-        let program = need::program("nginx");
-        let folder = tempfile::tempdir().expect("can create a temporary folder");
         let address = ports::free();
         let (certificate, key) = (certificate.display(), key.display());
         let server = format!(
             "server {{ listen {address} ssl; ssl_certificate {certificate}; ssl_certificate_key {key};\n\
              location = /health {{ return 200 '{health}'; }} }}"
         );
-        let mut node = Self { address, process: start(&program, folder, Shape::Single, None, &server, "") };
-        node.process.wait_log("an open port", WAIT_TIMEOUT, |_| std::net::TcpStream::connect(address).ok());
-        node
+        Self::start_http(&server, address)
     }
 
     /// Starts a proxy with these settings.
-    pub fn start_front(settings: &Settings, shape: Shape) -> Self {
-        Self::start_front_with(&need::program("nginx"), settings, shape)
-    }
-
-    /// Starts this program of nginx as a proxy. Only Debian's can proxy TCP.
-    pub fn start_front_with(program: &Path, settings: &Settings, shape: Shape) -> Self {
-        let folder = tempfile::tempdir().expect("can create a temporary folder");
+    pub fn start_front(settings: &Settings) -> Self {
         let (mut http, mut stream) = (String::new(), String::new());
         for pool in &settings.pools {
             let (text, proxies) = match settings.listeners.iter().find(|listener| listener.pool == pool.name) {
                 Some(listener) if listener.protocol == "tcp" => (&mut stream, stream_server(listener)),
-                Some(listener) if pool.uses_http2() => (&mut http, grpc_server(listener)),
                 Some(listener) => (&mut http, http_server(listener)),
                 None => continue,
             };
@@ -103,29 +77,28 @@ impl Nginx {
                 .expect("writing to a string cannot fail");
         }
         assert!(
-            stream.is_empty() || relays_tcp(),
+            stream.is_empty() || Path::new(STREAM_MODULE).exists(),
             "nginx without its stream module (libnginx-mod-stream) relays no TCP"
         );
         let address = settings.listeners.first().expect("the settings contain a listener").listen;
-        let mut front = Self { address, process: start(program, folder, shape, settings.core, &http, &stream) };
-        front.process.wait_log("an open port", WAIT_TIMEOUT, |_| std::net::TcpStream::connect(address).ok());
-        front
+        Self::start_file(&need::program("nginx"), (&configuration(&http, &stream), address), settings.core)
     }
 
     /// Starts a server with these lines in its `http` section, which listens at this address.
     pub fn start_http(lines: &str, address: SocketAddr) -> Self {
-        Self::start_http_with(&need::program("nginx"), (lines, address), Shape::Single, None)
+        Self::start_http_on(lines, address, None)
     }
 
-    /// Starts this program of nginx like [`Self::start_http`], bound to a core if one is given.
-    pub fn start_http_with(
-        program: &Path,
-        (lines, address): (&str, SocketAddr),
-        shape: Shape,
-        core: Option<usize>,
-    ) -> Self {
+    /// Starts a server like [`Self::start_http`], bound to a core if one is given.
+    pub fn start_http_on(lines: &str, address: SocketAddr, core: Option<usize>) -> Self {
+        Self::start_file(&need::program("nginx"), (&configuration(lines, ""), address), core)
+    }
+
+    /// Starts this program of nginx with a whole configuration that listens at this address, bound to a core if one is
+    /// given. Relative paths are in a temporary folder.
+    pub fn start_file(program: &Path, (configuration, address): (&str, SocketAddr), core: Option<usize>) -> Self {
         let folder = tempfile::tempdir().expect("can create a temporary folder");
-        let mut server = Self { address, process: start(program, folder, shape, core, lines, "") };
+        let mut server = Self { address, process: start(program, folder, core, configuration) };
         server.process.wait_log("an open port", WAIT_TIMEOUT, |_| std::net::TcpStream::connect(address).ok());
         server
     }
@@ -135,7 +108,7 @@ impl Nginx {
         self.address
     }
 
-    /// Returns the process; with [`Shape::Worker`], the worker is its child.
+    /// Returns the process.
     pub fn process(&mut self) -> &mut Process {
         &mut self.process
     }
@@ -144,11 +117,6 @@ impl Nginx {
     pub fn pid(&self) -> u32 {
         self.process.pid()
     }
-}
-
-/// Returns whether the installed nginx can proxy TCP.
-pub fn relays_tcp() -> bool {
-    Path::new(STREAM_MODULE).exists()
 }
 
 fn upstream(pool: &Pool, keep: bool) -> String {
@@ -175,17 +143,6 @@ fn http_server(listener: &Listener) -> String {
     )
 }
 
-/// Returns a server that forwards over HTTP/2. In nginx 1.22, only `grpc_pass` does that.
-fn grpc_server(listener: &Listener) -> String {
-    format!(
-        "server {{ listen {} backlog=4096{}; location / {{ grpc_pass grpc://{}; grpc_set_header Host $http_host;\n\
-            grpc_set_header X-Forwarded-For $proxy_add_x_forwarded_for; }} }}",
-        listener.listen,
-        tls_settings(listener),
-        listener.pool
-    )
-}
-
 /// Returns the TLS settings for a server, which start in its `listen` line.
 fn tls_settings(listener: &Listener) -> String {
     listener.tls.as_ref().map_or_else(String::new, |file| {
@@ -201,36 +158,29 @@ fn stream_server(listener: &Listener) -> String {
     )
 }
 
-fn start(
-    program: &Path,
-    folder: tempfile::TempDir,
-    shape: Shape,
-    core: Option<usize>,
-    http: &str,
-    stream: &str,
-) -> Process {
-    let at = folder.path().display().to_string();
+/// Returns the configuration of a single process, so that a kill stops the whole server.
+fn configuration(http: &str, stream: &str) -> String {
     let module = if stream.is_empty() { String::new() } else { format!("load_module {STREAM_MODULE};") };
-    let master = if shape == Shape::Single { "off" } else { "on" };
     let temporary: String = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
         .iter()
-        .map(|kind| format!("{kind}_temp_path {at}/{kind}; "))
+        .map(|kind| format!("{kind}_temp_path {kind}; "))
         .collect();
     let streams = if stream.is_empty() { String::new() } else { format!("stream {{ access_log off; {stream} }}") };
+    format!(
+        "{module} daemon off; master_process off; pid pid; error_log stderr warn;\n\
+         worker_rlimit_nofile 16384; events {{ worker_connections 8192; }}\n\
+         http {{ access_log off; {temporary} client_max_body_size 0; keepalive_requests 10000000; sendfile on;\n\
+         types {{ }} default_type application/octet-stream;\n{http} }}\n{streams}\n"
+    )
+}
+
+fn start(program: &Path, folder: tempfile::TempDir, core: Option<usize>, configuration: &str) -> Process {
     let user = if rustix::process::geteuid().is_root() { "user root;" } else { "" };
-    let configuration = format!(
-        "{module} {user} daemon off; master_process {master}; worker_processes 1; pid {at}/pid; error_log stderr \
-            warn;\nworker_rlimit_nofile 16384; events {{ worker_connections 8192; }}\nhttp {{ access_log off; \
-            {temporary} client_max_body_size 0; keepalive_requests 10000000; sendfile on;\ntypes {{ }} default_type \
-            application/octet-stream;\n{http} }}\n{streams}\n"
-    );
     let file: PathBuf = folder.path().join("nginx.conf");
-    std::fs::write(&file, configuration).expect("can write to the temporary folder");
+    std::fs::write(&file, format!("{user}\n{configuration}")).expect("can write to the temporary folder");
     Spawn::on_core("nginx", program, Signal::TERM, core)
-        .arg("-e")
-        .arg("stderr")
-        .arg("-p")
-        .arg(&at)
+        .args(["-e", "stderr", "-p"])
+        .arg(folder.path())
         .arg("-c")
         .arg(&file)
         .start(folder)

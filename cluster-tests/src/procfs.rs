@@ -32,24 +32,23 @@ fn status_bytes(pid: u32, field: &str) -> u64 {
 /// `/proc/<pid>/stat` counts in ticks of 10 ms, which is too coarse for short measurements. The time of threads that
 /// have ended is missing, so use this only for processes that keep their threads.
 pub fn cpu_time(pid: u32) -> Duration {
+    cpu_time_by_thread(pid).map(|(_, time)| time).sum()
+}
+
+/// Returns the ID and the CPU time of each thread of a process; see [`cpu_time`].
+pub fn cpu_time_by_thread(pid: u32) -> impl Iterator<Item = (u32, Duration)> {
     let threads = fs::read_dir(format!("/proc/{pid}/task")).expect("the process is running");
-    let nanoseconds = threads
-        .filter_map(|thread| fs::read_to_string(thread.ok()?.path().join("schedstat")).ok())
-        .filter_map(|line| line.split(' ').next()?.parse::<u64>().ok())
-        .sum();
-    Duration::from_nanos(nanoseconds)
+    threads.filter_map(|thread| {
+        let thread = thread.ok()?;
+        let nanoseconds = fs::read_to_string(thread.path().join("schedstat")).ok()?.split(' ').next()?.parse().ok()?;
+        Some((thread.file_name().to_str()?.parse().ok()?, Duration::from_nanos(nanoseconds)))
+    })
 }
 
 /// Returns the CPU time of the threads with this name.
 pub fn cpu_time_of_threads(pid: u32, name: &str) -> Duration {
-    let threads = fs::read_dir(format!("/proc/{pid}/task")).expect("the process is running");
-    let folders = threads.filter_map(|thread| Some(thread.ok()?.path()));
-    let named = folders.filter(|folder| fs::read_to_string(folder.join("comm")).is_ok_and(|comm| comm.trim() == name));
-    let nanoseconds = named
-        .filter_map(|folder| fs::read_to_string(folder.join("schedstat")).ok())
-        .filter_map(|line| line.split(' ').next()?.parse::<u64>().ok())
-        .sum();
-    Duration::from_nanos(nanoseconds)
+    let is_named = |id| fs::read_to_string(format!("/proc/{pid}/task/{id}/comm")).is_ok_and(|comm| comm.trim() == name);
+    cpu_time_by_thread(pid).filter(|(id, _)| is_named(*id)).map(|(_, time)| time).sum()
 }
 
 /// Measures the CPU time that the host of a virtual machine gives to others (steal time). Times measured meanwhile say

@@ -119,12 +119,6 @@ impl Settings {
         self
     }
 
-    /// Assigns a new port to every listener. The port stays free while the proxy is down.
-    pub fn with_own_ports(mut self) -> Self {
-        self.listeners.iter_mut().for_each(|listener| listener.listen.set_port(0));
-        self.with_fixed_ports()
-    }
-
     /// Returns the settings file of an Evenkeel peer.
     pub fn evenkeel_toml(&self) -> String {
         let mut text = String::from("[peer]\n");
@@ -161,11 +155,6 @@ impl Settings {
 }
 
 impl Pool {
-    /// Returns true if the nodes get requests over HTTP/2.
-    pub fn uses_http2(&self) -> bool {
-        self.lines.iter().any(|line| line == "http2 = true")
-    }
-
     /// Creates a pool with default settings.
     pub fn new(name: &str) -> Self {
         Self { name: name.to_owned(), health: None, lines: Vec::new(), nodes: Vec::new() }
