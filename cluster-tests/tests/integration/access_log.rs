@@ -365,6 +365,23 @@ fn local_and_remote_syslog_get_valid_messages() {
 }
 
 #[test]
+fn one_write_takes_the_lines_of_many_requests() {
+    let (node, folder) = (TestNode::start("a"), tempfile::tempdir().unwrap());
+    let file = folder.path().join("access.log");
+    let peer = start_peer("http", &node, &format!("to = \"file:{}\"", file.display()), "");
+    let (mut client, began) = (RawClient::connect(peer.listener("web")), evenkeel::sys::now());
+    (0..1_000).for_each(|_| assert_eq!(client.get("/").status, 200));
+    wait_lines(&file, 1_000);
+    let pauses = began.elapsed().as_millis() / 20;
+    let mut threads = fs::read_dir(format!("/proc/{}/task", peer.pid())).unwrap().flatten().map(|thread| thread.path());
+    let writer =
+        threads.find(|thread| fs::read_to_string(thread.join("comm")).is_ok_and(|name| name == "access-log\n"));
+    let counters = fs::read_to_string(writer.unwrap().join("io")).unwrap();
+    let writes: u128 = counters.lines().find_map(|line| line.strip_prefix("syscw: ")?.parse().ok()).unwrap();
+    assert!((1..=pauses + 10).contains(&writes), "{writes} writes in {pauses} pauses");
+}
+
+#[test]
 fn a_blocked_log_delays_no_request_and_dropped_lines_are_counted() {
     let node = TestNode::start("a");
     let folder = tempfile::tempdir().unwrap();

@@ -19,6 +19,11 @@ pub(super) enum EscapeStyle {
 
 /// Writes a value from a client to a log line, escaped and truncated to [`LOG_FIELD_BYTES_MAX`] bytes.
 pub(super) fn write_escaped_and_truncated(value: &[u8], style: EscapeStyle, out: &mut Vec<u8>) {
+    // Without an early exit, the compiler checks many bytes at once.
+    let is_plain = |all: bool, byte: &u8| all & matches!(byte, b' '..=b'~') & (*byte != b'"') & (*byte != b'\\');
+    if value.len() <= LOG_FIELD_BYTES_MAX && value.iter().fold(true, is_plain) {
+        return out.extend_from_slice(value);
+    }
     let end = out.len() + LOG_FIELD_BYTES_MAX;
     for chunk in value.utf8_chunks() {
         for character in chunk.valid().chars() {

@@ -18,6 +18,9 @@ use crate::sys;
 
 /// Size of a batch of log lines from which on the batch is written.
 const BATCH_BYTES_MAX: usize = 64 * 1024;
+/// Pause of the log thread after it has written all lines. Workers need no system call to wake it for the lines that
+/// they queue meanwhile, and one write takes them all.
+const PAUSE: Duration = Duration::from_millis(20);
 /// Maximum time that a stopping peer waits until the queued log lines are written.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -158,11 +161,16 @@ fn write_queued_lines(mut lines: mpsc::Receiver<Message>, mut sink: LogSink, sta
         state.counts.written.fetch_add(count - lost.min(count), Relaxed);
         state.counts.dropped_unwritable.fetch_add(lost, Relaxed);
         losses.report_dropped_lines(state.counts.dropped_full.load(Relaxed), to, sys::now());
+        let is_queue_empty = batch.len() < BATCH_BYTES_MAX;
         batch.clear();
         flushed.drain(..).for_each(|done| {
             // The receiver may have given up.
             let _ = done.send(());
         });
+        if is_queue_empty {
+            #[expect(clippy::disallowed_methods, reason = "waiting for the next line would cost a wake-up for each")]
+            thread::sleep(PAUSE);
+        }
     }
 }
 
