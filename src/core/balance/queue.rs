@@ -45,6 +45,8 @@ struct QueueState {
     ticket_next: u64,
     /// No request before this ticket is [`WaiterState::Fresh`], so that a search for one can skip a long queue.
     fresh_from: u64,
+    /// Every request before this ticket has a turn, so that a search for one without can skip them.
+    turnless_from: u64,
     /// Number of turns in use.
     turns: usize,
     /// Number of slots that were released so far while requests waited. A change of the usable nodes counts as one.
@@ -206,6 +208,7 @@ impl QueuePosition {
         }
         let wanted = node.map_or(ReleasedSlot::Anywhere, |(node, _)| ReleasedSlot::at(node));
         waiter.state = WaiterState::Tried(wanted);
+        state.turnless_from = state.turnless_from.min(self.ticket);
         state.end_turn();
         // The node is full again, so nobody else can use this slot either. Its next release gives another turn.
         let is_taken = node.is_some() && offer.is_some_and(|offer| offer.slot == wanted);
@@ -325,7 +328,7 @@ impl QueueState {
     /// Gives a turn for this slot to the first request without one that may use it. The search begins at the ticket
     /// `from`, and ends with the requests before it.
     fn give_next_turn(&mut self, from: u64, offer: Option<SlotOffer>) -> Option<Waker> {
-        let first = if offer.is_some() { 0 } else { self.find_fresh()? };
+        let first = if offer.is_some() { self.skip_turns() } else { self.find_fresh()? };
         let from = from.max(first);
         let mut in_order = self.waiting.range(from..).chain(self.waiting.range(first..from));
         let next = in_order.find(|(_, waiter)| waiter.may_get_turn(offer)).map(|(&ticket, _)| ticket);
@@ -355,6 +358,14 @@ impl QueueState {
         }
         let ticket = self.find_fresh()?;
         self.give_turn(ticket, None)
+    }
+
+    /// Returns the ticket of the first request without a turn, or the next ticket if all have one.
+    fn skip_turns(&mut self) -> u64 {
+        let mut later = self.waiting.range(self.turnless_from..);
+        let first = later.find(|(_, waiter)| !matches!(waiter.state, WaiterState::Turn(_)));
+        self.turnless_from = first.map_or(self.ticket_next, |(&ticket, _)| ticket);
+        self.turnless_from
     }
 
     /// Returns the ticket of the first request that has not tried yet.
