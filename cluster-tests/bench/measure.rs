@@ -73,16 +73,13 @@ impl Load<'_> {
     /// Puts the load on a proxy.
     pub(crate) fn measure(self, contender: &Contender) -> Measured {
         let Self { work, origin, .. } = self;
-        // wrk is faster, and only it resumes TLS sessions. But it sends no body, and counts the opening of connections.
-        let is_for_wrk = match work.clients {
-            Clients::Reconnecting => true,
-            _ => work.protocol == Protocol::Http && self.clients() < 1_000 && origin.request_body(work).is_none(),
-        };
-        let counted = match self.rate {
-            Some(rate) => paced::send_on_schedule(contender, rate, self.time),
-            None if work.clients == Clients::Strangers => self.run_handshakes(contender),
-            None if is_for_wrk => self.run_wrk(contender),
-            None => self.run_h2load(contender),
+        let is_for_wrk = !work.is_over_tls() && self.clients() < 1_000 && origin.request_body(work).is_none();
+        let counted = match (self.rate, work.clients) {
+            (Some(rate), _) => paced::send_on_schedule(contender, rate, self.time),
+            // wrk is faster. But it sends no body, counts the opening of connections, and has no settings for TLS.
+            _ if is_for_wrk => self.run_wrk(contender),
+            (_, Clients::Usual | Clients::Exactly(_) | Clients::Paced) => self.run_h2load(contender),
+            _ => self.run_handshakes(contender),
         };
         assert!(counted.succeeded > 0, "{} has answered no request of {}", contender.kind.name(), work.name);
         Measured {
@@ -96,12 +93,7 @@ impl Load<'_> {
     }
 
     fn clients(self) -> u32 {
-        match self.work.clients {
-            Clients::Exactly(clients) => clients,
-            // Handshakes take so long that more of them would be cut off at the end.
-            Clients::Reconnecting | Clients::Strangers if self.work.is_over_tls() => STREAMS,
-            _ => self.connections,
-        }
+        if let Clients::Exactly(clients) = self.work.clients { clients } else { self.connections }
     }
 
     /// Returns the command of a load generator, with the arguments that both understand.
@@ -151,8 +143,11 @@ impl Load<'_> {
     /// Runs h2load with a connection for each request. With a duration instead of a number, it would never end.
     fn run_handshakes(self, contender: &Contender) -> Counted {
         let mut command = self.command("h2load", contender);
-        let requests = self.time.as_millis() / 2;
-        command.args(["--h1", &format!("--clients={}", self.clients()), &format!("--requests={requests}")]);
+        let requests = self.time.as_millis() / 4;
+        // Each client of h2load resumes its own session.
+        let clients = if self.work.clients == Clients::Reconnecting { 1 } else { requests };
+        command.args(["--h1", &format!("--clients={clients}"), &format!("--requests={requests}")]);
+        command.args(self.work.curve.map(|curve| format!("--groups={curve}")));
         let (began, before) = (sys::now(), contender.cpu_times());
         let output = command.output().expect("h2load runs");
         let cpu = contender.cpu_times().since(&before);
@@ -166,7 +161,7 @@ impl Load<'_> {
             Protocol::Http2 => (self.clients().div_ceil(STREAMS), format!("--max-concurrent-streams={STREAMS}")),
             Protocol::Http | Protocol::Https => (self.clients(), "--h1".to_owned()),
         };
-        let warm_up_ms = (100 + 3 * clients).min(800);
+        let warm_up_ms = (60 + 5 * clients).min(800);
         command.args([protocol, format!("--clients={clients}"), format!("--warm-up-time={warm_up_ms}ms")]);
         command.arg(format!("--duration={}ms", self.time.as_millis()));
         command.args(self.origin.request_body(self.work).map(|file| format!("--data={}", file.display())));

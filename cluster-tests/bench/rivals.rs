@@ -71,7 +71,7 @@ pub(crate) fn start_haproxy(work: Work, origin: &Origin) -> Option<Haproxy> {
         Job::Relay => ("tcp", Vec::new(), "", ""),
         Job::Gzip | Job::Limit | Job::Pair | Job::Files => return None,
     };
-    let server = |node: &SocketAddr| format!("\nserver node-{} {node} check {of_server}", node.port());
+    let server = |node: &SocketAddr| format!("\nserver node-{} {node} check maxconn 1024 {of_server}", node.port());
     let backend = backend.to_owned() + &origin.nodes(work).iter().map(server).collect::<String>();
     let (workers, frontend) = (work.workers.to_string(), frontend.join("\n"));
     let values =

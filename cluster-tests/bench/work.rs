@@ -39,7 +39,7 @@ pub(crate) enum Clients {
     Usual,
     /// The same, with this number of clients instead of `--connections`.
     Exactly(u32),
-    /// Each request has a new connection, which resumes the TLS session of an earlier one.
+    /// Each request has a new connection. With TLS, it resumes the session of an earlier one.
     Reconnecting,
     /// Each request has a new connection, with a full TLS handshake.
     Strangers,
@@ -57,6 +57,8 @@ pub(crate) struct Work {
     pub(crate) protocol: Protocol,
     pub(crate) path: &'static str,
     pub(crate) clients: Clients,
+    /// The only curve that clients offer for the key exchange; `None`: X25519, P-256, P-384 and P-521, in this order.
+    pub(crate) curve: Option<&'static str>,
     /// The number of workers of each proxy. With more than one, no process is bound to a core.
     pub(crate) workers: u32,
     /// The highest ratio to the best rival that Evenkeel is to have, in percent.
@@ -74,16 +76,18 @@ pub(crate) const HTTP: Work = Work {
     protocol: Protocol::Http,
     path: "/small",
     clients: Clients::Usual,
+    curve: None,
     workers: 1,
     target_percent: Some(100),
 };
 const HTTPS: Work = Work { name: "https", title: "128 bytes, HTTPS", protocol: Protocol::Https, ..HTTP };
 const HTTP2: Work = Work { name: "http2", title: "128 bytes, HTTP/2", protocol: Protocol::Http2, ..HTTP };
 const TCP: Work = Work { name: "tcp", title: "128 bytes, TCP relay", job: Job::Relay, ..HTTP };
+const P384: Work = Work { curve: Some("P-384"), ..HTTPS }.without_target();
 const PAIR: Work = Work { job: Job::Pair, ..HTTP };
 
 /// All workloads, in the order of the report.
-pub(crate) const ALL: [Work; 28] = [
+pub(crate) const ALL: [Work; 30] = [
     Work { name: "site", title: "page of a site, HTTPS", job: Job::Site, path: "/page", ..HTTPS },
     Work { name: "site-http2", title: "page of a site, HTTP/2", job: Job::Site, path: "/page", ..HTTP2 },
     Work { name: "file", title: "static file of 10 KiB, HTTP/1.1", job: Job::Files, path: "/10k", ..HTTP }.target(110),
@@ -103,6 +107,8 @@ pub(crate) const ALL: [Work; 28] = [
     Work { name: "connect", title: "new connection, HTTP/1.1", clients: Clients::Reconnecting, ..HTTP },
     Work { name: "resume", title: "new connection, resumed TLS session", clients: Clients::Reconnecting, ..HTTPS },
     Work { name: "handshake", title: "new connection, full TLS handshake", clients: Clients::Strangers, ..HTTPS },
+    Work { name: "resume-p384", title: "resumed, all with P-384", clients: Clients::Reconnecting, ..P384 },
+    Work { name: "full-p384", title: "full handshake, all with P-384", clients: Clients::Strangers, ..P384 },
     Work { name: "tcp-connect", title: "new connection, TCP relay", clients: Clients::Reconnecting, ..TCP },
     Work { name: "http-1m", title: "1 MiB, HTTP/1.1", path: "/1m", ..HTTP }.target(90),
     Work { name: "https-1m", title: "1 MiB, HTTPS", path: "/1m", ..HTTPS },
