@@ -18,6 +18,9 @@ use evenkeel_core::settings::{SettingType, defaults, duration, integer, section}
 
 use super::traces;
 
+/// The default of `idle_connections`.
+pub(crate) const IDLE_CONNECTIONS_DEFAULT: usize = 64;
+
 /// Settings of the data plane.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Settings {
@@ -43,8 +46,9 @@ section! {
     /// Settings of connections to nodes that are kept for the next request.
     #[derive(Clone, Copy, Debug, PartialEq)]
     pub struct ConnectionPoolSettings {
-        /// Maximum number of idle HTTP/1.1 connections to a node from each worker. 0 keeps none.
-        connections_max: usize = integer(0, 65_536).default(64).named("idle_connections"),
+        /// Maximum number of idle HTTP/1.1 connections to a node from each worker. 0 keeps none. With 64 or more, a
+        /// busy node may have one more for each request that is in progress or queued, and keeps it for up to 5 s.
+        connections_max: usize = integer(0, 65_536).default_value(IDLE_CONNECTIONS_DEFAULT).named("idle_connections"),
         /// Time for which an idle connection is kept open. Set it shorter than the keep-alive timeout of the nodes.
         /// Otherwise, requests are sent on connections that a node is just closing.
         idle_timeout: Duration = duration("10ms", "24h").default("1m"),

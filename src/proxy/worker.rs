@@ -14,6 +14,7 @@ mod moved_addresses;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant, SystemTime};
@@ -22,9 +23,11 @@ use tokio::sync::{Notify, Semaphore};
 
 use super::buffer::BufferPool;
 use super::http::compress::CodecLimiter;
+use super::http::static_files::FileCache;
 use super::listen::OpenListener;
 use super::log_limit::LogThrottle;
 use super::relay::RelayEnd;
+use super::settings::IDLE_CONNECTIONS_DEFAULT;
 use super::tls_stream::ScratchBuffer;
 use super::upstream_pool::{ConnectionPool, NodeConnection};
 use crate::balance::NodeActivity;
@@ -46,6 +49,7 @@ pub(crate) struct Worker {
     pub(crate) scratch: ScratchBuffer,
     pub(crate) idle: RefCell<ConnectionPool>,
     pub(crate) codecs: CodecLimiter,
+    pub(crate) files: Rc<FileCache>,
     pub(crate) rng: RefCell<Rng>,
     /// Resolves the destinations that the clients of proxy listeners reach directly.
     pub(crate) names: NameResolver,
@@ -60,8 +64,8 @@ pub(crate) struct Worker {
     pub(crate) exits_failed: LogThrottle,
     /// Limits the log messages about routes to folders that this peer does not have.
     pub(crate) folders_missing: LogThrottle,
-    /// Limits the log messages about static files that this process may not read.
-    pub(crate) files_forbidden: LogThrottle,
+    /// Limits the log messages about static files that cannot be read.
+    pub(crate) files_unreadable: LogThrottle,
     /// Limits the log messages about requests to which this peer responds with an error, by its reason.
     pub(crate) requests_failed: RefCell<BTreeMap<&'static str, LogThrottle>>,
     phase: Cell<TrafficPhase>,
@@ -103,6 +107,7 @@ impl Worker {
             scratch: ScratchBuffer::default(),
             idle: RefCell::default(),
             codecs: CodecLimiter::default(),
+            files: FileCache::new(shared.settings.workers),
             rng: RefCell::new(Rng::new()),
             names: NameResolver::from_system_files(),
             drain: Notify::new(),
@@ -111,7 +116,7 @@ impl Worker {
             proxy_headers_rejected: LogThrottle::default(),
             exits_failed: LogThrottle::default(),
             folders_missing: LogThrottle::default(),
-            files_forbidden: LogThrottle::default(),
+            files_unreadable: LogThrottle::default(),
             requests_failed: RefCell::default(),
             phase: Cell::new(phase),
             over: RefCell::default(),
@@ -311,7 +316,11 @@ impl Worker {
         let settings = &self.shared.settings;
         let count_max = pool.pool.idle_connections.map_or(settings.idle.connections_max, |count| count as usize);
         if node.node.max_connections_total.is_none() {
-            return count_max;
+            // Responses and new requests alternate in waves, and each wave would close and open most connections. A
+            // lower limit than the default may protect a server that serves few connections at a time.
+            let in_demand = (node.live.in_flight() as usize + pool.live.queue.len()).min(node.slots_max() as usize)
+                / settings.workers;
+            return count_max + if count_max < IDLE_CONNECTIONS_DEFAULT { 0 } else { in_demand };
         }
         // Idle connections occupy a server too. One place stays free for other workers and for health checks.
         count_max.min((node.slots_max() as usize - 1) / settings.workers)

@@ -3,14 +3,19 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
 
-use cluster_tests::need;
 use cluster_tests::node::TestNode;
 use cluster_tests::pattern::Pattern;
-use cluster_tests::peer::Peer;
-use cluster_tests::raw::RawClient;
+use cluster_tests::peer::{Peer, write_settings};
+use cluster_tests::process::Spawn;
+use cluster_tests::raw::{End, RawClient};
 use cluster_tests::settings::Settings;
-use cluster_tests::wait::wait_until;
+use cluster_tests::wait::{pause, wait_until};
+use cluster_tests::{binary, need};
+use rustix::fs::{Advice, fadvise};
+use rustix::process::{Pid, Resource, Rlimit, Signal, prlimit};
 
 /// Starts a peer that serves this folder under `/static/`, and as a single-page application under `/app/`.
 fn start(node: &TestNode, site: &Path) -> Peer {
@@ -81,6 +86,7 @@ fn files_support_range_and_conditional_requests() {
         let result = (all.status, all.body.len(), all.field("content-range"));
         assert_eq!(result, (200, bytes, None), "{file} {range}: a range that covers the whole file returns all of it");
     }
+    assert_eq!(client.request(request("/static/empty.txt", "Range: bytes=5-\r\n")).unwrap().status, 416);
     assert_eq!(client.request(request("/static/large.bin", "Range: bytes=-0\r\n")).unwrap().status, 416);
     let beyond = client.request(request("/static/large.bin", "Range: bytes=5000000-\r\n")).unwrap();
     assert_eq!((beyond.status, beyond.field("content-range")), (416, Some("bytes */3000000")));
@@ -106,7 +112,7 @@ fn files_support_range_and_conditional_requests() {
 fn hidden_files_and_files_outside_the_folder_are_not_served() {
     let (node, folder) = (TestNode::start("a"), tempfile::tempdir().unwrap());
     let site = create_site(folder.path());
-    std::process::Command::new("mkfifo").arg(site.join("pipe")).status().unwrap();
+    Command::new("mkfifo").arg(site.join("pipe")).status().unwrap();
     let peer = start(&node, &site);
     for path in [
         "/static/.env",
@@ -168,11 +174,11 @@ fn precompressed_files_are_served() {
     let curl = need::program("curl");
     let (node, folder) = (TestNode::start("a"), tempfile::tempdir().unwrap());
     let site = create_site(folder.path());
-    let gzip = std::process::Command::new("gzip").args(["-k", "-9"]).arg(site.join("app.js")).status().unwrap();
+    let gzip = Command::new("gzip").args(["-k", "-9"]).arg(site.join("app.js")).status().unwrap();
     assert!(gzip.success());
     let peer = start(&node, &site);
     let url = format!("http://{}/static/app.js", peer.listener("web"));
-    let output = std::process::Command::new(curl).args(["-s", "--compressed", "-i", &url]).output().unwrap();
+    let output = Command::new(curl).args(["-s", "--compressed", "-i", &url]).output().unwrap();
     let response = String::from_utf8_lossy(&output.stdout).to_ascii_lowercase();
     assert!(response.contains("content-encoding: gzip") && response.contains("vary: accept-encoding"), "{response}");
     assert!(response.ends_with("let a = 1;\n"), "{response}");
@@ -198,4 +204,153 @@ fn clients_that_do_not_read_a_large_file_use_little_memory() {
         .collect();
     let growth = memory().saturating_sub(before);
     assert!(growth < 64 << 20, "{growth} bytes for {} clients that do not read", clients.len());
+}
+
+#[test]
+fn changes_of_files_are_served_within_a_second() {
+    let (node, folder) = (TestNode::start("a"), tempfile::tempdir().unwrap());
+    let site = create_site(folder.path());
+    let peer = start(&node, &site);
+    let mut client = RawClient::connect(peer.listener("web"));
+    let mut get = |name: &str| {
+        let response = client.get(&format!("/static/{name}"));
+        (response.status == 200).then_some(response.body.len())
+    };
+    let names = ["app.js", "large.bin", "empty.txt", "new.txt"];
+    assert_eq!(names.map(&mut get), [Some(11), Some(3_000_000), Some(0), None]);
+    fs::write(site.join("app.js"), "a").unwrap();
+    fs::write(site.join("next"), vec![b'x'; 100_000]).unwrap();
+    fs::rename(site.join("next"), site.join("large.bin")).unwrap();
+    fs::rename(site.join("empty.txt"), site.join("new.txt")).unwrap();
+    pause(Duration::from_secs(1));
+    assert_eq!(names.map(&mut get), [Some(1), Some(100_000), None, Some(0)]);
+    for length in [200_000, 70_000] {
+        fs::write(site.join("large.bin"), vec![b'y'; length]).unwrap();
+        assert_eq!(get("large.bin"), Some(length), "new bytes must never be sent with the old length");
+    }
+    let holds_file = || {
+        let mut open = fs::read_dir(format!("/proc/{}/fd", peer.pid())).unwrap().flatten();
+        open.any(|descriptor| fs::read_link(descriptor.path()).is_ok_and(|file| file.starts_with(&site)))
+    };
+    wait_until("the peer to close the files", || !holds_file());
+}
+
+#[test]
+fn a_file_that_is_not_in_memory_is_read_from_the_disk() {
+    let (node, folder) = (TestNode::start("a"), tempfile::tempdir().unwrap());
+    let site = create_site(folder.path());
+    let peer = start(&node, &site);
+    let file = fs::File::open(site.join("large.bin")).unwrap();
+    file.sync_all().unwrap();
+    fadvise(&file, 500_000, None, Advice::DontNeed).unwrap();
+    let large = RawClient::connect(peer.listener("web")).get("/static/large.bin");
+    assert_eq!((large.body.len(), Pattern::shared().difference(0, &large.body)), (3_000_000, None));
+}
+
+#[test]
+fn the_best_compressed_neighbor_that_the_client_accepts_is_served() {
+    let (node, folder) = (TestNode::start("a"), tempfile::tempdir().unwrap());
+    let site = create_site(folder.path());
+    for name in ["app.js.gz", "app.js.br", "only.css.zst"] {
+        fs::write(site.join(name), name).unwrap();
+    }
+    symlink(folder.path().join("outside.txt"), site.join("app.js.zst")).unwrap();
+    let peer = start(&node, &site);
+    let mut client = RawClient::connect(peer.listener("web"));
+    for (name, accepted, expected) in [
+        ("app.js", "gzip, deflate, br, zstd", Some((Some("br"), "app.js.br"))),
+        ("app.js", "gzip, br;q=0.5", Some((Some("gzip"), "app.js.gz"))),
+        ("app.js", "zstd, gzip;q=0", Some((None, "let a = 1;\n"))),
+        ("app.js", "*", Some((None, "let a = 1;\n"))),
+        ("only.css", "zstd", Some((Some("zstd"), "only.css.zst"))),
+        ("only.css", "gzip", None),
+    ] {
+        let request = format!("GET /static/{name} HTTP/1.1\r\nHost: a\r\nAccept-Encoding: {accepted}\r\n\r\n");
+        let response = client.request(request).unwrap();
+        let text = response.text();
+        let served = (response.status == 200).then(|| (response.field("content-encoding"), text.as_str()));
+        assert_eq!(served, expected, "{name} for {accepted}");
+    }
+}
+
+#[test]
+#[ignore = "system: needs root"]
+fn a_disk_that_hangs_delays_no_other_request() {
+    need::root();
+    let (node, folder, own) = (TestNode::start("a"), tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (site, hanging) = (create_site(folder.path()), folder.path().join("hanging"));
+    fs::create_dir(&hanging).unwrap();
+    let settings = Settings::one("web", "http", [node.address()]).peer_line("workers = 1");
+    let mut settings = settings.listener_line("stream_idle_timeout = \"5s\"").evenkeel_toml();
+    for (name, root) in [("site", &site), ("hanging", &hanging)] {
+        settings += &format!(
+            "[[files]]\nname = {name:?}\nroot = {root:?}\n[[route]]\nname = {name:?}\nwhen.host = {name:?}\nthen.files.folder = {name:?}\n"
+        );
+    }
+    let spawn = Spawn::new("evenkeel", &need::program("unshare"), Signal::KILL).arg("--mount").arg(binary::evenkeel());
+    let peer =
+        Peer::await_ready_of(spawn.args(["run", "--config"]).arg(write_settings(own.path(), &settings)).start(own));
+    // A file system whose server never responds, which only the peer sees.
+    let server = fs::File::options().read(true).write(true).open("/dev/fuse").unwrap();
+    let mut mount = Command::new(need::program("nsenter"));
+    mount.args([
+        "--mount",
+        "--target",
+        &peer.pid().to_string(),
+        "mount",
+        "--internal-only",
+        "--types",
+        "fuse",
+        "hanging",
+    ]);
+    mount.arg(&hanging).arg("--options=fd=0,rootmode=40000,user_id=0,group_id=0").stdin(server.try_clone().unwrap());
+    assert!(mount.status().unwrap().success());
+
+    let send = |host: &str, path: &str| {
+        let mut client = RawClient::connect(peer.listener("web"));
+        client.send(format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n\r\n")).unwrap();
+        client
+    };
+    // These are more than the 512 blocking threads of a worker.
+    let mut waiting: Vec<RawClient> = (0..600).map(|number| send("hanging", &format!("/{number}"))).collect();
+    assert_eq!(send("site", "/app.js").read_response("GET").unwrap().text(), "let a = 1;\n");
+    assert_eq!(send("node", "/").read_response("GET").unwrap().text(), "a\n");
+    assert_eq!(waiting[599].state(), End::Open, "the others were answered while the disk hangs");
+    assert_eq!(waiting[0].read_response("GET").unwrap().status, 500);
+}
+
+#[test]
+fn a_late_byte_of_a_client_does_not_cut_off_its_last_response() {
+    let (node, folder) = (TestNode::start("a"), tempfile::tempdir().unwrap());
+    let site = create_site(folder.path());
+    fs::write(site.join("medium.bin"), Pattern::shared().body(500_000)).unwrap();
+    let peer = start(&node, &site);
+    let mut client = RawClient::connect(peer.listener("web"));
+    client.send("GET /static/medium.bin HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n").unwrap();
+    // Meanwhile the kernel takes the whole response, and can send only its beginning.
+    pause(Duration::from_millis(300));
+    client.send("\r\n").unwrap();
+    assert_eq!(client.read_response("GET").unwrap().body.len(), 500_000);
+}
+
+#[test]
+fn many_large_files_take_few_descriptors_and_threads() {
+    let (node, folder) = (TestNode::start("a"), tempfile::tempdir().unwrap());
+    let site = create_site(folder.path());
+    let peer = start(&node, &site);
+    let threads = || fs::read_dir(format!("/proc/{}/task", peer.pid())).unwrap().count();
+    let (mut client, before) = (RawClient::connect(peer.listener("web")), threads());
+    (0..300).for_each(|number| fs::hard_link(site.join("large.bin"), site.join(number.to_string())).unwrap());
+    let mut request_all = || {
+        for number in 0..300 {
+            let request = format!("HEAD /static/{number} HTTP/1.1\r\nHost: a\r\n\r\n");
+            assert_eq!(client.request(request).unwrap().status, 200, "file {number}");
+        }
+    };
+    request_all();
+    wait_until("the files to be closed", || cluster_tests::procfs::open_files(peer.pid()) < 80);
+    assert!(threads() < before + 50, "{} threads after {before}", threads());
+    let limit = Rlimit { current: Some(150), maximum: Some(150) };
+    prlimit(Pid::from_raw(peer.pid().cast_signed()), Resource::Nofile, limit).unwrap();
+    request_all();
 }

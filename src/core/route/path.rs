@@ -38,7 +38,7 @@ pub fn has_dot_segments(path: &[u8]) -> bool {
 }
 
 /// Decodes percent-encoded bytes. Leaves invalid sequences unchanged.
-pub(super) fn decode(text: &[u8]) -> Cow<'_, [u8]> {
+pub fn decode(text: &[u8]) -> Cow<'_, [u8]> {
     if memchr::memchr(b'%', text).is_none() {
         return Cow::Borrowed(text);
     }

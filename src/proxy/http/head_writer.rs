@@ -101,7 +101,7 @@ impl<'o> HeadWriter<'o> {
 }
 
 /// Gives each word of a field name a capital, as in `Last-Modified`.
-pub(crate) fn capitalize(name: &mut [u8]) {
+fn capitalize(name: &mut [u8]) {
     let mut begins_word = true;
     for byte in name {
         if begins_word {

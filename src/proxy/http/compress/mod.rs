@@ -226,6 +226,15 @@ fn negotiate_algorithm(settings: &Compression, request_fields: &Fields) -> Optio
     accepted::choose_algorithm(field_values(request_fields, b"accept-encoding"), &settings.algorithms)
 }
 
+/// Returns the best algorithm among `order` that a client with these fields accepts by its name, and not only with `*`.
+pub(super) fn negotiate_named_algorithm(
+    order: &[CompressionAlgorithm],
+    request_fields: &Fields,
+) -> Option<CompressionAlgorithm> {
+    let accepted = fields::list_elements(field_values(request_fields, b"accept-encoding"));
+    accepted::choose_algorithm(accepted.filter(|item| !item.starts_with(b"*")), order)
+}
+
 /// Returns true if a 304 response with these fields confirms a response that was compressed here. A 304 response rarely
 /// has a `Content-Type`, so the validator from the client decides: the client has the original `ETag` of the node only
 /// if its response was not compressed.

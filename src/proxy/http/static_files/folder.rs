@@ -1,127 +1,130 @@
-//! Opens static files. Decides which files of a folder clients can get.
+//! Opens static files. Decides which files of a folder clients can get. All of this may wait for the disk.
 
-use std::fs::{File, Metadata};
-use std::io::{self, SeekFrom};
+use std::ffi::OsString;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll};
+use std::sync::Arc;
 
 use cap_std::ambient_authority;
 use cap_std::fs::{Dir, OpenOptions, OpenOptionsExt};
 use rustix::fs::OFlags;
-use tokio::io::{AsyncRead, AsyncSeek, ReadBuf};
-use tower_http::services::fs::{Backend, File as OpenFile};
+use rustix::io::Errno;
 
+use super::file::StaticFile;
+use crate::http::compress::CompressionAlgorithm;
 use crate::model::sanitize_line;
-use crate::sys::{closed_folder, spawn_blocking};
-
-/// Error number for a loop of symbolic links.
-const LOOP: i32 = rustix::io::Errno::LOOP.raw_os_error();
+use crate::route::path;
+use crate::sys::closed_folder;
 
 /// The only name with a leading dot that is served, and only at the root of a folder (RFC 8615). Other hidden files are
 /// not accessible.
 const WELL_KNOWN: &str = ".well-known";
 
-/// Opens files inside one folder only. No symbolic link leads out of it, even if somebody changes links at the same
-/// time.
-#[derive(Clone, Debug)]
-pub(super) struct FolderBackend {
-    root: Arc<Path>,
-    /// Path of the first file that this process has no permission to read, or of the folder that is closed, as the log
-    /// shows it.
-    pub(super) forbidden: Arc<OnceLock<String>>,
-}
+/// The endings of compressed files beside their original, the preferred one first.
+const ENDINGS: [(&str, CompressionAlgorithm); 3] =
+    [(".zst", CompressionAlgorithm::Zstd), (".br", CompressionAlgorithm::Brotli), (".gz", CompressionAlgorithm::Gzip)];
 
-impl FolderBackend {
-    pub(super) fn new(root: &Path) -> Self {
-        Self { root: Arc::from(root), forbidden: Arc::default() }
-    }
-
-    /// Opens the file or folder at a path that begins with the root.
-    fn open_blocking(&self, path: &Path, flags: OFlags) -> io::Result<File> {
-        let not_found = || io::Error::from(io::ErrorKind::NotFound);
-        let inside = path.strip_prefix(&self.root).map_err(|_| not_found())?;
-        let is_hidden = |(at, part): (usize, std::path::Component<'_>)| {
-            let name = part.as_os_str();
-            name.as_encoded_bytes().starts_with(b".") && !(at == 0 && name == WELL_KNOWN)
-        };
-        if inside.components().enumerate().any(is_hidden) {
-            return Err(not_found());
-        }
-        let inside = if inside.as_os_str().is_empty() { Path::new(".") } else { inside };
-        let mut options = OpenOptions::new();
-        options.read(true).custom_flags(flags.bits().cast_signed());
-        let opened =
-            Dir::open_ambient_dir(&self.root, ambient_authority()).and_then(|root| root.open_with(inside, &options));
-        opened.map(cap_std::fs::File::into_std).map_err(|error| {
-            if error.kind() != io::ErrorKind::PermissionDenied && error.raw_os_error() != Some(LOOP) {
-                return error;
-            }
-            // Errors of the operating system have a number. An error without one means that the path leads out of the
-            // folder.
-            if error.raw_os_error().is_some_and(|number| number != LOOP) {
-                let closed = closed_folder(path);
-                let _ = self.forbidden.set(sanitize_line(&closed.as_deref().unwrap_or(path).to_string_lossy()));
-            }
-            not_found()
-        })
-    }
-}
-
-impl Backend for FolderBackend {
-    type File = ServedFile;
-    type Metadata = Metadata;
-    type OpenFuture = Pin<Box<dyn Future<Output = io::Result<ServedFile>> + Send>>;
-    type MetadataFuture = Pin<Box<dyn Future<Output = io::Result<Metadata>> + Send>>;
-
-    fn open(&self, path: PathBuf) -> Self::OpenFuture {
-        let beneath = self.clone();
-        Box::pin(async move {
-            let opened = spawn_blocking(move || {
-                // Otherwise, opening a named pipe would wait for its other end. Pipes are not served anyway.
-                let file = beneath.open_blocking(&path, OFlags::NONBLOCK)?;
-                if file.metadata()?.is_file() { Ok(file) } else { Err(io::ErrorKind::NotFound.into()) }
-            });
-            opened.await.map_err(io::Error::other)?.map(|file| ServedFile(tokio::fs::File::from_std(file)))
-        })
-    }
-
-    fn metadata(&self, path: PathBuf) -> Self::MetadataFuture {
-        let beneath = self.clone();
-        Box::pin(async move {
-            let task = spawn_blocking(move || beneath.open_blocking(&path, OFlags::PATH)?.metadata());
-            task.await.map_err(io::Error::other)?
-        })
-    }
-}
-
-/// An open file, with the interface that tower-http needs.
+/// The content of a folder at the path of a request.
 #[derive(Debug)]
-pub(super) struct ServedFile(tokio::fs::File);
+pub(super) enum FolderEntry {
+    /// The file and its compressed neighbors, as far as they exist.
+    Files {
+        plain: Option<Arc<StaticFile>>,
+        compressed: Vec<Arc<StaticFile>>,
+        /// Path of a file that this process has no permission to read, or of the folder that is closed, as the log
+        /// shows it.
+        forbidden: Option<String>,
+    },
+    /// A folder, whose path in the request lacks the slash at its end.
+    Folder,
+    Broken(io::Error),
+}
 
-impl AsyncRead for ServedFile {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buf)
+impl FolderEntry {
+    const NOTHING: Self = Self::Files { plain: None, compressed: Vec::new(), forbidden: None };
+
+    /// Opens the files for the path of a request. No symbolic link leads out of `root`, even if somebody changes links
+    /// at the same time.
+    pub(super) fn open(root: &Path, requested: &[u8]) -> Self {
+        let Some(inside) = path_in_folder(requested) else { return Self::NOTHING };
+        let folder = Dir::open_ambient_dir(root, ambient_authority());
+        let media_type = media_type(&inside);
+        let (mut plain, mut compressed, mut forbidden) = (None, Vec::new(), None);
+        for (ending, encoding) in [("", None)].into_iter().chain(ENDINGS.map(|(ending, of)| (ending, Some(of)))) {
+            let mut name = OsString::from(&inside);
+            name.push(ending);
+            let opened = match &folder {
+                Ok(folder) => open_file(folder, name.as_ref(), &media_type, encoding),
+                Err(error) => Err(error.raw_os_error().map_or(error.kind().into(), io::Error::from_raw_os_error)),
+            };
+            match opened.map_err(|error| (Errno::from_io_error(&error), error)) {
+                Ok(file) if encoding.is_none() => plain = Some(Arc::new(file)),
+                Ok(file) => compressed.push(Arc::new(file)),
+                Err((Some(Errno::ISDIR), _)) if encoding.is_none() && !requested.ends_with(b"/") => {
+                    return Self::Folder;
+                }
+                Err((Some(Errno::ACCESS | Errno::PERM), _)) => {
+                    let file = root.join(name);
+                    let shown = || sanitize_line(&closed_folder(&file).as_deref().unwrap_or(&file).to_string_lossy());
+                    forbidden.get_or_insert_with(shown);
+                }
+                // Errors of the operating system have a number. An error without one means that the path leads out of
+                // the folder, or is no valid name.
+                Err((None | Some(Errno::NOENT | Errno::NOTDIR | Errno::ISDIR), _)) => {}
+                Err((Some(Errno::LOOP | Errno::NAMETOOLONG | Errno::INVAL | Errno::NXIO), _)) => {}
+                Err((_, error)) => return Self::Broken(error),
+            }
+        }
+        Self::Files { plain, compressed, forbidden }
+    }
+
+    /// Returns all files of the entry.
+    pub(super) fn files(&self) -> impl Iterator<Item = &Arc<StaticFile>> {
+        let files =
+            if let Self::Files { plain, compressed, .. } = self { Some(plain.iter().chain(compressed)) } else { None };
+        files.into_iter().flatten()
     }
 }
 
-impl AsyncSeek for ServedFile {
-    fn start_seek(mut self: Pin<&mut Self>, position: SeekFrom) -> io::Result<()> {
-        Pin::new(&mut self.0).start_seek(position)
+/// Returns the relative path of the file for the path of a request; `None` if no such file may be served.
+fn path_in_folder(requested: &[u8]) -> Option<PathBuf> {
+    let decoded = path::decode(&requested[requested.iter().take_while(|&&byte| byte == b'/').count()..]);
+    let decoded = std::str::from_utf8(&decoded).ok().filter(|path| !path.starts_with('/'))?;
+    let mut inside = PathBuf::from(".");
+    for (at, name) in decoded.split('/').filter(|name| !matches!(*name, "" | ".")).enumerate() {
+        if name.starts_with('.') && (at, name) != (0, WELL_KNOWN) {
+            return None;
+        }
+        inside.push(name);
     }
-
-    fn poll_complete(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<u64>> {
-        Pin::new(&mut self.0).poll_complete(cx)
+    if requested.ends_with(b"/") {
+        inside.push("index.html");
     }
+    Some(inside)
 }
 
-impl OpenFile for ServedFile {
-    type Metadata = Metadata;
-    type MetadataFuture<'a> = Pin<Box<dyn Future<Output = io::Result<Metadata>> + Send + 'a>>;
+/// Returns the value of `Content-Type` for a file with this name.
+fn media_type(file: &Path) -> String {
+    let guessed = mime_guess::from_path(file).first_raw().unwrap_or("application/octet-stream");
+    let needs_charset = guessed.starts_with("text/") && !guessed.contains(';');
+    [guessed, if needs_charset { "; charset=utf-8" } else { "" }].concat()
+}
 
-    fn metadata(&self) -> Self::MetadataFuture<'_> {
-        Box::pin(self.0.metadata())
+fn open_file(
+    folder: &Dir,
+    name: &Path,
+    media_type: &str,
+    encoding: Option<CompressionAlgorithm>,
+) -> io::Result<StaticFile> {
+    // Otherwise, opening a named pipe would wait for its other end. Pipes are not served anyway.
+    let opened =
+        folder.open_with(name, OpenOptions::new().read(true).custom_flags(OFlags::NONBLOCK.bits().cast_signed()));
+    // The files of a folder can be readable although their list is not.
+    let is_folder = |error: &io::Error| error.kind() == ErrorKind::PermissionDenied && folder.is_dir(name);
+    let file = opened.map_err(|error| if is_folder(&error) { Errno::ISDIR.into() } else { error })?.into_std();
+    match file.metadata()? {
+        found if found.is_file() => StaticFile::load(file, &found, media_type.to_owned(), encoding),
+        found => Err(if found.is_dir() { Errno::ISDIR } else { Errno::NOENT }.into()),
     }
 }
 
@@ -145,7 +148,6 @@ mod tests {
         std::os::unix::fs::symlink("/etc", root.join("etc")).unwrap();
         std::os::unix::fs::symlink("a", root.join("in")).unwrap();
         std::os::unix::fs::symlink("loop", root.join("loop")).unwrap();
-        let backend = FolderBackend::new(&root);
         for (path, can_open) in [
             ("a", true),
             ("in", true),
@@ -157,12 +159,18 @@ mod tests {
             ("etc/passwd", false),
             ("loop", false),
             ("../secret", false),
+            ("%2e%2e/secret", false),
+            (&outside.to_string_lossy().replace('/', "%2f"), false),
+            ("a/", false),
+            ("a%00", false),
+            (&"a".repeat(5_000), false),
             ("none", false),
         ] {
-            let opened = backend.open_blocking(&root.join(path), OFlags::NONBLOCK);
-            assert_eq!(opened.is_ok(), can_open, "{path}: {opened:?}");
+            let opened = FolderEntry::open(&root, format!("/{path}").as_bytes());
+            let is_expected =
+                matches!(&opened, FolderEntry::Files { plain, forbidden: None, .. } if plain.is_some() == can_open);
+            assert!(is_expected, "{path}: {opened:?}");
         }
-        assert!(backend.open_blocking(&outside, OFlags::NONBLOCK).is_err());
     }
 
     #[test]
@@ -172,10 +180,28 @@ mod tests {
         let closed = root.path().join("a\nERROR forged");
         std::fs::create_dir(&closed).unwrap();
         std::fs::set_permissions(&closed, std::fs::Permissions::from_mode(0o600)).unwrap();
-        let backend = FolderBackend::new(root.path());
         let opened =
-            evenkeel_testing::without_privileges(|| backend.open_blocking(&closed.join("file"), OFlags::NONBLOCK));
-        assert_eq!(opened.unwrap_err().kind(), io::ErrorKind::NotFound);
-        assert!(backend.forbidden.get().is_some_and(|file| file.ends_with("/a ERROR forged")));
+            evenkeel_testing::without_privileges(|| FolderEntry::open(root.path(), b"/a%0AERROR%20forged/file"));
+        let FolderEntry::Files { plain: None, forbidden: Some(file), .. } = opened else { panic!("{opened:?}") };
+        assert!(file.ends_with("/a ERROR forged"), "{file}");
+    }
+
+    #[test]
+    fn a_folder_whose_list_is_closed_is_still_a_folder() {
+        let root = tempfile::tempdir().unwrap();
+        std::fs::set_permissions(root.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
+        std::fs::create_dir(root.path().join("sub")).unwrap();
+        std::fs::set_permissions(root.path().join("sub"), std::fs::Permissions::from_mode(0o311)).unwrap();
+        let opened = evenkeel_testing::without_privileges(|| FolderEntry::open(root.path(), b"/sub"));
+        assert!(matches!(opened, FolderEntry::Folder), "{opened:?}");
+    }
+
+    #[test]
+    fn a_file_from_before_1970_is_served_without_validators() {
+        let root = tempfile::tempdir().unwrap();
+        let file = std::fs::File::create(root.path().join("old")).unwrap();
+        file.set_modified(std::time::UNIX_EPOCH - std::time::Duration::from_secs(60)).unwrap();
+        let opened = FolderEntry::open(root.path(), b"/old");
+        assert!(opened.files().next().is_some_and(|file| file.validators.is_none()), "{opened:?}");
     }
 }

@@ -1,0 +1,128 @@
+//! One static file as it was when it was opened: its bytes, and what responses say about them.
+
+use std::fs::{File, Metadata};
+use std::io::{self, Read};
+use std::os::unix::fs::MetadataExt;
+use std::sync::LazyLock;
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::time::{Duration, UNIX_EPOCH};
+
+use httpdate::HttpDate;
+use rustix::fs::{AtFlags, FsWord, StatxFlags, fstatfs, statx};
+
+use crate::http::compress::CompressionAlgorithm;
+use crate::model::bounds::RELAY_BUFFER_BYTES;
+use crate::sys;
+
+/// Maximum size of a file that is read completely when it is opened.
+const SMALL_BYTES_MAX: usize = RELAY_BUFFER_BYTES;
+/// The time from 1970 to the year 10000, whose dates HTTP cannot express.
+const DATES_END: Duration = Duration::from_secs(253_402_300_800);
+/// The type of the file system tmpfs (statfs(2)).
+const TMPFS_MAGIC: FsWord = 0x0102_1994;
+/// Maximum number of files that wait to be closed.
+const CLOSING_MAX: usize = 4_096;
+
+/// The queue of a thread that closes files. That waits for the disk if a file was deleted, and for the server of a
+/// network file system.
+static CLOSING: LazyLock<SyncSender<File>> = LazyLock::new(|| {
+    let (queue, files) = sync_channel(CLOSING_MAX);
+    // Without the thread, the queue accepts nothing.
+    let _ = sys::spawn_thread("close-files", move || files.into_iter().for_each(drop));
+    queue
+});
+
+/// A static file.
+#[derive(Debug)]
+pub(super) struct StaticFile {
+    pub(super) content: FileContent,
+    pub(super) length: u64,
+    /// Value of `Content-Type`. A compressed file has that of its original.
+    pub(super) media_type: String,
+    pub(super) encoding: Option<CompressionAlgorithm>,
+    /// `None` if the time of the last change is no valid date.
+    pub(super) validators: Option<Validators>,
+}
+
+/// The place from which the bytes of a static file are read.
+#[derive(Debug)]
+pub(super) enum FileContent {
+    Memory(Vec<u8>),
+    Open {
+        file: File,
+        /// The time of its last change, in seconds and nanoseconds.
+        modified: (i64, i64),
+        /// True on tmpfs, which has no disk, but cannot read with `RWF_NOWAIT`.
+        is_in_memory: bool,
+    },
+}
+
+/// The values by which clients recognize a version of a file (RFC 9110 section 8.8).
+#[derive(Debug)]
+pub(super) struct Validators {
+    /// Value of `ETag`.
+    pub(super) tag: String,
+    pub(super) modified: HttpDate,
+    /// Value of `Last-Modified`.
+    pub(super) modified_text: String,
+}
+
+impl StaticFile {
+    /// Takes an open file, and reads it if it is small. This may wait for the disk.
+    pub(super) fn load(
+        file: File,
+        metadata: &Metadata,
+        media_type: String,
+        encoding: Option<CompressionAlgorithm>,
+    ) -> io::Result<Self> {
+        let mut length = metadata.len();
+        let content = match usize::try_from(length) {
+            Ok(expected @ ..=SMALL_BYTES_MAX) => {
+                let mut bytes = Vec::with_capacity(expected);
+                length = file.take(length).read_to_end(&mut bytes)? as u64;
+                FileContent::Memory(bytes)
+            }
+            _ => {
+                let is_in_memory = fstatfs(&file).is_ok_and(|system| system.f_type == TMPFS_MAGIC);
+                FileContent::Open { file, modified: (metadata.mtime(), metadata.mtime_nsec()), is_in_memory }
+            }
+        };
+        let since_1970 = metadata.modified()?.duration_since(UNIX_EPOCH).ok().filter(|time| *time < DATES_END);
+        let validators = since_1970.map(|time| Validators::new(time, length));
+        Ok(Self { content, length, media_type, encoding, validators })
+    }
+
+    /// Returns true if the open file was overwritten, so that its bytes no longer match its length and validators. The
+    /// kernel answers from its memory, also for a network file system.
+    pub(super) fn has_changed(&self) -> bool {
+        let FileContent::Open { file, modified, .. } = &self.content else { return false };
+        let now =
+            statx(file, c"", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::SIZE | StatxFlags::MTIME);
+        !now.is_ok_and(|now| {
+            now.stx_size == self.length && (now.stx_mtime.tv_sec, now.stx_mtime.tv_nsec.into()) == *modified
+        })
+    }
+
+    /// Returns the memory for the bytes of the file; `None`: it needs a file descriptor instead.
+    pub(super) fn memory_bytes(&self) -> Option<usize> {
+        if let FileContent::Memory(bytes) = &self.content { Some(bytes.len()) } else { None }
+    }
+}
+
+impl Drop for StaticFile {
+    fn drop(&mut self) {
+        if let FileContent::Open { file, .. } = std::mem::replace(&mut self.content, FileContent::Memory(Vec::new())) {
+            // If the queue does not accept the file, it is closed here.
+            let _ = CLOSING.try_send(file);
+        }
+    }
+}
+
+impl Validators {
+    /// Creates the validators of a file of this length that was last changed at this time after 1970.
+    pub(super) fn new(since_1970: Duration, length: u64) -> Self {
+        let modified = HttpDate::from(UNIX_EPOCH + since_1970);
+        let tag = format!("\"{:x}.{:08x}-{length:x}\"", since_1970.as_secs(), since_1970.subsec_nanos());
+        Self { tag, modified, modified_text: modified.to_string() }
+    }
+}

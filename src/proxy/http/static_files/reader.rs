@@ -1,0 +1,110 @@
+//! Reads the bytes of a static file: at once if they are in memory, and otherwise on another thread.
+
+use std::io::{self, IoSliceMut};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use rustix::io::{ReadWriteFlags, preadv2};
+use tokio::io::{AsyncRead, ReadBuf};
+use tokio::sync::Semaphore;
+
+use super::file::{FileContent, StaticFile};
+use crate::stream::Framed;
+use crate::sys;
+
+/// Runs work that may wait for a disk on a blocking thread, as soon as `threads` has a permit for it.
+pub(super) async fn on_disk_thread<T: Send + 'static>(
+    threads: Arc<Semaphore>,
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let permit = threads.acquire_owned().await.map_err(io::Error::other)?;
+    let with_permit = move || {
+        let _permit = permit;
+        work()
+    };
+    sys::spawn_blocking(with_permit).await.map_err(io::Error::other)?
+}
+
+/// A reader for a part of a static file.
+pub(super) struct FileReader {
+    /// The file, and the bytes of it that are still to be returned; `None`: the response has no body.
+    rest: Option<(Arc<StaticFile>, Range<u64>)>,
+    threads: Arc<Semaphore>,
+    /// A read on another thread.
+    reading: Option<Pin<Box<dyn Future<Output = io::Result<Bytes>>>>>,
+    /// The result of that read, as far as it is not yet returned.
+    read: Bytes,
+}
+
+impl FileReader {
+    pub(super) fn new(rest: Option<(Arc<StaticFile>, Range<u64>)>, threads: Arc<Semaphore>) -> Self {
+        Self { rest, threads, reading: None, read: Bytes::new() }
+    }
+
+    /// Fills the beginning of `into` with the bytes of the file from `at` on, and returns their number.
+    fn poll_read_at(
+        &mut self,
+        cx: &mut Context<'_>,
+        file: &Arc<StaticFile>,
+        at: u64,
+        into: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
+        if self.read.is_empty() {
+            if self.reading.is_none()
+                && let Ok(count) = read_at(file, at, into, false)
+            {
+                return Poll::Ready(Ok(count));
+            }
+            let reading = self.reading.get_or_insert_with(|| {
+                let (file, length) = (Arc::clone(file), into.len());
+                Box::pin(on_disk_thread(Arc::clone(&self.threads), move || {
+                    let mut bytes = vec![0; length];
+                    let count = read_at(&file, at, &mut bytes, true)?;
+                    Ok(Bytes::from(bytes).slice(..count))
+                }))
+            });
+            let read = ready!(reading.as_mut().poll(cx));
+            self.reading = None;
+            self.read = read?;
+        }
+        let piece = self.read.split_to(self.read.len().min(into.len()));
+        into[..piece.len()].copy_from_slice(&piece);
+        Poll::Ready(Ok(piece.len()))
+    }
+}
+
+/// Reads bytes of a file. Unless it `may_wait`, it fails if they are not in memory or the file system cannot tell.
+fn read_at(file: &StaticFile, at: u64, into: &mut [u8], may_wait: bool) -> io::Result<usize> {
+    match &file.content {
+        FileContent::Memory(bytes) => {
+            io::Read::read(&mut &bytes[usize::try_from(at).map_err(io::Error::other)?..], into)
+        }
+        FileContent::Open { file, is_in_memory, .. } if may_wait || *is_in_memory => file.read_at(into, at),
+        FileContent::Open { file, .. } => {
+            match preadv2(file, &mut [IoSliceMut::new(into)], at, ReadWriteFlags::NOWAIT)? {
+                // Linux 5.9 and 5.10 return this also before the end of the file (readv(2)).
+                0 => Err(io::ErrorKind::WouldBlock.into()),
+                count => Ok(count),
+            }
+        }
+    }
+}
+
+impl Framed for FileReader {}
+
+impl AsyncRead for FileReader {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let Some((file, rest)) = self.rest.clone().filter(|(_, rest)| !rest.is_empty()) else {
+            return Poll::Ready(Ok(()));
+        };
+        let length = buf.remaining().min(usize::try_from(rest.end - rest.start).unwrap_or(usize::MAX));
+        let count = ready!(self.poll_read_at(cx, &file, rest.start, buf.initialize_unfilled_to(length)))?;
+        buf.advance(count);
+        self.rest = Some((file, rest.start + count as u64..rest.end));
+        Poll::Ready(Ok(()))
+    }
+}

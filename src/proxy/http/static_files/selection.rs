@@ -1,0 +1,187 @@
+//! Applies the conditions and the range of a request to a static file (RFC 9110 sections 13 and 14).
+
+use std::ops::Range;
+
+use httpdate::HttpDate;
+
+use super::file::{StaticFile, Validators};
+use crate::http::fields::{Fields, list_elements};
+
+/// The part of a static file that a request gets.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(super) enum Selection {
+    /// All of its bytes, with their number.
+    Whole(u64),
+    Part(Range<u64>),
+    NotModified,
+    PreconditionFailed,
+    /// Nothing, because the requested range is outside of the file.
+    Unsatisfiable,
+}
+
+impl Selection {
+    /// Decides for a request with these fields and a file of this length. `Range` counts only if `has_ranges` is true.
+    pub(super) fn new(request: &Fields, has_ranges: bool, length: u64, validators: Option<&Validators>) -> Self {
+        let value = |name: &str| request.first_value(name.as_bytes()).filter(|value| !value.is_empty());
+        // The tags of files contain no comma.
+        let has_tag = |list: &[u8], may_be_weak: bool| {
+            list_elements([list].into_iter()).any(|item| {
+                let item = item.strip_prefix(b"W/").filter(|_| may_be_weak).unwrap_or(item);
+                item == b"*" || validators.is_some_and(|of| of.tag.as_bytes() == item)
+            })
+        };
+        let is_modified_since = |name: &str| {
+            let date: HttpDate = std::str::from_utf8(value(name)?).ok()?.parse().ok()?;
+            Some(validators?.modified > date)
+        };
+        if value("if-match")
+            .map_or_else(|| is_modified_since("if-unmodified-since") == Some(true), |tags| !has_tag(tags, false))
+        {
+            return Self::PreconditionFailed;
+        }
+        if value("if-none-match")
+            .map_or_else(|| is_modified_since("if-modified-since") == Some(false), |tags| has_tag(tags, true))
+        {
+            return Self::NotModified;
+        }
+        // `If-Range` must name the file of which the client has the rest.
+        let is_this_file = |named: &[u8]| {
+            validators.is_some_and(|of| [of.tag.as_bytes(), of.modified_text.as_bytes()].contains(&named))
+        };
+        let range = value("range").filter(|_| has_ranges && value("if-range").is_none_or(is_this_file));
+        match range.and_then(|range| parse_range(range, length)) {
+            None => Self::Whole(length),
+            Some(Range { start: 0, .. }) if length == 0 => Self::Whole(0),
+            Some(range) if range.is_empty() => Self::Unsatisfiable,
+            Some(range) => Self::Part(range),
+        }
+    }
+
+    /// Returns the status of the response.
+    pub(super) fn status(&self) -> u16 {
+        match self {
+            Self::Whole(_) => 200,
+            Self::Part(_) => 206,
+            Self::NotModified => 304,
+            Self::PreconditionFailed => 412,
+            Self::Unsatisfiable => 416,
+        }
+    }
+
+    /// Returns the bytes of the file that are the body of the response.
+    pub(super) fn bytes(&self) -> Range<u64> {
+        match self {
+            Self::Whole(length) => 0..*length,
+            Self::Part(range) => range.clone(),
+            Self::NotModified | Self::PreconditionFailed | Self::Unsatisfiable => 0..0,
+        }
+    }
+
+    /// Adds the header fields that describe this part of a file to a response.
+    pub(super) fn add_fields(&self, file: &StaticFile, fields: &mut Fields) {
+        let mut add = |name: &str, value: &str| fields.push(name.as_bytes(), value.as_bytes());
+        match self {
+            Self::PreconditionFailed => return,
+            Self::NotModified => {}
+            Self::Unsatisfiable => add("Content-Range", &format!("bytes */{}", file.length)),
+            Self::Whole(_) | Self::Part(_) => {
+                add("Content-Type", &file.media_type);
+                file.encoding.into_iter().for_each(|encoding| add("Content-Encoding", encoding.name()));
+            }
+        }
+        if let Self::Part(range) = self {
+            add("Content-Range", &format!("bytes {}-{}/{}", range.start, range.end - 1, file.length));
+        }
+        add("Accept-Ranges", "bytes");
+        add("Vary", "accept-encoding");
+        if let Some(validators) = &file.validators {
+            add("Last-Modified", &validators.modified_text);
+            add("ETag", &validators.tag);
+        }
+    }
+}
+
+/// Returns the bytes that `Range` requests of a file of this length; none if it has none of them. `None`: the response
+/// is the whole file. Several ranges may be ignored, and invalid ones must be (RFC 9110 section 14.2).
+fn parse_range(value: &[u8], length: u64) -> Option<Range<u64>> {
+    let number = |text: &str| text.parse::<u64>().ok().filter(|_| !text.starts_with('+'));
+    let (_, range) =
+        std::str::from_utf8(value).ok()?.split_once('=').filter(|(unit, _)| unit.eq_ignore_ascii_case("bytes"))?;
+    match range.trim_ascii().split_once('-')? {
+        ("", count) => Some(length.checked_sub(number(count)?)?..length),
+        (first, "") => Some(number(first)?..length),
+        (first, last) => {
+            let (first, last) = (number(first)?, number(last)?);
+            (first <= last).then_some(first..last.saturating_add(1).min(length))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::Selection::{NotModified, Part, PreconditionFailed, Unsatisfiable, Whole};
+    use super::*;
+
+    const TAG: &str = "\"3b9aca00.00000007-a\"";
+    const THEN: &str = "Sun, 09 Sep 2001 01:46:40 GMT";
+    const EARLIER: &str = "Sun, 09 Sep 2001 01:46:39 GMT";
+
+    /// Returns the selection from a file of 10 bytes.
+    fn select(request: &[(&str, &str)]) -> Selection {
+        let mut fields = Fields::default();
+        request.iter().for_each(|(name, value)| fields.push(name.as_bytes(), value.as_bytes()));
+        Selection::new(&fields, true, 10, Some(&Validators::new(Duration::new(1_000_000_000, 7), 10)))
+    }
+
+    #[test]
+    fn only_a_single_valid_range_is_served() {
+        for (range, expected) in [
+            ("bytes=0-5", Part(0..6)),
+            ("bytes=5-", Part(5..10)),
+            ("bytes=-3", Part(7..10)),
+            ("bytes=-10", Part(0..10)),
+            ("Bytes=0-0", Part(0..1)),
+            ("bytes= 1-2 ", Part(1..3)),
+            ("bytes=9-18446744073709551615", Part(9..10)),
+            ("bytes=10-", Unsatisfiable),
+            ("bytes=10-20", Unsatisfiable),
+            ("bytes=-0", Unsatisfiable),
+        ] {
+            assert_eq!(select(&[("Range", range)]), expected, "{range}");
+        }
+        let ignored =
+            ["bytes=-11", "items=0-5", "bytes=abc", "bytes=5-2", "bytes=0-1,3-4", "bytes=-", "bytes=", "0-5", ""];
+        for range in ignored.into_iter().chain(["bytes=+1-2", "bytes=1-99999999999999999999"]) {
+            assert_eq!(select(&[("Range", range)]), Whole(10), "{range}");
+        }
+    }
+
+    #[test]
+    fn conditions_apply_in_the_order_of_the_standard() {
+        let (weak, list) = (format!("W/{TAG}"), format!("\"a\", {TAG}"));
+        let range = ("Range", "bytes=2-");
+        for (request, expected) in [
+            (&[("If-Match", &*list)][..], Whole(10)),
+            (&[("If-Match", "*")], Whole(10)),
+            (&[("If-Match", &weak)], PreconditionFailed),
+            (&[("If-Match", "\"a\""), ("If-None-Match", TAG)], PreconditionFailed),
+            (&[("If-Match", TAG), ("If-Unmodified-Since", EARLIER)], Whole(10)),
+            (&[("If-Unmodified-Since", EARLIER)], PreconditionFailed),
+            (&[("If-Unmodified-Since", THEN)], Whole(10)),
+            (&[("If-None-Match", &weak)], NotModified),
+            (&[("If-None-Match", "*"), range], NotModified),
+            (&[("If-None-Match", "\"a\""), ("If-Modified-Since", THEN)], Whole(10)),
+            (&[("If-Modified-Since", THEN)], NotModified),
+            (&[("If-Modified-Since", EARLIER)], Whole(10)),
+            (&[("If-Modified-Since", "yesterday")], Whole(10)),
+            (&[("If-Range", TAG), range], Part(2..10)),
+            (&[("If-Range", THEN), range], Part(2..10)),
+            (&[("If-Range", &weak), range], Whole(10)),
+            (&[("If-Range", EARLIER), ("Range", "bytes=20-")], Whole(10)),
+        ] {
+            assert_eq!(select(request), expected, "{request:?}");
+        }
+    }
+}
