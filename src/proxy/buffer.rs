@@ -4,6 +4,7 @@
 
 use std::cell::RefCell;
 
+use super::splice::SplicePipe;
 use crate::model::bounds::{BULK_BUFFER_BYTES, RELAY_BUFFER_BYTES};
 
 /// Maximum number of free buffers that a worker keeps, for each buffer size.
@@ -11,6 +12,10 @@ const STOCK_MAX: [usize; 3] = [64, 64, 16];
 
 /// Maximum capacity in bytes of each head buffer that an idle connection keeps. Most heads fit.
 const KEPT_BYTES_MAX: usize = 2 * 1024;
+
+/// Size of the pieces in which data is copied behind a short header. For longer ones glibc uses `rep movsb`, which is
+/// several times slower on AMD Zen 3 if the target is a few bytes further into its page than the source.
+pub(crate) const COPY_PIECE_BYTES: usize = 2 * 1024;
 
 /// Clears the buffer `bytes`, and frees its memory if only a large request or response needed it.
 pub(crate) fn clear_and_shrink(bytes: &mut Vec<u8>) {
@@ -130,8 +135,9 @@ impl InputBuffer {
 }
 
 /// The free buffers of a worker.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct BufferPool {
+    pub(crate) pipe: SplicePipe,
     shelves: [RefCell<Vec<Vec<u8>>>; 3],
 }
 

@@ -7,7 +7,7 @@
 //! runtime has already received is used.
 
 use std::future::poll_fn;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -68,14 +68,14 @@ impl BufferedStream<Stream> {
 }
 
 /// Runs the future `work`, and returns its result, or `None` if the client disconnects first. Uses the timer `timer`
-/// only once the client has closed its sending side.
+/// only once the client has closed its sending side. `work` is pinned by the caller, because an async function holds a
+/// future twice that it takes by value.
 pub(crate) async fn run_until_disconnect<T>(
     client: &mut BufferedStream<Stream>,
     timer: &mut DeadlineTimer,
     buffers: &BufferPool,
-    work: impl Future<Output = T>,
+    mut work: Pin<&mut impl Future<Output = T>>,
 ) -> Option<T> {
-    let mut work = pin!(work);
     let mut has_ended = false;
     poll_fn(|cx| {
         if let Poll::Ready(done) = work.as_mut().poll(cx) {

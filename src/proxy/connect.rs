@@ -3,7 +3,7 @@
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::pin;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -181,7 +181,7 @@ pub(crate) async fn reuse_or_connect(
         return Ok((connection, (!fresh_only).then_some(idle_time)));
     }
     // On the heap, so that requests over open connections do not need the memory.
-    let connecting = Box::pin(async {
+    let mut connecting = Box::pin(async {
         let within = picked.pool().pool.connect_timeout;
         if is_http2 {
             let opening = open_http2_connection(worker, node, within, (tls.as_ref(), header), may_share);
@@ -193,7 +193,7 @@ pub(crate) async fn reuse_or_connect(
     });
     let connection = match alternatives {
         Some(alternatives) => {
-            Box::pin(connect_or_fail_early(worker, picked, is_replayable, alternatives, connecting)).await
+            Box::pin(connect_or_fail_early(worker, picked, is_replayable, alternatives, connecting.as_mut())).await
         }
         None => connecting.await,
     };
@@ -249,7 +249,7 @@ pub(crate) async fn connect_or_fail_early(
     picked: &PickedNode,
     is_replayable: bool,
     (pick_request, attempts): (&PickRequest<'_>, &Attempts),
-    connecting: impl Future<Output = Result<NodeConnection, ConnectError>>,
+    mut connecting: Pin<&mut impl Future<Output = Result<NodeConnection, ConnectError>>>,
 ) -> Result<NodeConnection, ConnectError> {
     let (node, pool) = (picked.node(), &picked.pool().pool);
     let latency = node.connect_time().unwrap_or_default().saturating_mul(CONNECT_TIMES);
@@ -260,7 +260,7 @@ pub(crate) async fn connect_or_fail_early(
     if !may_leave || patience >= pool.connect_timeout {
         return connecting.await;
     }
-    let (began, mut connecting) = (sys::now(), pin!(connecting));
+    let began = sys::now();
     if let Ok(connected) = timeout(patience, &mut connecting).await {
         return connected;
     }
@@ -355,11 +355,11 @@ async fn greet_node(
     }
     let Some(UpstreamTls { config, name }) = tls else { return Ok(stream) };
     let failed = |error| ConnectError::Tls(ClientHandshakeError::new(error, name.clone()));
-    let session = ClientConnection::new(Arc::clone(config), name.clone());
-    let session = session.map_err(|error| failed(io::Error::other(error)))?;
-    let mut stream = TlsStream::new(stream, Connection::Client(session), scratch.clone(), Vec::new());
+    let mut stream = ClientConnection::new(Arc::clone(config), name.clone())
+        .map(|session| Box::new(TlsStream::new(stream, Connection::Client(session), scratch.clone(), Vec::new())))
+        .map_err(|error| failed(io::Error::other(error)))?;
     poll_fn(|cx| stream.poll_handshake(cx)).await.map_err(failed)?;
-    Ok(Stream::Tls(Box::new(stream)))
+    Ok(Stream::Tls(stream))
 }
 
 /// Reports a failed connection to a node like [`report_node_connect_failure`], and counts it for this listener too.

@@ -2,16 +2,18 @@
 //! are not written. Bodies, upgraded connections and TCP relays use it.
 
 use std::io::{self, IoSlice};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::task::yield_now;
 
 use super::buffer::{self, BufferPool, BufferSize};
 use super::http::body::{DecodeStep, Decoder, Encoder};
 use super::http::compress::Codec;
 use super::http::fields::Fields;
 use super::http::h1::error::ProtocolError;
+use super::splice::splice_bytes;
 use super::stream::{BufferedStream, Framed};
 
 /// Maximum size of data that is copied behind other pending output. Larger data is written directly from the input
@@ -21,9 +23,13 @@ const COPY_BYTES_MAX: usize = 2 * 1024;
 const OUT_BYTES_MAX: usize = 16 * 1024;
 /// Maximum size of the rest of a body that is read although the sink accepts nothing.
 const SHORT_REST_BYTES_MAX: u64 = 64 * 1024;
-/// Number of consecutive reads that fill the input buffer, while all bytes are written immediately, after which a
-/// larger buffer is used.
+/// Number of consecutive reads that fill the input buffer, while all bytes are written immediately, after which the
+/// kernel moves the bytes, or a larger buffer is used.
 const BULK_READS: u8 = 2;
+/// Number of bytes after which a pump that never has to wait lets the other tasks of its worker run.
+const TURN_BYTES: u64 = 1024 * 1024;
+/// The same for bytes that are compressed, which takes about as long.
+const COMPRESSED_TURN_BYTES: u64 = 64 * 1024;
 
 /// Moves bytes in one direction, from a source connection to a sink connection.
 #[derive(Debug)]
@@ -251,6 +257,7 @@ impl Pump {
         A: AsyncRead + Framed + Unpin,
         B: AsyncWrite + Framed + Unpin,
     {
+        let turn_ends = self.bytes_moved + if self.codec.is_some() { COMPRESSED_TURN_BYTES } else { TURN_BYTES };
         loop {
             let wants_input = self.decode_input(from, OUT_BYTES_MAX, replay_bytes_max)?;
             if self.out_written < self.out.len() || self.direct > 0 {
@@ -283,7 +290,13 @@ impl Pump {
                         return Poll::Ready(Err(PumpError::Write(error)));
                     }
                     self.waits_for = PumpSide::Source;
+                    if self.bytes_moved >= turn_ends {
+                        ready!(pin!(yield_now()).poll(cx));
+                    }
                     if self.full_reads >= BULK_READS && self.codec.is_none() {
+                        if self.splice(from, to, buffers).map_err(PumpError::Read)? {
+                            continue;
+                        }
                         from.input.resize_if_empty(BufferSize::Bulk, buffers);
                     } else if self.bytes_moved >= COPY_BYTES_MAX as u64 {
                         from.input.resize_if_empty(BufferSize::Large, buffers);
@@ -368,6 +381,28 @@ impl Pump {
             }
         }
         Ok(false)
+    }
+
+    /// Lets the kernel move the bytes that have arrived, if they pass unchanged. Returns true if there were any.
+    fn splice(
+        &mut self,
+        from: &mut BufferedStream<impl Framed>,
+        to: &impl Framed,
+        buffers: &BufferPool,
+    ) -> io::Result<bool> {
+        let ahead = self.decoder.plain_bytes_ahead();
+        let is_unchanged = ahead > 0 && self.encoder == Encoder::Plain && self.replay_copy.is_none();
+        let (Some(source), Some(sink), true) = (from.io.plain_socket(), to.plain_socket(), is_unchanged) else {
+            return Ok(false);
+        };
+        let written = splice_bytes((source, &mut from.input), sink, ahead, buffers)?;
+        self.decoder.skip(written as u64);
+        self.bytes_moved += written as u64;
+        self.bytes_written += written as u64;
+        if (1..COPY_BYTES_MAX).contains(&written) {
+            self.full_reads = 0;
+        }
+        Ok(written > 0 || !from.input.is_empty())
     }
 
     /// Fills the input buffer, and handles the end of the source.
@@ -484,167 +519,4 @@ impl Pump {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::future::poll_fn;
-    use std::task::Waker;
-
-    use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
-
-    use super::*;
-    use crate::http::message::Length;
-
-    impl Framed for DuplexStream {}
-
-    /// Pumps `input`, which arrives over a connection that holds `width` bytes at a time, and returns what comes out.
-    async fn pump(mut pump: Pump, input: Vec<u8>, width: usize) -> (Result<(), PumpError>, Vec<u8>) {
-        let (mut writer, source) = duplex(width);
-        let (mut sink, mut reader) = duplex(width);
-        let write = async move {
-            // This fails if the pump rejects the body before its end.
-            let _ = writer.write_all(&input).await;
-        };
-        let mut out = Vec::new();
-        let read = async { reader.read_to_end(&mut out).await.unwrap() };
-        let work = async {
-            let pool = BufferPool::default();
-            let mut from = BufferedStream::new(source);
-            let result = poll_fn(|cx| pump.poll(cx, &mut from, &mut sink, &pool, 0)).await;
-            drop((from, sink));
-            result
-        };
-        let ((), result, _) = tokio::join!(write, work, read);
-        (result, out)
-    }
-
-    fn chunked(data: &[u8], size: usize) -> Vec<u8> {
-        let mut input = Vec::new();
-        for chunk in data.chunks(size) {
-            input.extend_from_slice(format!("{:x}\r\n", chunk.len()).as_bytes());
-            input.extend_from_slice(chunk);
-            input.extend_from_slice(b"\r\n");
-        }
-        input.extend_from_slice(b"0\r\nX-Sum: 1\r\n\r\n");
-        input
-    }
-
-    fn data() -> Vec<u8> {
-        (0..200_000_u32).map(|i| i.wrapping_mul(2_654_435_761).to_le_bytes()[3]).collect()
-    }
-
-    #[tokio::test]
-    async fn a_body_is_copied_unchanged_at_any_chunk_and_buffer_size() {
-        for (size, width) in [(1, 4_096), (1_000, 7), (3_000, 64), (70_000, 1_000), (200_000, 1 << 20)] {
-            let plain = Pump::new(Decoder::new(Length::Chunked), Encoder::Plain);
-            let (result, out) = pump(plain, chunked(&data(), size), width).await;
-            result.unwrap();
-            assert!(out == data(), "chunks of {size} through {width}");
-
-            let rechunking = Pump::new(Decoder::new(Length::Chunked), Encoder::Chunked);
-            let (_, out) = pump(rechunking, chunked(&data(), size), width).await;
-            let (result, out) = pump(Pump::new(Decoder::new(Length::Chunked), Encoder::Plain), out, width).await;
-            result.unwrap();
-            assert!(out == data(), "chunks of {size} through {width}, twice");
-        }
-    }
-
-    #[tokio::test]
-    async fn truncated_and_malformed_bodies_are_errors() {
-        let truncated = Pump::new(Decoder::new(Length::Counted(10)), Encoder::Plain);
-        assert!(matches!(
-            pump(truncated, b"short".to_vec(), 64).await.0,
-            Err(PumpError::Body(ProtocolError::Incomplete))
-        ));
-        let malformed = Pump::new(Decoder::new(Length::Chunked), Encoder::Plain);
-        assert!(matches!(
-            pump(malformed, b"5\r\nhello!".to_vec(), 64).await.0,
-            Err(PumpError::Body(ProtocolError::Chunk))
-        ));
-    }
-
-    /// Aborts a copy after `first` bytes, resumes it at another node, and returns the data that this node gets.
-    fn pump_in_two_attempts(input: &[u8], first: usize) -> Vec<u8> {
-        const KEPT_BYTES_MAX: usize = 1 << 20;
-        let pool = BufferPool::default();
-        let mut cx = Context::from_waker(Waker::noop());
-        let (mut writer, source) = duplex(1 << 20);
-        let mut from = BufferedStream::new(source);
-        let mut first_pump = Pump::new(Decoder::new(Length::Chunked), Encoder::Chunked);
-        first_pump.start_replay_copy(0);
-        let (mut sink, _reader) = duplex(16);
-        assert!(Pin::new(&mut writer).poll_write(&mut cx, &input[..first]).is_ready());
-        if let Poll::Ready(result) = first_pump.poll(&mut cx, &mut from, &mut sink, &pool, KEPT_BYTES_MAX) {
-            result.unwrap();
-        }
-        let replay_copy = first_pump.take_replay_copy().unwrap();
-        let decoder = first_pump.stop(&mut from);
-
-        assert!(Pin::new(&mut writer).poll_write(&mut cx, &input[first..]).is_ready());
-        let mut second_pump = Pump::new(decoder, Encoder::Plain);
-        let mut out = Vec::new();
-        second_pump.continue_body(replay_copy, true);
-        assert!(!second_pump.has_read_nothing(), "a resumed body must not count as unread");
-        let (mut sink, mut reader) = duplex(1 << 20);
-        assert!(second_pump.poll(&mut cx, &mut from, &mut sink, &pool, KEPT_BYTES_MAX).is_ready());
-        let mut buf = vec![0; 1 << 20];
-        let mut read = tokio::io::ReadBuf::new(&mut buf);
-        let _ = Pin::new(&mut reader).poll_read(&mut cx, &mut read);
-        out.extend_from_slice(read.filled());
-        // The next request must follow the body, even if it has not been read yet.
-        let _ = from.poll_fill(&mut cx, &pool);
-        assert_eq!(from.input.filled(), b"NEXT", "after {first} bytes");
-        out
-    }
-
-    #[test]
-    fn a_chunked_body_resumes_at_another_node() {
-        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        let _guard = runtime.enter();
-        for (body, data) in
-            [(&b"5\r\nhello\r\n6;x=y\r\n world\r\n0\r\n\r\nNEXT"[..], &b"hello world"[..]), (b"0\r\n\r\nNEXT", b"")]
-        {
-            for first in 1..body.len() {
-                assert_eq!(pump_in_two_attempts(body, first), data, "{first} bytes at the first node");
-            }
-        }
-    }
-
-    #[test]
-    fn an_aborted_body_is_removed_before_the_next_request() {
-        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        let _guard = runtime.enter();
-        let pool = BufferPool::default();
-        let (mut writer, source): (DuplexStream, DuplexStream) = duplex(1 << 20);
-        let (mut sink, _reader) = duplex(16);
-        let mut from = BufferedStream::new(source);
-        let mut cx = Context::from_waker(Waker::noop());
-        let input = [vec![b'x'; 5_000], b"GET /next".to_vec()].concat();
-        assert!(Pin::new(&mut writer).poll_write(&mut cx, &input).is_ready());
-
-        let mut pump = Pump::new(Decoder::new(Length::Counted(5_000)), Encoder::Plain);
-        pump.start_replay_copy(0);
-        assert!(pump.poll(&mut cx, &mut from, &mut sink, &pool, 1 << 20).is_pending(), "the sink takes 16 bytes");
-        let left = pump.stop(&mut from);
-        assert!(pump.has_replay_copy(), "the whole body has arrived");
-        assert_eq!((left.remaining(), from.input.filled()), (Some(0), &b"GET /next"[..]));
-    }
-
-    #[test]
-    fn an_incomplete_aborted_body_is_not_kept() {
-        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        let _guard = runtime.enter();
-        let pool = BufferPool::default();
-        let mut cx = Context::from_waker(Waker::noop());
-        for (length, input) in [(Length::Counted(10), &b"short"[..]), (Length::Chunked, b"5\r\nshort\r\n")] {
-            let (mut writer, source) = duplex(64);
-            let (mut sink, _reader) = duplex(64);
-            let mut from = BufferedStream::new(source);
-            assert!(Pin::new(&mut writer).poll_write(&mut cx, input).is_ready());
-            let mut pump = Pump::new(Decoder::new(length), Encoder::Plain);
-            pump.start_replay_copy(0);
-            assert!(pump.poll(&mut cx, &mut from, &mut sink, &pool, 64).is_pending());
-            assert!(pump.has_replay_copy());
-            pump.stop(&mut from);
-            assert!(!pump.has_replay_copy());
-        }
-    }
-}
+mod tests;

@@ -43,6 +43,7 @@ mod postgres;
 mod relay;
 pub mod request_limits;
 mod settings;
+mod splice;
 mod sticky;
 mod stream;
 mod tcp;

@@ -382,6 +382,7 @@ fn distribute_sockets(inherited: Vec<TcpListener>, workers: usize) -> io::Result
     let mut by_worker: Vec<Vec<TcpListener>> = (0..workers).map(|_| Vec::new()).collect();
     for (index, socket) in inherited.into_iter().enumerate() {
         socket.set_nonblocking(true)?;
+        sys::tune_connection(&socket);
         by_worker[index % workers].push(socket);
     }
     // A socket that systemd has bound itself may keep its port for itself. Then all workers accept from it.
@@ -423,6 +424,7 @@ fn bind_sockets(
 /// Opens a socket that shares its port with the sockets of the other workers.
 fn open_listening_socket(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = sys::bind_socket(address, Type::STREAM, |socket| socket.set_reuse_port(true))?;
+    sys::tune_connection(&socket);
     socket.listen(BACKLOG)?;
     Ok(socket.into())
 }

@@ -51,6 +51,12 @@ impl Stream {
         }
     }
 
+    /// Lets the last bytes share a packet with the end of the connection, which has to follow immediately.
+    pub(crate) fn hold_output_until_close(&self) {
+        // Best effort: a Unix socket has no such option.
+        let _ = self.tcp().map(|tcp| SockRef::from(tcp).set_tcp_cork(true));
+    }
+
     /// Returns true for a stream of an HTTP/2 connection.
     pub(crate) fn is_http2(&self) -> bool {
         matches!(self, Self::Http2(_))
@@ -86,6 +92,11 @@ impl Stream {
 /// The parts of a message that an HTTP/2 stream carries beside the data of its body. On other connections they are
 /// bytes like the data, and these functions do nothing.
 pub(crate) trait Framed {
+    /// Returns the socket if its bytes are those of this stream, without encryption or frames.
+    fn plain_socket(&self) -> Option<&TcpStream> {
+        None
+    }
+
     /// Sends a head that a `HeadWriter` has written.
     fn send_head(&mut self, _head: &[u8]) -> io::Result<()> {
         Ok(())
@@ -103,6 +114,10 @@ pub(crate) trait Framed {
 }
 
 impl Framed for Stream {
+    fn plain_socket(&self) -> Option<&TcpStream> {
+        if let Self::Plain(socket) = self { Some(socket) } else { None }
+    }
+
     fn send_head(&mut self, head: &[u8]) -> io::Result<()> {
         if let Self::Http2(stream) = self { stream.send_head(head) } else { Ok(()) }
     }

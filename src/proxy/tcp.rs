@@ -41,7 +41,8 @@ pub(crate) async fn serve(
     let relayed = RelayedBytes::new(listener);
     let withholds = |bytes: &[u8]| concerns_every_server(bytes) || forbidden.may_begin_with(bytes);
     let waiting = WaitingClient { stream: &mut client, timer: &mut timer, withholds: &withholds };
-    let found = route_and_connect(worker, (listener, settings), &info, waiting, &relayed).await;
+    // Boxed, so that the connection does not need this memory for the rest of its life.
+    let found = Box::pin(route_and_connect(worker, (listener, settings), &info, waiting, &relayed)).await;
     let ConnectedNode { picked, stream: mut node_stream, carrier, has_begun, decision, permits, server } = match found {
         Ok(found) => found,
         Err(end) => {

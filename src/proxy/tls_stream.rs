@@ -13,8 +13,12 @@ use std::task::{Context, Poll, Waker, ready};
 use rustls::Connection;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use super::buffer::COPY_PIECE_BYTES;
 use super::stream::Stream;
 use crate::model::bounds::RELAY_BUFFER_BYTES;
+
+/// Maximum size of the encrypted output of one write, in bytes: a full buffer with its head or its frame headers.
+const OUTPUT_BYTES_MAX: usize = RELAY_BUFFER_BYTES + 4 * 1024;
 
 /// The buffer for encrypted input of TLS connections. Each worker has only one, because no data stays in it.
 #[derive(Clone, Debug)]
@@ -43,7 +47,8 @@ pub(crate) struct TlsStream {
 
 impl TlsStream {
     /// Creates a TLS connection. `rest`: bytes that were read before and that `session` did not get yet.
-    pub(crate) fn new(transport: Stream, session: Connection, scratch: ScratchBuffer, rest: Vec<u8>) -> Self {
+    pub(crate) fn new(transport: Stream, mut session: Connection, scratch: ScratchBuffer, rest: Vec<u8>) -> Self {
+        session.set_buffer_limit(Some(OUTPUT_BYTES_MAX));
         Self { transport, session, scratch, rest, fed: 0, is_blocked: false, close_sent: false }
     }
 
@@ -103,6 +108,15 @@ impl TlsStream {
         if !std::mem::replace(&mut self.close_sent, true) {
             self.session.send_close_notify();
         }
+    }
+
+    /// Adds the beginning of the data to the encrypted output, and returns its length.
+    fn encrypt(&mut self, data: &[IoSlice<'_>]) -> io::Result<usize> {
+        let (mut pieces, mut count) = ([IoSlice::new(&[]); OUTPUT_BYTES_MAX / COPY_PIECE_BYTES + 1], 0);
+        for (place, piece) in pieces.iter_mut().zip(data.iter().flat_map(|bytes| bytes.chunks(COPY_PIECE_BYTES))) {
+            (*place, count) = (IoSlice::new(piece), count + 1);
+        }
+        self.session.writer().write_vectored(&pieces[..count])
     }
 
     /// Writes all encrypted output to the transport.
@@ -225,10 +239,10 @@ impl AsyncWrite for TlsStream {
         if this.is_blocked {
             ready!(this.poll_send(cx))?;
         }
-        let mut count = this.session.writer().write_vectored(bufs)?;
+        let mut count = this.encrypt(bufs)?;
         if count == 0 && bufs.iter().any(|buf| !buf.is_empty()) {
             ready!(this.poll_send(cx))?;
-            count = this.session.writer().write_vectored(bufs)?;
+            count = this.encrypt(bufs)?;
         }
         match this.poll_send(cx) {
             Poll::Ready(Err(error)) => Poll::Ready(Err(error)),

@@ -1,7 +1,7 @@
 //! Connections to nodes, kept for further requests by the worker that opened them: idle ones of HTTP/1.1, and those of
 //! HTTP/2, which requests share.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -81,7 +81,7 @@ impl NodeConnection<SharedConnection> {
 /// The connections of a worker to nodes.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionPool {
-    nodes: HashMap<*const NodeActivity, NodeConnections>,
+    nodes: BTreeMap<*const NodeActivity, NodeConnections>,
 }
 
 #[derive(Debug)]
@@ -217,8 +217,8 @@ impl ConnectionPool {
         shelf
     }
 
-    /// Keeps a connection that is idle from `since` on. If there are too many, the one that was idle for the longest
-    /// time is closed. `may_receive_more`: the node may still send data that belongs to no response.
+    /// Keeps a connection that is idle from `since` on. If there are too many, those that were idle for the longest
+    /// time are closed. `may_receive_more`: the node may still send data that belongs to no response.
     pub(crate) fn keep(
         &mut self,
         live: &Arc<NodeActivity>,
@@ -232,7 +232,7 @@ impl ConnectionPool {
                 // The oldest connection shows whether the node still does that.
                 return;
             }
-            shelf.connections.pop_front();
+            shelf.connections.drain(..shelf.connections.len() - count_max.saturating_sub(1));
         }
         if count_max > 0 {
             let idle_connection = IdleConnection { connection, since, may_receive_more };

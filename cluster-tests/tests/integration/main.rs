@@ -34,6 +34,7 @@ mod links;
 mod listeners;
 mod live_api;
 mod manual;
+mod many_clients;
 mod network;
 mod new_cluster;
 mod node_slots;

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -60,11 +60,12 @@ pub async fn connect_to_node(host: &Host, address: SocketAddr) -> io::Result<Tcp
 }
 
 /// Sets the options of a connection that carries traffic, to a node or from a client: heads and small bodies leave
-/// immediately, and the kernel notices if the other side has vanished.
-pub fn tune_connection(stream: &TcpStream) {
+/// immediately, and the kernel notices if the other side has vanished. A listening socket passes them on to the
+/// connections that arrive afterwards.
+pub fn tune_connection(socket: &impl AsFd) {
     // Best effort, because a failure only costs time or memory.
-    let _ = stream.set_nodelay(true);
-    let _ = SockRef::from(stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE));
+    let _ = SockRef::from(socket).set_tcp_nodelay(true);
+    let _ = SockRef::from(socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE));
 }
 
 /// Opens a connection to a node like [`connect_to_node`], and closes it at once. The last packet of the handshake waits

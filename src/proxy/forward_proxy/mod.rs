@@ -19,6 +19,7 @@ mod plain;
 mod request;
 mod socks;
 
+use std::pin::pin;
 use std::time::Duration;
 
 use tokio::time::timeout;
@@ -71,7 +72,8 @@ pub(crate) async fn serve(
         let request = timeout(REQUEST_TIMEOUT, reading).await.unwrap_or(Err(ProxyError::GONE))?;
         log_guard.record_destination(&request.destination.address);
         let reaching = reach_destination(worker, (listener, settings), &info, &request);
-        let reached = run_until_disconnect(&mut client.stream, &mut client.timer, &worker.buffers, reaching).await;
+        let reached =
+            run_until_disconnect(&mut client.stream, &mut client.timer, &worker.buffers, pin!(reaching)).await;
         let (outbound, permits) = reached.unwrap_or(Err(ProxyError::GONE))?;
         Ok::<_, ProxyError>((request.plain, outbound, permits))
     };

@@ -74,6 +74,22 @@ impl Decoder {
         }
     }
 
+    /// Returns the number of bytes that are known to follow without framing, and need no further check.
+    pub(crate) fn plain_bytes_ahead(&self) -> u64 {
+        match self {
+            Self::Counted(left) => *left,
+            Self::UntilEnd(None) => u64::MAX,
+            Self::Ended | Self::Chunked(_) | Self::UntilEnd(Some(_)) => 0,
+        }
+    }
+
+    /// Notes that this many of the [`Self::plain_bytes_ahead`] have passed.
+    pub(crate) fn skip(&mut self, count: u64) {
+        if let Self::Counted(left) = self {
+            *self = Self::new(Length::Counted(*left - count));
+        }
+    }
+
     /// Decodes the part of the body at the start of `input`, and adds its trailers to `trailers`.
     pub(crate) fn decode_next(&mut self, input: &[u8], trailers: &mut Fields) -> Result<DecodeStep, ProtocolError> {
         match self {

@@ -7,6 +7,7 @@
 mod request_head;
 
 use std::ops::ControlFlow::{self, Break, Continue};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -142,7 +143,7 @@ async fn send_with_retries(
             }
         }
     };
-    run_until_disconnect(client, timer, &worker.buffers, response).await
+    run_until_disconnect(client, timer, &worker.buffers, pin!(response)).await
 }
 
 #[cfg(test)]

@@ -37,11 +37,15 @@ pub(super) async fn forward_response(
         && context.keeps_connection()
         && !(upload_open && exchange.request.expects_continue);
     let decoder = node.body_decoder(&picked, &exchange.response, exchange.request.is_http2);
+    let has_arrived = decoder.remaining().is_some_and(|left| left <= node.stream.input.len() as u64);
     let mut upstream = ResponseSource { picked, connection: Some(node), upload_broken };
     let now = sys::now();
     let plan = start_response(context, exchange, decoder, may_persist, now);
     // With a `Content-Length`, chunks or frames, the client detects by itself that a response is incomplete.
     let cut_shows = plan.encoder != Encoder::Plain || matches!(exchange.response.length, Length::Counted(_));
+    if has_arrived && !plan.persistent {
+        connection.client.io.hold_output_until_close();
+    }
     let (result, ended, client_ended) = {
         let mut forwarder = ResponseForwarder::new(connection, &mut upstream, now, !cut_shows);
         (forwarder.run().await, forwarder.progressed, forwarder.client_ended)

@@ -6,6 +6,7 @@ mod pending_request;
 
 use std::future::poll_fn;
 use std::ops::ControlFlow::{self, Break, Continue};
+use std::pin::pin;
 use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
@@ -207,7 +208,7 @@ async fn await_silent_nodes(
             None if !hedged.is_empty() => Poll::Pending,
             first => Poll::Ready(first),
         });
-        run_until_disconnect(client, timer, &worker.buffers, timeout_at(deadline.into(), first_response)).await
+        run_until_disconnect(client, timer, &worker.buffers, pin!(timeout_at(deadline.into(), first_response))).await
     };
     hedged.cancel_all();
     let Some(waited) = waited else { return Some(PoolOutcome::Reply(Reply::ClientGone)) };

@@ -11,7 +11,7 @@ use super::h2::StreamError;
 use super::invalid_responses::log_rejected_response;
 use super::message::{Length, RequestHead, ResponseHead};
 use super::retry::AttemptError;
-use crate::buffer::BufferPool;
+use crate::buffer::{BufferPool, BufferSize};
 use crate::model::bounds::H2_STREAM_WINDOW_BYTES;
 use crate::stream::{BufferedStream, Stream};
 use crate::upstream_pool::{ConnectionSetup, NodeConnection};
@@ -58,6 +58,8 @@ impl UpstreamConnection {
                 StreamError::Malformed(error) => reject_response(picked, error),
             }));
         }
+        // One read then takes the head and the body of most responses, and one write passes them on.
+        self.stream.input.resize_if_empty(BufferSize::Large, buffers);
         loop {
             match self.heads.read_head(self.stream.input.filled(), request, response) {
                 Ok(Some(length)) => {

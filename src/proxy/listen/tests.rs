@@ -202,3 +202,18 @@ fn a_more_specific_address_leaves_connections_to_the_old_peer_until_the_new_one_
     new[0].open_sockets().unwrap();
     assert_eq!(connect(address, [&old[0], &new[0]]), 1);
 }
+
+#[test]
+fn connections_get_their_options_from_new_and_inherited_sockets() {
+    let inherited =
+        distribute_sockets(vec![TcpListener::bind(free_address()).unwrap()], 1).unwrap().remove(0).remove(0);
+    for socket in [open_listening_socket(free_address()).unwrap(), inherited] {
+        let client = TcpStream::connect(socket.local_addr().unwrap()).unwrap();
+        sys::tune_connection(&client);
+        socket.set_nonblocking(false).unwrap();
+        let (accepted, _) = socket.accept().unwrap();
+        let (accepted, tuned) = (SockRef::from(&accepted), SockRef::from(&client));
+        assert!(accepted.tcp_nodelay().unwrap() && accepted.keepalive().unwrap());
+        assert_eq!(accepted.tcp_keepalive_time().unwrap(), tuned.tcp_keepalive_time().unwrap());
+    }
+}

@@ -1,5 +1,7 @@
 //! Connects to a node for a TCP connection, or to another one if that fails.
 
+use std::pin::{Pin, pin};
+
 use super::pick_inputs::TcpPickInputs;
 use super::routing::client_region;
 use crate::access_log::ExchangeEnd;
@@ -32,7 +34,11 @@ pub(super) struct WaitingClient<'c> {
 }
 
 impl WaitingClient<'_> {
-    async fn wait_for<T>(&mut self, worker: &Worker, work: impl Future<Output = T>) -> Result<T, ExchangeEnd> {
+    async fn wait_for<T>(
+        &mut self,
+        worker: &Worker,
+        work: Pin<&mut impl Future<Output = T>>,
+    ) -> Result<T, ExchangeEnd> {
         run_until_disconnect(self.stream, self.timer, &worker.buffers, work).await.ok_or(ExchangeEnd::ClientGone)
     }
 }
@@ -89,14 +95,15 @@ async fn connect_to_pool(
     let (mut attempts, mut last_failure) = (Attempts::default(), None);
     loop {
         let picking = pick_or_wait(worker, listener, pick_request, attempts.nodes(), || false);
-        let mut picked = client.wait_for(worker, picking).await?.map_err(|_| ExchangeEnd::NoNode)?;
+        let mut picked = client.wait_for(worker, pin!(picking)).await?.map_err(|_| ExchangeEnd::NoNode)?;
         let mut decide = |failure| attempts.decide_and_count_retry(&picked, failure, pick_request, sys::now());
         if last_failure.is_some_and(|failure| decide(failure) == RetryDecision::No) {
             return Err(ExchangeEnd::NoNode);
         }
         picked.begin_relay();
         let connecting = connect_to_node(worker, listener, &picked, (pick_request, &attempts), setup);
-        let error = match client.wait_for(worker, connecting).await? {
+        let connected = client.wait_for(worker, pin!(connecting)).await?;
+        let error = match connected {
             Ok(mut connection) => {
                 let Stream::Carried(stream) = &mut connection.stream else { return Ok((picked, connection, 0)) };
                 let sending = send_until_connected(client.stream, stream, &worker.buffers, client.withholds);
@@ -138,11 +145,11 @@ pub(crate) async fn connect_to_node(
     let header = pool.proxy_protocol.map(|version| version.header(Some(info)));
     let connected = match tls {
         Ok(tls) => {
-            let connecting = async {
+            let connecting = pin!(async {
                 let (limit, greeting) = (pool.connect_timeout, (tls.as_ref(), header.as_deref()));
                 let connection = begin_connection(node, limit, greeting, &worker.scratch).await?;
                 if mode == ConnectMode::Confirmed { confirm(connection, limit).await } else { Ok(connection) }
-            };
+            });
             connect_or_fail_early(worker, picked, false, alternatives, connecting).await
         }
         Err(error) => Err(error),

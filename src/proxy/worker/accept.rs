@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -30,6 +30,9 @@ use crate::{forward_proxy, http, tcp};
 
 /// Pause of an accept loop after an error, such as a lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// Duration of a timer that runs while connections arrive. The runtime makes a system call for each new timer that
+/// expires before all those that it last waited for, and this one expires before those of connections.
+const EARLY_TIMER: Duration = Duration::from_millis(50);
 
 /// The open listeners of one worker.
 pub(super) struct WorkerListeners {
@@ -118,11 +121,20 @@ impl WorkerListeners {
 }
 
 async fn accept_connections(worker: Rc<Worker>, acceptor: Rc<WorkerListener>, socket: TcpListener) {
+    let (mut closed, mut early_timer, mut is_timer_set) =
+        (pin!(acceptor.closed.notified()), pin!(sleep(EARLY_TIMER)), true);
     loop {
         let accepted = tokio::select! {
             accepted = socket.accept() => accepted,
-            () = acceptor.closed.notified() => break,
+            () = &mut closed => break,
+            () = &mut early_timer, if is_timer_set => {
+                is_timer_set = false;
+                continue;
+            }
         };
+        if !std::mem::replace(&mut is_timer_set, true) {
+            early_timer.set(sleep(EARLY_TIMER));
+        }
         match accepted {
             Ok((stream, client)) => serve_connection(&worker, &acceptor.listener.borrow(), stream, client),
             Err(error) if concerns_one_connection(&error) => {}
@@ -188,11 +200,11 @@ fn serve_connection(worker: &Rc<Worker>, listener: &Arc<OpenListener>, stream: T
         Ok(permits) if open < u64::from(listener.settings().connections_max) => guard.permits = permits,
         _ => return increment(&listener.counts.connections_refused),
     }
-    sys::tune_connection(&stream);
     let needs_local = listener.address.ip().is_unspecified() || worker.shared.moved_addresses.is_some();
     let local = needs_local.then(|| stream.local_addr().ok()).flatten();
     let info = ConnectionInfo::new(client, local.unwrap_or(listener.address));
-    let task = spawn_local(async move {
+    // Boxed here, because a future is moved several times on its way into a task, and this one has several KiB.
+    let task = spawn_local(Box::pin(async move {
         let ConnectionGuard { worker, listener, permits: (_, client_permit) } = &mut guard;
         let _registration = worker.register_task().await;
         let mut arrival =
@@ -215,7 +227,7 @@ fn serve_connection(worker: &Rc<Worker>, listener: &Arc<OpenListener>, stream: T
             // Boxed, so that other connections do not need its memory.
             Protocol::Proxy(settings) => Box::pin(forward_proxy::serve(worker, listener, settings, arrival)).await,
         }
-    });
+    }));
     if let Some(local) = local.filter(|_| worker.shared.moved_addresses.is_some()) {
         worker.connection_tasks.add(local.ip(), task.abort_handle());
     }

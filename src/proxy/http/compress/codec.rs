@@ -64,7 +64,7 @@ impl std::fmt::Debug for Codec {
 
 impl Codec {
     /// Creates a compressor. `level` is from 1 to 9.
-    pub(super) fn new(algorithm: CompressionAlgorithm, level: u8, place: CodecPermit) -> Self {
+    pub(crate) fn new(algorithm: CompressionAlgorithm, level: u8, place: CodecPermit) -> Self {
         let inner = match algorithm {
             CompressionAlgorithm::Gzip => {
                 CodecInner::Gzip(flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::new(level.into())))

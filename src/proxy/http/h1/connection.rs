@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::head::{self, HeadScanner, ScanResult};
 use crate::http::client_connection::{ClientConnection, ConnectionAction, ConnectionContext};
 use crate::http::handle_request::handle_request;
-use crate::http::message::{Method, RequestError};
+use crate::http::message::{Length, Method, RequestError};
 use crate::http::origin::RequestOrigin;
 use crate::http::reply::{Reply, send_reply};
 use crate::http::status_reply::StatusReply;
@@ -27,6 +27,8 @@ use crate::worker::Worker;
 
 /// Maximum time until the next request on a new connection, or after a response, while the peer is draining.
 const DRAIN_HEAD_TIMEOUT: Duration = Duration::from_secs(1);
+/// Number of bytes that a new connection sends without waiting for the client: ten segments (RFC 6928).
+const FIRST_FLIGHT_BYTES: u64 = 12_000;
 
 enum HeadResult {
     Request,
@@ -69,17 +71,27 @@ pub(crate) async fn serve(
             }
             HeadResult::End => return connection.client.io.send_close_notify(),
         }
+        let request = &connection.exchange.request;
+        let has_sent_all = is_first && !over_tls && !request.persistent && request.length == Length::None;
         is_first = false;
+        connection.client.input.release_if_empty(&worker.buffers);
         match handle_request(&mut connection).await {
             ConnectionAction::Request => connection.exchange.clear_and_shrink(),
+            ConnectionAction::Close if has_sent_all && connection.needs_no_lingering() => return,
             ConnectionAction::Close => return connection.close().await,
             ConnectionAction::Abort => return connection.client.io.abort_on_close(),
-            ConnectionAction::Tunnel(node, picked) => return relay_tunnel(connection, *node, picked).await,
+            ConnectionAction::Tunnel(node, picked) => return Box::pin(relay_tunnel(connection, *node, picked)).await,
         }
     }
 }
 
 impl ClientConnection<'_> {
+    /// Returns true if the connection can close at once after its only request. The client has no reason to send more,
+    /// and if it does, the whole response is ahead of the reset that this causes.
+    fn needs_no_lingering(&self) -> bool {
+        self.client.input.is_empty() && (1..=FIRST_FLIGHT_BYTES).contains(&self.exchange.download.bytes_written())
+    }
+
     /// Reads the head of the next request. Between requests the connection is idle, and it is closed soon if the peer
     /// is draining.
     async fn read_head(&mut self, is_first: bool) -> HeadResult {

@@ -116,15 +116,15 @@ impl H2Connection<'_> {
             self.was_busy = true;
             return Poll::Pending;
         }
-        if std::mem::take(&mut self.was_busy) || self.bytes_written != self.transport.bytes_written {
-            (self.bytes_written, self.quiet_since) = (self.transport.bytes_written, sys::now());
+        if std::mem::take(&mut self.was_busy) || self.bytes_written != self.transport.bytes_written() {
+            (self.bytes_written, self.quiet_since) = (self.transport.bytes_written(), sys::now());
         }
         self.poll_idle_timeout(cx).map(Ok)
     }
 
     fn accept(&self) -> Option<H2Stream> {
         let slot = self.transport.session.borrow_mut().accept()?;
-        Some(H2Stream::new(&self.transport.session, slot))
+        Some(H2Stream::new(&self.transport.session, Rc::downgrade(&self.transport.socket), slot))
     }
 
     /// Waits while the connection has no request. Ready once it ends because of that.

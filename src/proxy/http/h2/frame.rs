@@ -1,5 +1,7 @@
 //! The frames of HTTP/2 (RFC 9113 sections 4 and 6).
 
+use crate::buffer::COPY_PIECE_BYTES;
+
 /// The first bytes of a client (RFC 9113 section 3.4).
 pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// Size of a frame header in bytes.
@@ -111,5 +113,5 @@ pub(super) fn write(kind: u8, flags: u8, id: u32, payload: &[u8], out: &mut Vec<
     debug_assert!(payload.len() <= PAYLOAD_BYTES_MAX, "the caller splits long payloads");
     let ([.., high, middle, low], [a, b, c, d]) = (payload.len().to_be_bytes(), id.to_be_bytes());
     out.extend_from_slice(&[high, middle, low, kind, flags, a, b, c, d]);
-    out.extend_from_slice(payload);
+    payload.chunks(COPY_PIECE_BYTES).for_each(|piece| out.extend_from_slice(piece));
 }

@@ -6,7 +6,7 @@
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use tokio::task::spawn_local;
 
 use super::session::{Role, Session};
 use super::stream::H2Stream;
-use super::transport::Transport;
+use super::transport::{FrameSocket, Transport};
 use crate::model::bounds::H2_STREAMS_MAX;
 use crate::stream::{BufferedStream, Stream};
 use crate::worker::Worker;
@@ -26,7 +26,7 @@ const UNCONFIRMED_MAX: Duration = Duration::from_secs(20);
 
 /// A connection on which requests open streams. Once this is dropped, it ends with its last stream.
 #[derive(Debug)]
-pub(crate) struct SharedConnection(Rc<RefCell<Session>>);
+pub(crate) struct SharedConnection(Rc<RefCell<Session>>, Weak<RefCell<FrameSocket>>);
 
 impl SharedConnection {
     /// Begins HTTP/2 on a new connection, and waits for the settings of the node. So no request is sent to a node that
@@ -46,14 +46,15 @@ impl SharedConnection {
             Poll::Pending => Poll::Pending,
         })
         .await?;
-        let (worker, session) = (Rc::clone(worker), Rc::clone(&transport.session));
+        let (worker, connection) =
+            (Rc::clone(worker), Self(Rc::clone(&transport.session), Rc::downgrade(&transport.socket)));
         spawn_local(async move {
             if let Err(code) = poll_fn(|cx| transport.poll(cx, &worker.buffers)).await {
                 tracing::debug!(?code, "A node has violated HTTP/2, so its connection is closed.");
             }
             transport.close(&worker.buffers).await;
         });
-        Ok(Self(session))
+        Ok(connection)
     }
 
     /// Returns true if the connection may get new streams, now or later.
@@ -64,7 +65,7 @@ impl SharedConnection {
     /// Opens a stream, unless its request would have to wait for others.
     pub(crate) fn open_stream(&self) -> Option<H2Stream> {
         let slot = self.0.borrow_mut().open_stream()?;
-        Some(H2Stream::new(&self.0, slot))
+        Some(H2Stream::new(&self.0, Weak::clone(&self.1), slot))
     }
 }
 

@@ -157,9 +157,9 @@ impl Session {
         self.output.len() < 2 * H2_OUTPUT_BYTES_MAX
     }
 
-    /// Returns true if frames wait to be written.
-    pub(super) fn has_output(&self) -> bool {
-        !self.output.is_empty()
+    /// Returns the size of the frames that wait to be written, in bytes.
+    pub(super) fn output_bytes(&self) -> usize {
+        self.output.len()
     }
 
     /// Exchanges the waiting frames for the empty buffer `batch`.

@@ -3,8 +3,8 @@
 use std::cell::RefCell;
 use std::io;
 use std::pin::Pin;
-use std::rc::Rc;
-use std::task::{Context, Poll};
+use std::rc::{Rc, Weak};
+use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -13,16 +13,19 @@ use tokio::time::{Sleep, sleep_until};
 use super::block::HeaderBlock;
 use super::head;
 use super::session::{Role, Session, StreamError};
+use super::transport::FrameSocket;
 use crate::http::body::add_trailer;
 use crate::http::fields::{Fields, KnownField};
 use crate::http::h1::error::ProtocolError;
 use crate::http::head_writer::HeadWriter;
 use crate::http::message::{RequestHead, ResponseHead};
+use crate::model::bounds::H2_SEND_BUFFER_BYTES;
 
 /// One HTTP/2 stream. If it is dropped before both messages are complete, it is reset.
 #[derive(Debug)]
 pub(crate) struct H2Stream {
     session: Rc<RefCell<Session>>,
+    socket: Weak<RefCell<FrameSocket>>,
     slot: usize,
     /// The time after which the client no longer wants the response, if it has named one.
     deadline: Option<Pin<Box<Sleep>>>,
@@ -30,8 +33,8 @@ pub(crate) struct H2Stream {
 
 impl H2Stream {
     /// Takes over the stream in this slot of a session.
-    pub(super) fn new(session: &Rc<RefCell<Session>>, slot: usize) -> Self {
-        Self { session: Rc::clone(session), slot, deadline: None }
+    pub(super) fn new(session: &Rc<RefCell<Session>>, socket: Weak<RefCell<FrameSocket>>, slot: usize) -> Self {
+        Self { session: Rc::clone(session), socket, slot, deadline: None }
     }
 
     /// Waits for the next received head, and returns what the function `parse` makes of it.
@@ -169,6 +172,12 @@ impl AsyncWrite for H2Stream {
         if count == 0 && !data.is_empty() {
             session.slots[self.slot].register(cx);
             return Poll::Pending;
+        }
+        if let Some(socket) =
+            self.socket.upgrade().filter(|_| count > 0 && session.output_bytes() >= H2_SEND_BUFFER_BYTES)
+        {
+            // The new frames have woken the task of the connection. It writes the rest, and notices errors.
+            let _ = socket.borrow_mut().poll_write(&mut Context::from_waker(Waker::noop()), session);
         }
         Poll::Ready(Ok(count))
     }

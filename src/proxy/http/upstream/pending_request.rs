@@ -2,6 +2,7 @@
 //! response or a failure.
 
 use std::ops::ControlFlow::{Break, Continue};
+use std::pin::pin;
 use std::time::Duration;
 
 use super::{NextAttempt, PoolOutcome};
@@ -92,7 +93,7 @@ impl<'w> PendingRequest<'w> {
             connection;
         let is_browser = || exchange.request.wants_page();
         let pick = pick_or_wait(worker, listener, &self.pick_request, self.attempts.nodes(), is_browser);
-        run_until_disconnect(client, timer, &worker.buffers, pick).await
+        run_until_disconnect(client, timer, &worker.buffers, pin!(pick)).await
     }
 
     /// Records the response whose head was received, and decides what to do with it.
