@@ -136,10 +136,10 @@ impl Contender {
         CpuTimes(self.processes().flat_map(procfs::cpu_time_by_thread).collect())
     }
 
-    /// Returns the highest resident memory of the proxy so far. The master of nginx shares its memory with the workers, and
-    /// does not count.
-    pub(crate) fn peak_resident_bytes(&self) -> u64 {
-        self.processes().filter(|pid| procfs::children(*pid).is_empty()).map(procfs::peak_resident_bytes).sum()
+    /// Returns the sum of an amount of memory over the processes of the proxy. The master of nginx shares its memory
+    /// with the workers, and does not count.
+    pub(crate) fn memory_bytes(&self, of_process: fn(u32) -> u64) -> u64 {
+        self.processes().filter(|pid| procfs::children(*pid).is_empty()).map(of_process).sum()
     }
 
     fn processes(&self) -> impl Iterator<Item = u32> {

@@ -4,6 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use cluster_tests::procfs;
 use cluster_tests::wait::pause;
 use evenkeel::sys;
 use rustix::process::{Pid, Signal, kill_process};
@@ -46,6 +47,8 @@ pub(crate) struct Measured {
     pub(crate) failed: u64,
     /// The highest resident memory so far, in KiB.
     pub(crate) resident_kib: u64,
+    /// The part of it that the program and its libraries take, in KiB.
+    pub(crate) program_kib: u64,
 }
 
 /// The requests of one measurement, and the CPU time of the proxy for them.
@@ -88,7 +91,8 @@ impl Load<'_> {
             cpu_us: counted.cpu.as_secs_f64() * 1e6 / counted.succeeded as f64,
             latency_us_p99: counted.latency_p99.map(|latency| latency.as_secs_f64() * 1e6),
             failed: counted.failed,
-            resident_kib: contender.peak_resident_bytes() / 1024,
+            resident_kib: contender.memory_bytes(procfs::peak_resident_bytes) / 1024,
+            program_kib: contender.memory_bytes(procfs::resident_file_bytes) / 1024,
         }
     }
 

@@ -74,19 +74,20 @@ impl Outcome {
 pub(crate) fn text(outcome: &Outcome) -> String {
     let mut text = format!("\n{}: {} rounds, median (least to greatest)\n", outcome.work.name, outcome.rounds.len());
     let mut add_row = |[proxy, cpu, ratio, rate, latency, memory, failed]: [&str; 7]| {
-        let _ = writeln!(text, "{proxy:<10} {cpu:>30} {ratio:>20} {rate:>11} {latency:>8} {memory:>9} {failed:>7}");
+        let _ = writeln!(text, "{proxy:<10} {cpu:>30} {ratio:>20} {rate:>11} {latency:>8} {memory:>18} {failed:>7}");
     };
-    add_row(["proxy", "CPU a request, µs", "beside the best", "requests/s", "p99, µs", "peak MiB", "failed"]);
+    add_row(["proxy", "CPU a request, µs", "beside the best", "requests/s", "p99, µs", "peak MiB (program)", "failed"]);
     for kind in outcome.kinds() {
         let whole = |spread: Option<Spread>| spread.map_or_else(String::new, |spread| format!("{:.0}", spread.median));
-        let peak_kib = outcome.measurements(kind).map(|measured| measured.resident_kib).max().unwrap_or(0);
+        let memory = outcome.measurements(kind).map(|measured| (measured.resident_kib, measured.program_kib));
+        let (peak_kib, program_kib) = memory.max().unwrap_or_default();
         add_row([
             kind.name(),
             &outcome.cpu_us(kind).map_or_else(String::new, |cpu| cpu.text()),
             &outcome.ratio(kind, &Kind::RIVALS).map_or_else(String::new, |ratio| ratio.text()),
             &whole(outcome.spread(kind, |measured| Some(measured.requests_per_second))),
             &whole(outcome.spread(kind, |measured| measured.latency_us_p99)),
-            &format!("{:.1}", peak_kib as f64 / 1024.0),
+            &format!("{:.1} ({:.1})", peak_kib as f64 / 1024.0, program_kib as f64 / 1024.0),
             &outcome.measurements(kind).map(|measured| measured.failed).sum::<u64>().to_string(),
         ]);
     }

@@ -13,6 +13,11 @@ pub fn peak_resident_bytes(pid: u32) -> u64 {
     status_bytes(pid, "VmHWM:")
 }
 
+/// Returns the resident memory of a process that mapped files take, such as its program, in bytes.
+pub fn resident_file_bytes(pid: u32) -> u64 {
+    status_bytes(pid, "RssFile:")
+}
+
 /// Resets the peak resident memory to the current value, and returns it.
 pub fn forget_peak(pid: u32) -> u64 {
     // proc(5): 5 resets the high water mark.
