@@ -40,7 +40,7 @@ const WARM_UP: Duration = Duration::from_millis(500);
 #[command(about = "Compare the CPU time per request of Evenkeel, nginx and HAProxy on the same workload")]
 #[command(after_help = format!("Workloads:\n{}", work::list()))]
 struct Arguments {
-    /// Workloads to measure; the default is all
+    /// Workloads to measure; the default is all but pair-1m and limit
     #[arg(long, value_delimiter = ',', value_parser = Work::parse)]
     works: Vec<Work>,
     /// Proxies to measure: evenkeel, nginx, new-nginx, haproxy
@@ -114,7 +114,7 @@ fn main() -> ExitCode {
         let Some(found) = readers::run(reads, &arguments, binary, &origin) else { return ExitCode::FAILURE };
         json!({ "machine": machine, "api_reads": found })
     } else {
-        let works = if arguments.works.is_empty() { work::ALL.iter() } else { arguments.works.iter() };
+        let works = if arguments.works.is_empty() { work::USUAL.iter() } else { arguments.works.iter() };
         let outcomes: Vec<Outcome> =
             works.filter_map(|&work| run(work, &arguments, binary.as_deref(), &origin)).collect();
         report::line(&table::summary(&outcomes));

@@ -86,8 +86,8 @@ const TCP: Work = Work { name: "tcp", title: "128 bytes, TCP relay", job: Job::R
 const P384: Work = Work { curve: Some("P-384"), ..HTTPS }.without_target();
 const PAIR: Work = Work { job: Job::Pair, ..HTTP };
 
-/// All workloads, in the order of the report.
-pub(crate) const ALL: [Work; 30] = [
+/// The workloads of a run that names none, in the order of the report.
+pub(crate) const USUAL: [Work; 28] = [
     Work { name: "site", title: "page of a site, HTTPS", job: Job::Site, path: "/page", ..HTTPS },
     Work { name: "site-http2", title: "page of a site, HTTP/2", job: Job::Site, path: "/page", ..HTTP2 },
     Work { name: "file", title: "static file of 10 KiB, HTTP/1.1", job: Job::Files, path: "/10k", ..HTTP }.target(110),
@@ -119,7 +119,13 @@ pub(crate) const ALL: [Work; 30] = [
     Work { name: "http2-nodes", title: "128 bytes, HTTP/2 on both sides", job: Job::Http2Nodes, ..HTTP2 }.target(81),
     Work { name: "grpc", title: "gRPC, 128 bytes each way", job: Job::Grpc, path: "/call.grpc", ..HTTP2 }.target(47),
     Work { name: "pair", title: "128 bytes, two proxies in a row", ..PAIR }.target(150),
-    Work { name: "pair-1m", title: "1 MiB, two proxies in a row", path: "/1m", ..PAIR }.without_target(),
+];
+
+/// The workloads that are measured only if they are named.
+const FURTHER: [Work; 2] = [
+    // With more clients, no download would end within a short round.
+    Work { name: "pair-1m", title: "1 MiB, two proxies in a row", path: "/1m", clients: Clients::Exactly(4), ..PAIR }
+        .without_target(),
     Work { name: "limit", title: "128 bytes, with a rate limit", job: Job::Limit, ..HTTP }.without_target(),
 ];
 
@@ -134,7 +140,11 @@ impl Work {
 
     /// Returns the workload with this name.
     pub(crate) fn parse(name: &str) -> Result<Self, String> {
-        ALL.into_iter().find(|work| work.name == name).ok_or_else(|| format!("use one of these:\n{}", list()))
+        USUAL
+            .into_iter()
+            .chain(FURTHER)
+            .find(|work| work.name == name)
+            .ok_or_else(|| format!("use one of these:\n{}", list()))
     }
 
     /// Returns whether clients use TLS.
@@ -150,5 +160,10 @@ impl Work {
 
 /// Returns the names and titles of all workloads, one on each line.
 pub(crate) fn list() -> String {
-    ALL.map(|work| format!("  {:<12} {}", work.name, work.title)).join("\n")
+    USUAL
+        .iter()
+        .chain(&FURTHER)
+        .map(|work| format!("  {:<12} {}", work.name, work.title))
+        .collect::<Vec<_>>()
+        .join("\n")
 }
