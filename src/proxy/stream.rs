@@ -230,17 +230,11 @@ impl<S: AsyncRead + Unpin> BufferedStream<S> {
         let room = self.input.free_space(buffers);
         debug_assert!(!room.is_empty(), "whoever fills has used or bounded what is there");
         let mut buf = ReadBuf::new(room);
-        match Pin::new(&mut self.io).poll_read(cx, &mut buf) {
-            Poll::Ready(Ok(())) => {
-                let count = buf.filled().len();
-                self.input.mark_filled(count);
-                Poll::Ready(Ok(count))
-            }
-            Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
-            Poll::Pending => {
-                self.input.release_if_empty(buffers);
-                Poll::Pending
-            }
-        }
+        let polled = Pin::new(&mut self.io).poll_read(cx, &mut buf);
+        let count = buf.filled().len();
+        self.input.mark_filled(count);
+        // Also at the end of the connection: its request may go on for long, and thousands of clients may leave at once.
+        self.input.release_if_empty(buffers);
+        polled.map_ok(|()| count)
     }
 }

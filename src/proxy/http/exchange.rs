@@ -115,7 +115,8 @@ impl Exchange {
 /// A picked node and the connection to it, while one request uses them.
 pub(crate) struct UpstreamRequest {
     pub(crate) picked: PickedNode,
-    pub(crate) connection: UpstreamConnection,
+    /// Boxed, because each future that passes it on would hold its size again.
+    pub(crate) connection: Box<UpstreamConnection>,
     /// True if the node no longer reads the request body.
     pub(crate) upload_broken: bool,
 }

@@ -142,11 +142,23 @@ pub(crate) struct Fields {
 
 #[derive(Clone, Debug)]
 struct FieldPosition {
-    name: Range<usize>,
-    value: Range<usize>,
+    start: u32,
+    /// The end of the name, and the start of the value.
+    middle: u32,
+    end: u32,
     known: KnownField,
     /// True if the field is not forwarded, because `Connection` names it or the proxy replaces it.
     dropped: bool,
+}
+
+impl FieldPosition {
+    fn name(&self) -> Range<usize> {
+        self.start as usize..self.middle as usize
+    }
+
+    fn value(&self) -> Range<usize> {
+        self.middle as usize..self.end as usize
+    }
 }
 
 /// One field of a message head.
@@ -195,6 +207,12 @@ impl Fields {
         self.bytes.len()
     }
 
+    /// Makes room for this number of further fields, whose names and values have this size in bytes.
+    pub(crate) fn reserve(&mut self, count: usize, text_bytes: usize) {
+        self.places.reserve(count);
+        self.bytes.reserve(text_bytes);
+    }
+
     /// Returns true if there is no field.
     pub(crate) fn is_empty(&self) -> bool {
         self.places.is_empty()
@@ -207,18 +225,15 @@ impl Fields {
 
     /// Appends a field to the message head, and returns which one it is.
     pub(crate) fn push_classified(&mut self, name: &[u8], value: &[u8]) -> KnownField {
-        let name_start = self.bytes.len();
+        let start = self.bytes.len();
         self.bytes.extend_from_slice(name);
-        let value_start = self.bytes.len();
         self.bytes.extend_from_slice(value);
         let known = KnownField::from_name(name);
         self.occurring |= known.bit();
-        self.places.push(FieldPosition {
-            name: name_start..value_start,
-            value: value_start..self.bytes.len(),
-            known,
-            dropped: false,
-        });
+        // The limit of a head is far below 4 GiB.
+        let [start, middle, end] =
+            [start, start + name.len(), self.bytes.len()].map(|at| u32::try_from(at).unwrap_or(u32::MAX));
+        self.places.push(FieldPosition { start, middle, end, known, dropped: false });
         known
     }
 
@@ -235,7 +250,7 @@ impl Fields {
     /// Drops every field with this name, in upper or lower case.
     pub(crate) fn drop_field(&mut self, name: &[u8]) {
         for place in &mut self.places {
-            place.dropped |= self.bytes[place.name.clone()].eq_ignore_ascii_case(name);
+            place.dropped |= self.bytes[place.name()].eq_ignore_ascii_case(name);
         }
     }
 
@@ -243,20 +258,20 @@ impl Fields {
     /// field names into variables cannot tell them apart.
     pub(crate) fn drop_field_and_variants(&mut self, name: &[u8]) {
         for place in &mut self.places {
-            place.dropped |= eq_ignore_case_and_separator(&self.bytes[place.name.clone()], name);
+            place.dropped |= eq_ignore_case_and_separator(&self.bytes[place.name()], name);
         }
     }
 
     /// Removes the fields that [`Self::drop_field_and_variants`] would drop, so that routes and logs do not see them.
     pub(crate) fn remove_field_and_variants(&mut self, name: &[u8]) {
-        self.places.retain(|place| !eq_ignore_case_and_separator(&self.bytes[place.name.clone()], name));
+        self.places.retain(|place| !eq_ignore_case_and_separator(&self.bytes[place.name()], name));
     }
 
     /// Returns all fields of the message head, including dropped ones.
     pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = Field<'_>> {
         self.places.iter().map(|place| Field {
-            name: &self.bytes[place.name.clone()],
-            value: &self.bytes[place.value.clone()],
+            name: &self.bytes[place.name()],
+            value: &self.bytes[place.value()],
             known: place.known,
             dropped: place.dropped,
         })
@@ -265,7 +280,7 @@ impl Fields {
     /// Returns the values of all occurrences of a field, in order.
     pub(crate) fn values(&self, known: KnownField) -> impl DoubleEndedIterator<Item = &[u8]> {
         let places = if self.occurring & known.bit() == 0 { &[] } else { &self.places[..] };
-        places.iter().filter(move |place| place.known == known).map(|place| &self.bytes[place.value.clone()])
+        places.iter().filter(move |place| place.known == known).map(|place| &self.bytes[place.value()])
     }
 
     /// Returns the first value of the field with this name, in upper or lower case. Dropped fields are ignored.
@@ -288,7 +303,7 @@ impl Fields {
             if self.places[at].known != KnownField::Connection {
                 continue;
             }
-            let value = &self.bytes[self.places[at].value.clone()];
+            let value = &self.bytes[self.places[at].value()];
             for option in list_elements([value].into_iter()) {
                 count += 1;
                 if count > CONNECTION_OPTIONS_MAX {
@@ -302,7 +317,7 @@ impl Fields {
                     options.upgrade = true;
                 } else {
                     for place in self.places.iter_mut().filter(|place| place.known == KnownField::Other) {
-                        place.dropped |= self.bytes[place.name.clone()].eq_ignore_ascii_case(option);
+                        place.dropped |= self.bytes[place.name()].eq_ignore_ascii_case(option);
                     }
                 }
             }

@@ -73,7 +73,7 @@ pub(super) async fn forward_response(
             tracing::debug!(node = %upstream.picked.node().node.id, %error, "A response was cut off.");
             let cause = match error {
                 PumpError::Body(error) => Some(error),
-                PumpError::Read(_) => upstream.connection.as_ref().map(UpstreamConnection::read_error),
+                PumpError::Read(_) => upstream.connection.as_deref().map(UpstreamConnection::read_error),
                 PumpError::Write(_) | PumpError::Compress(_) => None,
             };
             cause.into_iter().filter(|_| is_of_node).for_each(|cause| log_rejected_response(&upstream.picked, cause));

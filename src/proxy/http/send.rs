@@ -504,7 +504,7 @@ impl RequestSender<'_, '_> {
         if failure == AttemptError::Unprocessed {
             return SendResult::Failed(failure, StatusReply::UNPROCESSED);
         }
-        let UpstreamConnection { idle_time, stream, .. } = &self.upstream.connection;
+        let UpstreamConnection { idle_time, stream, .. } = &*self.upstream.connection;
         if let (AttemptError::StaleConnection, Some(idle_time), false) = (failure, *idle_time, stream.io.is_http2()) {
             context.worker.idle.borrow_mut().record_unexpected_close(&self.upstream.picked.node().live, idle_time);
         }

@@ -43,7 +43,6 @@ use pending_request::{PendingRequest, ResponseAction, pause_before_retry};
 const WAIT_AFTER_ERROR_MAX: Duration = Duration::from_secs(5);
 
 /// The result of a request at one pool.
-#[expect(clippy::large_enum_variant, reason = "a box would cost each response an allocation")]
 pub(super) enum PoolOutcome {
     Reply(Reply),
     /// No node responded. The client gets this reply, unless the fallback pool takes over.
@@ -114,7 +113,7 @@ async fn try_node(
         proxy_header: connection.context.own_connections.proxy_header(&picked, exchange.routed.client),
     };
     let opened = match reuse_or_connect(worker, &picked, needs, Some(request.pick_parameters())).await {
-        Ok((opened, idle_time)) => UpstreamConnection::new(&picked, opened, idle_time),
+        Ok((opened, idle_time)) => Box::new(UpstreamConnection::new(&picked, opened, idle_time)),
         Err(error) => return Box::pin(request.decide_after_connect_error(connection, picked, error)).await,
     };
     if let Some(carrier) = &opened.setup.carrier {

@@ -195,6 +195,7 @@ pub(super) fn downgrade_to_http11(bytes: &[u8], version_at: usize) -> Option<Vec
 /// Copies parsed header fields to `fields`. Returns an error for malformed fields that httparse accepts.
 pub(super) fn copy_fields(parsed: &[Header<'_>], fields: &mut Fields) -> Result<(), ProtocolError> {
     fields.clear();
+    fields.reserve(parsed.len(), parsed.iter().map(|field| field.name.len() + field.value.len()).sum());
     for field in parsed {
         if !is_token(field.name.as_bytes()) {
             return Err(ProtocolError::FieldName);

@@ -58,7 +58,7 @@ impl ForwardingResult {
 pub(super) struct ResponseSource {
     pub(super) picked: PickedNode,
     /// `None` once the whole response was read.
-    pub(super) connection: Option<UpstreamConnection>,
+    pub(super) connection: Option<Box<UpstreamConnection>>,
     /// True if the node no longer reads the request body.
     pub(super) upload_broken: bool,
 }
@@ -135,7 +135,7 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
         let ClientConnection { context, client, exchange, .. } = &mut *self.connection;
         let Exchange { request, upload, download, .. } = exchange;
         let buffers = &context.worker.buffers;
-        let Some(UpstreamConnection { stream, .. }) = &mut self.upstream.connection else {
+        let Some(UpstreamConnection { stream, .. }) = self.upstream.connection.as_deref_mut() else {
             return Ok(download.poll(cx, &mut BufferedStream::new(empty()), &mut client.io, buffers, 0));
         };
         if context.worker.is_drain_expired(&self.upstream.picked.node().live) {
@@ -196,7 +196,7 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
         let Some(stall) = &mut self.stall else { return false };
         let ClientConnection { context, client, exchange, .. } = &*self.connection;
         let ResponseSource { picked, connection: node, .. } = &*self.upstream;
-        let bytes = exchange.download.output_capacity() + node.as_ref().map_or(0, UpstreamConnection::input_capacity);
+        let bytes = exchange.download.output_capacity() + node.as_deref().map_or(0, UpstreamConnection::input_capacity);
         let is_window_closed = matches!(&client.io, Stream::Http2(stream) if stream.is_window_closed());
         let must_give_way = node.is_some() && stall.must_give_way(context.settings, is_window_closed, now);
         // An HTTP/1 connection has one response, so the limit of connections bounds the memory.
