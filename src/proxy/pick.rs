@@ -196,11 +196,15 @@ async fn wait_for_node(
             let find_home = || worker.with_view(|view| view.full_session_node(pick_request, attempted).map(Arc::clone));
             let mut home = None;
             loop {
-                while timeout(CHECK_INTERVAL, &mut waiting).await.is_err() {
-                    let has_left = home.is_some() && find_home().map(|node| node.key) != home;
-                    if has_left || worker.with_view(View::limits_regions) {
-                        waiting.request_another_turn();
+                if home.is_some() || worker.with_view(View::limits_regions) {
+                    while timeout(CHECK_INTERVAL, &mut waiting).await.is_err() {
+                        let has_left = home.is_some() && find_home().map(|node| node.key) != home;
+                        if has_left || worker.with_view(View::limits_regions) {
+                            waiting.request_another_turn();
+                        }
                     }
+                } else {
+                    (&mut waiting).await;
                 }
                 // The view may have changed meanwhile, and the state of this pool with it.
                 match try_pick(worker, pick_request, attempted, |_| Ok(())) {

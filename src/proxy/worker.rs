@@ -53,8 +53,6 @@ pub(crate) struct Worker {
     pub(crate) rng: RefCell<Rng>,
     /// Resolves the destinations that the clients of proxy listeners reach directly.
     pub(crate) names: NameResolver,
-    /// Notified once the peer drains.
-    pub(crate) drain: Notify,
     /// Limits the log messages about connections to nodes that this peer itself could not open.
     pub(crate) connects_failed: LogThrottle,
     accepts_failed: LogThrottle,
@@ -110,7 +108,6 @@ impl Worker {
             files: FileCache::new(shared.settings.workers),
             rng: RefCell::new(Rng::new()),
             names: NameResolver::from_system_files(),
-            drain: Notify::new(),
             connects_failed: LogThrottle::default(),
             accepts_failed: LogThrottle::default(),
             proxy_headers_rejected: LogThrottle::default(),
@@ -216,8 +213,8 @@ impl Worker {
         current.is_some_and(|(_, current)| Arc::ptr_eq(&current.live, &node.live) && serves(current))
     }
 
-    /// Registers the current task. It is woken when a connection to a node has to close, and when the settings of
-    /// listeners change.
+    /// Registers the current task. It is woken when a connection to a node has to close, when the settings of listeners
+    /// change, and when the peer drains.
     pub(crate) async fn register_task(&self) -> TaskRegistration<'_> {
         let id = self.next_task.replace(self.next_task.get() + 1);
         // The waker of a task does not change.

@@ -5,6 +5,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use rustc_hash::FxHashMap;
+
 use super::instances::Instances;
 use super::node_view::NodeView;
 use super::peer_reports::{NearbyObservers, NodePosition, OWN, ObserverSet, Observers};
@@ -52,7 +54,8 @@ pub(super) struct RouteSet {
 /// Positions of pools and nodes in a view. Views share it until a catalog or a host name changes the nodes.
 #[derive(Debug, Default)]
 pub(super) struct ViewIndex {
-    pub(super) pools: HashMap<PoolName, usize>,
+    /// Each request looks up its pool several times. Only operators choose the names, so a fast hash is safe.
+    pub(super) pools: FxHashMap<PoolName, usize>,
     /// The nodes of the catalog.
     pub(super) nodes: HashMap<NodeId, NodePosition>,
     /// These nodes, the instances behind their host names, and the only addresses of host names.

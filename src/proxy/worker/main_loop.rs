@@ -68,16 +68,13 @@ async fn serve(index: usize, shared: WorkerContext) -> io::Result<()> {
             }
             TrafficPhase::Finishing(_) => {
                 if announced.replace(now) != Some(now) {
-                    worker.drain.notify_waiters();
+                    worker.wake_tasks();
                     spawn_local(report_when_connections_end(Rc::clone(&worker)));
                 }
             }
             TrafficPhase::HandedOver | TrafficPhase::Draining => {
                 acceptors.close();
-                if now == TrafficPhase::Draining {
-                    worker.drain.notify_waiters();
-                }
-                // HTTP/2 connections notify their clients immediately.
+                // HTTP/2 connections notify their clients immediately, and idle ones close if the peer drains.
                 worker.wake_tasks();
                 let connections_ended = async {
                     acceptors.wait_for_closing_accept_loops().await;

@@ -2,7 +2,6 @@
 //! uses HTTP/2, `h2/` serves the connection.
 
 use std::future::poll_fn;
-use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
@@ -96,7 +95,6 @@ impl ClientConnection<'_> {
     /// is draining.
     async fn read_head(&mut self, is_first: bool) -> HeadResult {
         let mut scan = HeadScanner::default();
-        let mut drained = pin!(self.context.worker.drain.notified());
         let waits_from = sys::now();
         let idle = if is_first { self.context.settings.head_timeout } else { self.context.settings.keep_alive_timeout };
         let mut has_begun = is_first;
@@ -110,12 +108,12 @@ impl ClientConnection<'_> {
                     Err(refusal) => return Poll::Ready(HeadResult::Refused(refusal)),
                 }
                 if !input.is_empty() {
-                    if !has_begun {
-                        has_begun = true;
-                        self.timer.set_deadline(sys::now() + self.context.settings.head_timeout);
-                    }
                     match scan.find_head_end(input.filled()) {
-                        ScanResult::More => {}
+                        ScanResult::More if has_begun => {}
+                        ScanResult::More => {
+                            has_begun = true;
+                            self.timer.set_deadline(sys::now() + self.context.settings.head_timeout);
+                        }
                         ScanResult::Whole(length) => {
                             let parsed = head::parse_request(
                                 &input.filled()[..length],
@@ -166,8 +164,8 @@ impl ClientConnection<'_> {
                     }
                     Poll::Pending if !self.client.input.is_empty() || is_hurried => return Poll::Pending,
                     Poll::Pending => {
-                        // Nothing was received, so the connection is idle.
-                        if !self.context.worker.is_draining() && drained.as_mut().poll(cx).is_pending() {
+                        // Nothing was received, so the connection is idle. The worker wakes it when the peer drains.
+                        if !self.context.worker.is_draining() {
                             return Poll::Pending;
                         }
                         // A new client was accepted, and a client with a recent response was not told that it was the

@@ -1,8 +1,7 @@
 //! One HTTP/2 connection of a client. Its streams are requests that are handled at the same time. At the end, GOAWAY
 //! tells the client which of them were handled.
 
-use std::future::{Future, poll_fn};
-use std::pin::pin;
+use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -57,16 +56,7 @@ pub(crate) async fn serve(
         bytes_written: 0,
         timer: DeadlineTimer::new(sys::now() + settings.head_timeout),
     };
-    let mut drained = pin!(worker.drain.notified());
-    let mut is_notified = false;
-    let ended = poll_fn(|cx| {
-        // The waker of a task does not change, and it is only needed when the peer begins to drain.
-        if !std::mem::replace(&mut is_notified, true) {
-            let _ = drained.as_mut().poll(cx);
-        }
-        connection.poll(cx)
-    });
-    if let Err(code) = ended.await {
+    if let Err(code) = poll_fn(|cx| connection.poll(cx)).await {
         let failures = &listener.failures;
         increment(if code == ErrorCode::EnhanceYourCalm { &failures.http2_floods } else { &failures.http2_faults });
         let (client, listener) = (origin.client, &listener.settings().name);
