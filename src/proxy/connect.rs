@@ -288,6 +288,8 @@ pub(crate) async fn confirm(
 
 /// Opens a connection to the first address of `node` that accepts one. It begins with the PROXY header, if there is
 /// one, and then with TLS. A connection through another peer without TLS may still be refused: see [`confirm`].
+///
+/// The node accepts it with the first bytes. A caller that has none calls [`Stream::send_delayed_ack`].
 pub(crate) async fn begin_connection(
     node: &NodeView,
     connect_timeout: Duration,
@@ -333,7 +335,7 @@ async fn connect_to_address(
     (tls, proxy_header): (Option<&UpstreamTls>, Option<&[u8]>),
     scratch: &ScratchBuffer,
 ) -> Result<Stream, ConnectError> {
-    let stream = sys::connect_to_node(host, address).await.map_err(|error| {
+    let stream = sys::connect_with_delayed_ack(host, address).await.map_err(|error| {
         if ProbeError::from_connect(&error, address).is_own() {
             ConnectError::Own(error)
         } else {

@@ -153,7 +153,8 @@ impl RelayDirection {
         self.state == DirectionState::Moving && self.pump.waits_for() == PumpSide::Source
     }
 
-    /// Moves the bytes that can be moved now. After the last byte, closes the output if `ends_normally` is true.
+    /// Moves the bytes that can be moved now. After the last byte, closes the output, unless the `opposite` direction
+    /// was rejected.
     fn poll(
         &mut self,
         cx: &mut Context<'_>,
@@ -161,7 +162,7 @@ impl RelayDirection {
         to: &mut BufferedStream<Stream>,
         buffers: &BufferPool,
         count: &dyn Fn(u64),
-        ends_normally: bool,
+        opposite: &DirectionState,
     ) -> Result<(), PumpError> {
         if self.state == DirectionState::Moving {
             let polled = self.pump.poll(cx, from, &mut to.io, buffers, 0);
@@ -180,7 +181,12 @@ impl RelayDirection {
                 Poll::Pending => {}
             }
         }
-        if self.state == DirectionState::ShuttingDown && ends_normally {
+        if self.state == DirectionState::ShuttingDown && *opposite != DirectionState::Rejected {
+            if *opposite == DirectionState::Closed && matches!(to.io, Stream::Plain(_)) {
+                // The relay ends, and closing the socket has the same effect.
+                self.state = DirectionState::Closed;
+                return Ok(());
+            }
             match Pin::new(&mut to.io).poll_shutdown(cx) {
                 Poll::Ready(Ok(())) => self.state = DirectionState::Closed,
                 // The other side has disconnected already. Nothing is lost, because everything was written to it.
@@ -211,7 +217,7 @@ pub(crate) async fn relay(
     let mut up = RelayDirection::new();
     let mut down = RelayDirection::new();
     let tick = idle / IDLE_TICKS;
-    let (mut progress, mut quiet_ticks) = (0, 0);
+    let (mut progress, mut quiet_ticks, mut is_new) = (0, 0, true);
     timer.set_deadline(sys::now() + tick);
     poll_fn(|cx| {
         if let Some(end) = over() {
@@ -234,8 +240,11 @@ pub(crate) async fn relay(
                 }
             }
         }
-        let moved = up.poll(cx, client, node, buffers, count_from_client, !down.is_rejected());
-        let moved = moved.and_then(|()| down.poll(cx, node, client, buffers, count_to_client, !up.is_rejected()));
+        let moved = up.poll(cx, client, node, buffers, count_from_client, &down.state);
+        if std::mem::take(&mut is_new) && up.pump.bytes_written() == 0 {
+            node.io.send_delayed_ack();
+        }
+        let moved = moved.and_then(|()| down.poll(cx, node, client, buffers, count_to_client, &up.state));
         // A side may send data and then reset its connection, for example a node that rejects a long request. That data
         // still belongs to the other side. It has arrived already, so the relay does not wait for a blocked receiver.
         let is_over = (up.is_rejected() && !down.awaits_data()) || (down.is_rejected() && !up.awaits_data());

@@ -57,6 +57,12 @@ impl Stream {
         let _ = self.tcp().map(|tcp| SockRef::from(tcp).set_tcp_cork(true));
     }
 
+    /// Completes the TCP handshake with a node that gets no bytes yet, because it may be the side that begins.
+    pub(crate) fn send_delayed_ack(&self) {
+        // Best effort: a Unix socket has no such option.
+        let _ = self.tcp().map(|tcp| SockRef::from(tcp).set_tcp_quickack(true));
+    }
+
     /// Returns true for a stream of an HTTP/2 connection.
     pub(crate) fn is_http2(&self) -> bool {
         matches!(self, Self::Http2(_))
@@ -233,7 +239,7 @@ impl<S: AsyncRead + Unpin> BufferedStream<S> {
         let polled = Pin::new(&mut self.io).poll_read(cx, &mut buf);
         let count = buf.filled().len();
         self.input.mark_filled(count);
-        // Also at the end of the connection: its request may go on for long, and thousands of clients may leave at once.
+        // Also at the end of the connection: its request may go on, and thousands of clients may leave at once.
         self.input.release_if_empty(buffers);
         polled.map_ok(|()| count)
     }

@@ -390,3 +390,19 @@ fn connections_are_closed_if_the_machine_of_their_node_is_dead() {
     assert_eq!(usual.end(Duration::from_secs(60)), End::Reset);
     assert!(began.elapsed() >= Duration::from_secs(30), "{:?}", began.elapsed());
 }
+
+#[test]
+fn a_node_that_sends_first_does_not_wait_for_the_end_of_the_handshake() {
+    const CLIENTS: usize = 20;
+    let (address, server) = start_server(CLIENTS, |mut stream| stream.write_all(b"220 ready").unwrap());
+    let front = start_relay([address]);
+    let wait_for_greeting = |_| {
+        let began = sys::now();
+        assert_eq!(RawClient::connect(front.listener("relay")).read_to_end().unwrap(), b"220 ready");
+        sys::now() - began
+    };
+    // By itself, the kernel sends a delayed acknowledgment after 200 ms.
+    let shortest = (0..CLIENTS).map(wait_for_greeting).min().unwrap();
+    assert!(shortest < Duration::from_millis(150), "{shortest:?}");
+    server.join().unwrap();
+}

@@ -28,7 +28,7 @@ pub(super) async fn check_port(
 ) -> (Result<ProbeSuccess, ProbeError>, Instant) {
     let began = sys::now();
     let outcome = with_deadline(deadline, ProbePhase::Connect, async {
-        let connected = sys::connect_and_close(&target.host, target.address).await;
+        let connected = sys::connect_with_delayed_ack(&target.host, target.address).await.map(drop);
         connected.map_err(|error| ProbeError::from_connect(&error, target.address))
     })
     .await;

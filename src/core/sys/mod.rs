@@ -44,7 +44,8 @@ pub use incarnation::Incarnations;
 pub use listening_socket::{bind_socket, is_missing_address, receives_at};
 pub use named_file::{NamedFile, read_bounded};
 pub use node_connection::{
-    NodeSocketRules, connect_and_close, connect_to_node, exclude_api_socket, set_node_socket_rules, tune_connection,
+    NodeSocketRules, connect_to_node, connect_with_delayed_ack, exclude_api_socket, set_node_socket_rules,
+    tune_connection,
 };
 pub use node_processes::{ProcessMonitor, is_local_address, is_own_listener};
 pub use obstacle::Obstacle;

@@ -68,16 +68,16 @@ pub fn tune_connection(socket: &impl AsFd) {
     let _ = SockRef::from(socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE));
 }
 
-/// Opens a connection to a node like [`connect_to_node`], and closes it at once. The last packet of the handshake waits
-/// for the one that closes the connection, which saves both machines a packet and a wakeup.
-pub async fn connect_and_close(host: &Host, address: SocketAddr) -> io::Result<()> {
+/// Opens a connection to a node like [`connect_to_node`], for a caller that sends data or closes it at once. The last
+/// packet of the handshake waits for that one, which saves both machines a packet and a wakeup.
+pub async fn connect_with_delayed_ack(host: &Host, address: SocketAddr) -> io::Result<TcpStream> {
     if host.socket_path().is_some() {
-        return Box::pin(connect_to_node(host, address)).await.map(drop);
+        return Box::pin(connect_to_node(host, address)).await;
     }
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     // Best effort: this only saves time.
     let _ = SockRef::from(&socket).set_tcp_quickack(false);
-    socket.connect(address).await.map(drop)
+    socket.connect(address).await
 }
 
 impl NodeSocketRules {
