@@ -156,6 +156,16 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_client_that_has_left_holds_no_buffer() {
+        for (leave, presence) in [(drop as fn(_), ClientPresence::Ended), (reset, ClientPresence::Gone)] {
+            let (pool, (client, mut stream)) = (BufferPool::default(), connected());
+            leave(client);
+            assert_eq!(wait_for_change(|cx| stream.poll_presence_by_reading(cx, &pool)).await, presence);
+            assert_eq!(stream.input.capacity(), 0);
+        }
+    }
+
+    #[tokio::test]
     async fn a_disconnect_is_detected_without_reading_data() {
         for (leave, presence) in [
             ((|client| client.shutdown(Shutdown::Write).unwrap()) as fn(&std::net::TcpStream), ClientPresence::Ended),

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::yield_now;
 
-use super::buffer::{self, BufferPool, BufferSize};
+use super::buffer::{BufferPool, BufferSize};
 use super::http::body::{DecodeStep, Decoder, Encoder};
 use super::http::compress::Codec;
 use super::http::fields::Fields;
@@ -21,6 +21,8 @@ use super::stream::{BufferedStream, Framed};
 const COPY_BYTES_MAX: usize = 2 * 1024;
 /// Size of the pending output from which on the output is written.
 const OUT_BYTES_MAX: usize = 16 * 1024;
+/// Initial size of the output of a message. Most heads fit.
+const OUT_BYTES_FIRST: usize = 1024;
 /// Maximum size of the rest of a body that is read although the sink accepts nothing.
 const SHORT_REST_BYTES_MAX: u64 = 64 * 1024;
 /// Number of consecutive reads that fill the input buffer, while all bytes are written immediately, after which the
@@ -138,15 +140,19 @@ impl Pump {
         self.drops_trailers = true;
     }
 
+    /// Creates a pump that has no message yet.
+    pub(crate) fn without_message() -> Self {
+        Self::new(Decoder::Ended, Encoder::Plain)
+    }
+
     /// Creates a pump that moves all bytes until the connection ends.
     pub(crate) fn until_close() -> Self {
         Self::new(Decoder::UntilEnd(None), Encoder::Plain)
     }
 
-    /// Prepares the pump for an attempt to move a message, and keeps its memory. The function `head` writes its head.
+    /// Prepares the pump for an attempt to move a message. The function `head` writes its head.
     pub(crate) fn restart(&mut self, decoder: Decoder, encoder: Encoder, head: impl FnOnce(&mut Vec<u8>)) {
-        let mut out = std::mem::take(&mut self.out);
-        out.clear();
+        let mut out = Vec::with_capacity(OUT_BYTES_FIRST);
         head(&mut out);
         let head_length = if encoder == Encoder::Frames { out.len() } else { 0 };
         *self = Self { out, head_length, trailers: std::mem::take(&mut self.trailers), ..Self::new(decoder, encoder) };
@@ -165,13 +171,6 @@ impl Pump {
         self.bytes_moved = body.len() as u64;
         self.has_read = true;
         self.replay_copy = keeps_copy.then_some(body);
-    }
-
-    /// Clears the state that the pump has of the last body, and frees memory that only a large one needed.
-    pub(crate) fn reset(&mut self) {
-        buffer::clear_and_shrink(&mut self.out);
-        self.trailers.clear_and_shrink();
-        self.restart(Decoder::Ended, Encoder::Plain, |_| {});
     }
 
     /// Returns the trailers of the body that have arrived.
@@ -279,7 +278,8 @@ impl Pump {
                         to.send_end(&self.trailers).map_err(PumpError::Write)?;
                     }
                     ready!(Pin::new(&mut *to).poll_flush(cx)).map_err(PumpError::Write)?;
-                    self.state = State::Done;
+                    // Thousands of requests may wait for their response, and need this memory no longer.
+                    (self.state, self.out) = (State::Done, Vec::new());
                 }
                 State::Moving if self.encoder == Encoder::Keep && self.bytes_moved > replay_bytes_max as u64 => {
                     return Poll::Ready(Ok(()));

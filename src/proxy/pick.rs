@@ -74,7 +74,7 @@ pub(crate) async fn pick_or_wait(
             Err(NoNodeError::OverCapacity)
         }
         Err(lacking @ (UnavailableError::Full | UnavailableError::NoPrimary)) => {
-            wait_for_node(worker, listener, pick_request, attempted, lacking).await
+            Box::pin(wait_for_node(worker, listener, pick_request, attempted, lacking)).await
         }
     }
 }

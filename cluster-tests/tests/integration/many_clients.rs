@@ -26,7 +26,7 @@ fn an_open_connection_needs_little_memory() {
             clients.extend((0..CLIENTS).map(connect));
             least = least.min(procfs::resident_bytes(peer.pid()).saturating_sub(before) / CLIENTS);
         }
-        assert!(least < 10 * 1024, "{least} bytes for each {protocol} connection");
+        assert!(least < 6 * 1024, "{least} bytes for each {protocol} connection");
     }
 }
 

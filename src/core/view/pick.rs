@@ -20,7 +20,7 @@ use crate::model::{
 use crate::sys::Rng;
 
 /// Number of attempted nodes that are stored for a request without an allocation.
-const TRIED_INLINE: usize = 16;
+const TRIED_INLINE: usize = 4;
 
 /// Properties of a request that influence which node is picked.
 #[derive(Clone, Copy, Debug)]

@@ -109,7 +109,7 @@ struct Download {
 
 impl Download {
     fn new() -> Self {
-        let pump = Pump::new(Decoder::Ended, Encoder::Plain);
+        let pump = Pump::without_message();
         Self { reader: ResponseReader::new(Tolerance::Lenient), pump, is_final: false }
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use super::body::{Decoder, Encoder};
+use super::body::Decoder;
 use super::body_memory::{BodyMemory, REQUEST_BUFFERS};
 use super::failed_at::FailedAt;
 use super::grpc::GrpcCall;
@@ -15,7 +15,7 @@ use crate::listener_counters::increment;
 use crate::stream::{BufferedStream, Stream};
 use crate::view::PickedNode;
 
-/// One request and its response. The next request on the connection uses the same buffers.
+/// One request and its response. The next request on the connection uses the same memory for its heads.
 pub(crate) struct Exchange {
     pub(crate) request: RequestHead,
     /// Head of the response of a node, or of the response with a static file.
@@ -49,8 +49,8 @@ impl Exchange {
             routed: RoutingResult::default(),
             replay: Replay::Whole,
             body_memory: BodyMemory::new(&REQUEST_BUFFERS),
-            upload: Pump::new(Decoder::Ended, Encoder::Plain),
-            download: Pump::new(Decoder::Ended, Encoder::Plain),
+            upload: Pump::without_message(),
+            download: Pump::without_message(),
             grpc: None,
             failed_at: None,
             began: now,
@@ -107,8 +107,8 @@ impl Exchange {
         self.replay = Replay::Whole;
         self.body_memory.release();
         self.failed_at = None;
-        self.upload.reset();
-        self.download.reset();
+        self.upload = Pump::without_message();
+        self.download = Pump::without_message();
     }
 }
 

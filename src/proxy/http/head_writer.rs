@@ -4,9 +4,6 @@ use super::fields::{Field, Fields};
 use super::h2::hpack;
 use crate::model::Scheme;
 
-/// Size for which a head gets memory at once, so that its buffer does not grow in many small steps.
-const USUAL_HEAD_BYTES: usize = 256;
-
 /// Writes one head: its first line, its fields and its end, in this order.
 pub(crate) struct HeadWriter<'o> {
     out: &'o mut Vec<u8>,
@@ -16,7 +13,6 @@ pub(crate) struct HeadWriter<'o> {
 impl<'o> HeadWriter<'o> {
     /// Creates a writer for a receiver that uses HTTP/2 or HTTP/1.1.
     pub(crate) fn new(is_http2: bool, out: &'o mut Vec<u8>) -> Self {
-        out.reserve(USUAL_HEAD_BYTES);
         Self { out, is_http2 }
     }
 

@@ -112,8 +112,10 @@ async fn try_node(
         may_go_ahead: exchange.request.has_short_body(),
         proxy_header: connection.context.own_connections.proxy_header(&picked, exchange.routed.client),
     };
-    let opened = match reuse_or_connect(worker, &picked, needs, Some(request.pick_parameters())).await {
-        Ok((opened, idle_time)) => Box::new(UpstreamConnection::new(&picked, opened, idle_time)),
+    let reached = reuse_or_connect(worker, &picked, needs, Some(request.pick_parameters())).await;
+    let opened = match reached.map(|(opened, idle_time)| Box::new(UpstreamConnection::new(&picked, opened, idle_time)))
+    {
+        Ok(opened) => opened,
         Err(error) => return Box::pin(request.decide_after_connect_error(connection, picked, error)).await,
     };
     if let Some(carrier) = &opened.setup.carrier {

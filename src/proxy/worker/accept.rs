@@ -30,9 +30,6 @@ use crate::{forward_proxy, http, tcp};
 
 /// Pause of an accept loop after an error, such as a lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// Duration of a timer that runs while connections arrive. The runtime makes a system call for each new timer that
-/// expires before all those that it last waited for, and this one expires before those of connections.
-const EARLY_TIMER: Duration = Duration::from_millis(50);
 
 /// The open listeners of one worker.
 pub(super) struct WorkerListeners {
@@ -121,20 +118,12 @@ impl WorkerListeners {
 }
 
 async fn accept_connections(worker: Rc<Worker>, acceptor: Rc<WorkerListener>, socket: TcpListener) {
-    let (mut closed, mut early_timer, mut is_timer_set) =
-        (pin!(acceptor.closed.notified()), pin!(sleep(EARLY_TIMER)), true);
+    let mut closed = pin!(acceptor.closed.notified());
     loop {
         let accepted = tokio::select! {
             accepted = socket.accept() => accepted,
             () = &mut closed => break,
-            () = &mut early_timer, if is_timer_set => {
-                is_timer_set = false;
-                continue;
-            }
         };
-        if !std::mem::replace(&mut is_timer_set, true) {
-            early_timer.set(sleep(EARLY_TIMER));
-        }
         match accepted {
             Ok((stream, client)) => serve_connection(&worker, &acceptor.listener.borrow(), stream, client),
             Err(error) if concerns_one_connection(&error) => {}
@@ -203,12 +192,12 @@ fn serve_connection(worker: &Rc<Worker>, listener: &Arc<OpenListener>, stream: T
     let needs_local = listener.address.ip().is_unspecified() || worker.shared.moved_addresses.is_some();
     let local = needs_local.then(|| stream.local_addr().ok()).flatten();
     let info = ConnectionInfo::new(client, local.unwrap_or(listener.address));
+    let client = BufferedStream::new(Stream::Plain(stream));
+    let mut arrival = Arrival { client, info, forbidden: ForbiddenBytes::default() };
     // Boxed here, because a future is moved several times on its way into a task, and this one has several KiB.
     let task = spawn_local(Box::pin(async move {
         let ConnectionGuard { worker, listener, permits: (_, client_permit) } = &mut guard;
         let _registration = worker.register_task().await;
-        let mut arrival =
-            Arrival { client: BufferedStream::new(Stream::Plain(stream)), info, forbidden: ForbiddenBytes::default() };
         if needs_first_bytes(worker, listener.settings()) {
             // Boxed, so that the state of the handshake does not enlarge the task for the rest of the connection.
             let Some(read) = Box::pin(arrival.read_first_bytes(worker, listener, client_permit)).await else { return };

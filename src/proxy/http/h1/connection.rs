@@ -31,7 +31,7 @@ const FIRST_FLIGHT_BYTES: u64 = 12_000;
 
 enum HeadResult {
     Request,
-    /// The client uses HTTP/2 without negotiation.
+    /// The client uses HTTP/2.
     Http2,
     Refused(RequestError),
     Timeout,
@@ -46,18 +46,13 @@ pub(crate) async fn serve(
     client: BufferedStream<Stream>,
     info: &ConnectionInfo,
 ) {
-    let over_tls = matches!(client.io, Stream::Tls(_));
-    let mut origin = RequestOrigin::new(info.client, over_tls, &listener.settings().trusted_proxies);
-    origin.tls = access_log_record::tls_version(&client.io);
-    origin.has_server_name |= info.server_name.is_some();
-    if matches!(&client.io, Stream::Tls(tls) if tls.has_negotiated(b"h2")) {
-        return Box::pin(h2::serve(worker, listener, settings, (client, origin, info))).await;
-    }
-    let context = ConnectionContext::new(worker, listener, settings, (origin, info));
-    let mut connection = ClientConnection::new(context, client);
+    let mut connection = ClientConnection::accept(worker, listener, settings, client, info);
+    let over_tls = connection.context.origin.over_tls;
+    let is_http2 = matches!(&connection.client.io, Stream::Tls(tls) if tls.has_negotiated(b"h2"));
     let mut is_first = true;
     loop {
-        match connection.read_head(is_first).await {
+        let head = if is_http2 { HeadResult::Http2 } else { connection.read_head(is_first).await };
+        match head {
             HeadResult::Request => increment(&listener.counts.requests_total),
             HeadResult::Refused(refusal) => {
                 increment(&listener.counts.requests_refused);
@@ -84,7 +79,22 @@ pub(crate) async fn serve(
     }
 }
 
-impl ClientConnection<'_> {
+impl<'a> ClientConnection<'a> {
+    /// Creates the state of a new connection, with what its transport says about the client.
+    fn accept(
+        worker: &'a Rc<Worker>,
+        listener: &'a Arc<OpenListener>,
+        settings: &'a HttpSettings,
+        client: BufferedStream<Stream>,
+        info: &'a ConnectionInfo,
+    ) -> Self {
+        let over_tls = matches!(client.io, Stream::Tls(_));
+        let mut origin = RequestOrigin::new(info.client, over_tls, &listener.settings().trusted_proxies);
+        origin.tls = access_log_record::tls_version(&client.io);
+        origin.has_server_name |= info.server_name.is_some();
+        Self::new(ConnectionContext::new(worker, listener, settings, (origin, info)), client)
+    }
+
     /// Returns true if the connection can close at once after its only request. The client has no reason to send more,
     /// and if it does, the whole response is ahead of the reset that this causes.
     fn needs_no_lingering(&self) -> bool {
