@@ -8,7 +8,7 @@ use cluster_tests::cluster::{Cluster, ClusterOptions};
 use cluster_tests::load::{Load, Plan, failures};
 use cluster_tests::peer::{Peer, evenkeel};
 use cluster_tests::process::Process;
-use cluster_tests::turns::run_beside_others;
+use cluster_tests::turns::{run_alone, run_beside_others};
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_until};
 use cluster_tests::{assert_in_time, binary, report};
 use evenkeel::sys;
@@ -40,7 +40,8 @@ fn renew(cluster: &Cluster, peer: usize, ports: Range<u16>) {
 #[test]
 #[ignore = "system: needs root"]
 fn instances_count_while_they_renew_their_leases() {
-    run_beside_others(|| {
+    // Beside other tests, fifty renewals can take longer than a lease lasts.
+    run_alone(|| {
         let mut cluster = start_cluster(3, ClusterOptions::default());
         let (_nodes, revision) = (start_nodes(&cluster, 50), cluster.json(0, "/api/v1/catalog")["revision"].clone());
         let has_nodes = |cluster: &Cluster, count| (0..3).all(|at| items(cluster, at, "/api/v1/nodes").len() == count);

@@ -119,6 +119,7 @@ fn tunnels_on_other_exits_stay_while_exits_are_moved_scaled_and_restarted() {
         sections.extend((2..=6).map(|at| node(&format!("us-{at}"), exits[at - 1].address())));
         let (loopback, program) = (Loopback::new(3), binary::evenkeel());
         let peers = loopback.start(&[program.as_path(); 3], &sections);
+        peers[0].wait_for_first_commit();
         let proxies = [0, 1, 2].map(|at| peers[at].listener("exits"));
         let open = |number: usize| {
             let (proxy, user) = (proxies[number % 3], format!("ada-region-us-session-{number}"));
