@@ -37,10 +37,10 @@ fn renew(cluster: &Cluster, peer: usize, ports: Range<u16>) {
     }
 }
 
+/// It runs alone: beside other tests, fifty renewals can take longer than a lease lasts.
 #[test]
 #[ignore = "system: needs root"]
 fn instances_count_while_they_renew_their_leases() {
-    // Beside other tests, fifty renewals can take longer than a lease lasts.
     run_alone(|| {
         let mut cluster = start_cluster(3, ClusterOptions::default());
         let (_nodes, revision) = (start_nodes(&cluster, 50), cluster.json(0, "/api/v1/catalog")["revision"].clone());
