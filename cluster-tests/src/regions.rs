@@ -74,7 +74,10 @@ impl Regions {
             ip(&between, &format!("link set wan{r} netns {}", router.pid()));
             let addresses = [format!("198.18.{r}.254"), "10.99.0.254".into(), "10.99.0.11".into(), "10.99.0.12".into()];
             let addresses = addresses.map(|address| format!("address add {address}/24 dev lan\n")).concat();
-            ip(&router, &format!("link set lo up\nlink add name lan type bridge\n{addresses}link set lan up"));
+            // Without an address of its own, a bridge has the lowest one of its ports. Unplugging that port would then
+            // disconnect the other host too, until its ARP entries have expired.
+            ip(&router, &format!("link add name lan address 02:00:00:00:00:0{r} type bridge"));
+            ip(&router, &format!("link set lo up\n{addresses}link set lan up"));
             ip(&router, &format!("link set wan{r} txqueuelen 5000 up\nroute add default dev wan{r}"));
             router.within(|| std::fs::write("/proc/sys/net/ipv4/ip_forward", "1")).expect("the router can forward");
             for n in 1..=2 {
