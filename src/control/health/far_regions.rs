@@ -27,6 +27,7 @@ const AT_ONCE_MAX: usize = 32;
 /// Returns the child that marks the nodes of regions that this peer cannot reach.
 pub fn far_regions_child(view: ViewCell, backend: CheckBackend) -> ChildSpec {
     ChildSpec::task("far-regions", (view, ManualChecker::new(backend)), |(cell, checker)| async move {
+        let mut known = HashSet::new();
         for round in (0..ROUNDS).cycle() {
             sleep(RETRY_INTERVAL).await;
             let view = cell.load();
@@ -35,14 +36,20 @@ pub fn far_regions_child(view: ViewCell, backend: CheckBackend) -> ChildSpec {
             let others = view.pools().flat_map(|pool| pool.instances.iter()).filter(|node| !tested.contains(&node.key));
             others.filter(|node| !node.node.is_carried).for_each(|node| node.live.set_lacks_path(false));
             let mut tests = JoinSet::new();
-            // At its start, a peer has not heard of the nodes of other regions yet.
-            for nodes in groups.into_iter().filter(|nodes| round == 1 || nodes.iter().any(|of| of.live.lacks_path())) {
+            // A region that is new or back is tested at once.
+            let is_due = |nodes: &Vec<Arc<NodeView>>| {
+                round == 0
+                    || nodes.iter().any(|node| node.live.lacks_path())
+                    || !nodes.iter().any(|node| known.contains(&node.key))
+            };
+            for nodes in groups.into_iter().filter(is_due) {
                 if tests.len() >= AT_ONCE_MAX {
                     tests.join_next().await;
                 }
                 tests.spawn(test_nodes(checker.clone(), Arc::clone(&view), nodes));
             }
             tests.join_all().await;
+            known = tested;
         }
     })
 }
