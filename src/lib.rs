@@ -87,21 +87,6 @@ extern crate self as evenkeel;
 
 pub use evenkeel_core::{model, sys, view};
 
-// The parts of a peer are internal to the workspace. They have the same paths in all of its crates.
-use evenkeel_cluster::{
-    carry, catalog, context, drains, election, gossip, link, part, readiness, secrets, state, supervise, view_part,
-    wire,
-};
-use evenkeel_control::{
-    addresses, alert, certificates, containers, discovery, dns, failover, health, history, limits, problems,
-    speed_test, users,
-};
-use evenkeel_core::{
-    balance, geo, http_client, keys, login, peer_path, rate_limit, report, route, settings, telemetry, tls,
-};
-use evenkeel_driver as driver;
-use evenkeel_proxy as proxy;
-
 pub use start::{RunningPeer, StartError, start};
 
 /// Earlier name, for programs that embed a peer.

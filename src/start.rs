@@ -6,14 +6,14 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::time::Duration;
 
+use evenkeel_core::sys::{SharedSockets, spawn_blocking};
+use evenkeel_core::telemetry::events::EventSubscription;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::api::{self, BoundApi, ListenAddress};
 use crate::config::{Settings, find_catalog_warnings};
 use crate::peer::supervise::AddChildError;
 use crate::peer::{self, Handles, Peer, PeerSockets, ReleasedPeer};
-use crate::sys::{SharedSockets, spawn_blocking};
-use crate::telemetry::events::EventSubscription;
 
 /// Number of threads for the API.
 const SERVICE_THREADS: usize = 2;
@@ -225,12 +225,12 @@ mod tests {
     use std::fs;
     use std::path::Path;
 
+    use evenkeel_core::sys;
     use tokio::sync::oneshot;
     use tokio::time::{sleep, timeout};
 
     use super::*;
     use crate::config::{self, SettingsSources};
-    use crate::sys;
 
     /// Number of workers. No other test in this process has as many.
     const WORKERS: usize = 9;

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_cluster::supervise::ChildSpec;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::runtime;
 use tokio::sync::watch;
@@ -14,7 +15,6 @@ use super::problems::Problems;
 use super::router::create_router;
 use super::serve::{BoundApi, serve};
 use crate::peer::Handles;
-use crate::supervise::ChildSpec;
 
 /// Time that active API requests have to finish when the peer stops.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);

@@ -8,6 +8,8 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
+use evenkeel_control::addresses::{AddressReport, Claim, MoveCause, MoveError};
+use evenkeel_core::model::PeerId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -16,8 +18,6 @@ use super::error::ApiError;
 use super::list::{PageRequest, QueryParams};
 use super::timestamp::rfc3339_from_ms;
 use super::write::{WriteHeaders, parse_optional_body};
-use crate::addresses::{AddressReport, Claim, MoveCause, MoveError};
-use crate::model::PeerId;
 use crate::peer::Handles;
 
 /// An address that moves between peers.

@@ -4,6 +4,9 @@ use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::Uri;
 use axum::response::{IntoResponse, Response};
+use evenkeel_control::alert::{ActiveAlert, ReceiverReply, ReceiverTest};
+use evenkeel_control::problems::Problem;
+use evenkeel_core::model::{Alert, PeerId, PoolName, ReceiverName, RegionName};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -12,10 +15,7 @@ use super::list::{PageRequest, QueryParams};
 use super::problems::Problems;
 use super::silences::SilenceResponse;
 use super::timestamp::rfc3339_from_ms;
-use crate::alert::{ActiveAlert, ReceiverReply, ReceiverTest};
-use crate::model::{Alert, PeerId, PoolName, ReceiverName, RegionName};
 use crate::peer::Handles;
-use crate::problems::Problem;
 
 /// `GET /api/v1/alerts?pool=&region=`: lists the active alerts.
 pub(super) async fn list(State(problems): State<Problems>, uri: Uri) -> Result<Response, ApiError> {

@@ -7,6 +7,9 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
+use evenkeel_control::limits::{Ban, BanError};
+use evenkeel_core::model::Cidr;
+use evenkeel_core::model::bounds::BAN_MAX;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -15,9 +18,6 @@ use super::failover::{check_reason, parse_duration};
 use super::list::{PageRequest, QueryParams};
 use super::timestamp::rfc3339_from_ms;
 use super::write::{WriteHeaders, parse_body};
-use crate::limits::{Ban, BanError};
-use crate::model::Cidr;
-use crate::model::bounds::BAN_MAX;
 use crate::peer::Handles;
 
 const DURATION_DEFAULT: Duration = Duration::from_secs(3_600);

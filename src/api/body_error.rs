@@ -1,6 +1,7 @@
 //! Errors in the fields of a request body. Each names the field, and what it must be according to the schema of the
 //! body in the OpenAPI document.
 
+use evenkeel_core::settings::{find_nearest, shorten};
 use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
 use serde::de::DeserializeOwned;
@@ -8,7 +9,6 @@ use serde_json::{Map, Value};
 use serde_path_to_error::{Path, Segment};
 
 use super::error::ApiError;
-use crate::settings::{find_nearest, shorten};
 
 /// Converts a request body to its type. The error names the first invalid, unknown or missing field.
 pub(super) fn from_json<T: DeserializeOwned + JsonSchema>(body: &Value) -> Result<T, ApiError> {
@@ -100,11 +100,11 @@ fn describe_type(schema: &Value) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::model::{FailoverMode, PeerId};
     use serde::Deserialize;
     use serde_json::json;
 
     use super::*;
-    use crate::model::{FailoverMode, PeerId};
 
     #[derive(Debug, Deserialize, JsonSchema)]
     #[serde(deny_unknown_fields)]

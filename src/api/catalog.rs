@@ -7,6 +7,14 @@ use axum::extract::{Path, State};
 use axum::http::Uri;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
+use evenkeel_cluster::catalog::schema::is_about_filled_pool;
+use evenkeel_cluster::catalog::{
+    AppliedCatalog, CatalogChange, CatalogDiff, CatalogHistoryEntry, CatalogSource, Etag, JsonObject, ManagedState,
+    compare_documents, encode_canonical,
+};
+use evenkeel_core::model::Catalog;
+use evenkeel_core::settings::Warning;
+use evenkeel_core::sys;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -17,15 +25,7 @@ use super::list::QueryParams;
 use super::timestamp::{rfc3339, rfc3339_from_ms};
 use super::visible_catalog::visible_catalog;
 use super::write::{WriteHeaders, parse_body, parse_object, with_etag, write_error, write_response};
-use crate::catalog::schema::is_about_filled_pool;
-use crate::catalog::{
-    AppliedCatalog, CatalogChange, CatalogDiff, CatalogHistoryEntry, CatalogSource, Etag, JsonObject, ManagedState,
-    compare_documents, encode_canonical,
-};
-use crate::model::Catalog;
 use crate::peer::Handles;
-use crate::settings::Warning;
-use crate::sys;
 
 /// Keys in the response of `GET /api/v1/catalog` other than `desired`. A `PUT` request may send them back; they are
 /// ignored.

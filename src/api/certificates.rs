@@ -8,6 +8,10 @@ use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use evenkeel_control::certificates::{AccountBinding, CheckFinding, NextStep, OrderedCertificate, check_name};
+use evenkeel_core::model::SiteName;
+use evenkeel_core::sys;
+use evenkeel_core::tls::CertificateUse;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -16,11 +20,7 @@ use super::error::ApiError;
 use super::list::{PageRequest, QueryParams};
 use super::timestamp::rfc3339_from_ms;
 use super::write::{WriteHeaders, parse_body, parse_optional_body, write_response};
-use crate::certificates::{AccountBinding, CheckFinding, NextStep, OrderedCertificate, check_name};
-use crate::model::SiteName;
 use crate::peer::Handles;
-use crate::sys;
-use crate::tls::CertificateUse;
 
 /// A certificate that the cluster orders, or one in a file of the peer that responds.
 #[derive(Debug, JsonSchema, Serialize)]

@@ -5,6 +5,9 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::Uri;
 use axum::response::{IntoResponse, Response};
+use evenkeel_control::health::{ManualCheckResult, NodeFilter};
+use evenkeel_core::model::{NodeId, PeerId, PoolName, RegionName};
+use evenkeel_core::sys;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -12,10 +15,7 @@ use super::error::ApiError;
 use super::list::QueryParams;
 use super::timestamp::rfc3339;
 use super::write::parse_optional_body;
-use crate::health::{ManualCheckResult, NodeFilter};
-use crate::model::{NodeId, PeerId, PoolName, RegionName};
 use crate::peer::{CheckOrigin, Handles};
-use crate::sys;
 
 /// Value of the parameter `from` that selects all peers which monitor a node.
 const EVERY: &str = "every";
@@ -93,7 +93,7 @@ pub(super) async fn run(State(handles): State<Handles>, uri: Uri, bytes: Bytes) 
         NodeFilter { node: node.transpose()?, pool: pool.transpose()?, region: region.transpose()?, observed: false };
     let (found, missing_peers) = handles.check_now(filter, from).await;
     let left_out = found.iter().map(|(_, report)| report.left_out).sum();
-    let rows = |(peer, report): (PeerId, crate::health::ManualCheckReport)| {
+    let rows = |(peer, report): (PeerId, evenkeel_control::health::ManualCheckReport)| {
         report.items.into_iter().map(move |row| NodeCheckResponse { peer: peer.clone(), row })
     };
     let items = found.into_iter().flat_map(rows).collect();

@@ -4,6 +4,10 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::Uri;
 use axum::response::{IntoResponse, Response};
+use evenkeel_cluster::gossip::GossipCounts;
+use evenkeel_core::model::{ClusterName, Health, NodeId, PeerId, PeerState, Preset};
+use evenkeel_core::sys;
+use evenkeel_core::view::View;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -12,11 +16,7 @@ use super::list::QueryParams;
 use super::peers;
 use super::timestamp::rfc3339;
 use super::verdict_counts::VerdictCounts;
-use crate::gossip::GossipCounts;
-use crate::model::{ClusterName, Health, NodeId, PeerId, PeerState, Preset};
 use crate::peer::Handles;
-use crate::sys;
-use crate::view::View;
 
 /// Maximum number of nodes listed under `disagreements`; the others are only counted.
 const DISAGREEMENTS_MAX: usize = 100;

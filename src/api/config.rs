@@ -4,13 +4,13 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::Uri;
 use axum::response::{IntoResponse, Response};
+use evenkeel_core::sys;
 use serde_json::{Value, json};
 
 use super::error::ApiError;
 use super::list::QueryParams;
 use super::state::ApiState;
 use super::timestamp::rfc3339;
-use crate::sys;
 
 /// `GET /api/config`: returns the settings of this peer. The field `load_balancer` has the key names of the systems
 /// that Evenkeel replaces.

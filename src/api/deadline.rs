@@ -72,10 +72,10 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeoutStream<S> {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
-    use crate::sys;
 
     const LIMIT: Duration = Duration::from_secs(5);
 

@@ -7,6 +7,12 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::Uri;
 use axum::response::{IntoResponse, Response};
+use evenkeel_cluster::catalog::{CatalogChange, CatalogSource};
+use evenkeel_cluster::drains::PeerDrain;
+use evenkeel_core::model::{DrainProgress, NodeId, PeerId};
+use evenkeel_core::settings::parse_duration;
+use evenkeel_core::sys;
+use evenkeel_core::view::View;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -16,13 +22,7 @@ use super::list::QueryParams;
 use super::peers::dead_peers;
 use super::timestamp::{rfc3339_from_ms, whole_ms};
 use super::write::{WriteHeaders, parse_optional_body};
-use crate::catalog::{CatalogChange, CatalogSource};
-use crate::drains::PeerDrain;
-use crate::model::{DrainProgress, NodeId, PeerId};
 use crate::peer::Handles;
-use crate::settings::parse_duration;
-use crate::sys;
-use crate::view::View;
 
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

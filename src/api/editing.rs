@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_cluster::catalog::{CatalogChange, CatalogSource, Etag, JsonObject, ResourceKind, WriteReceipt};
+use evenkeel_core::sys;
 use serde_json::Value;
 use tokio::time::sleep;
 
 use super::error::ApiError;
 use super::server_error_code::ServerErrorCode;
 use super::write::WriteHeaders;
-use crate::catalog::{CatalogChange, CatalogSource, Etag, JsonObject, ResourceKind, WriteReceipt};
 use crate::peer::Handles;
-use crate::sys;
 
 /// Time for which a change to the catalog is retried while other writes change the catalog first.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(5);

@@ -7,6 +7,12 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
+use evenkeel_cluster::catalog::{ChangeElectorsError, reason_to_keep_elector};
+use evenkeel_cluster::election::ElectionStatus;
+use evenkeel_cluster::wire::ElectorsChange;
+use evenkeel_control::problems::{disk_failing, missing_leader_reason};
+use evenkeel_core::model::{ClusterId, Electors, PeerId, PeerState, RegionName, Revision, Term};
+use evenkeel_core::sys;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -18,13 +24,7 @@ use super::peers;
 use super::server_error_code::ServerErrorCode;
 use super::timestamp::rfc3339;
 use super::write::{WriteHeaders, parse_body};
-use crate::catalog::{ChangeElectorsError, reason_to_keep_elector};
-use crate::election::ElectionStatus;
-use crate::model::{ClusterId, Electors, PeerId, PeerState, RegionName, Revision, Term};
 use crate::peer::Handles;
-use crate::problems::{disk_failing, missing_leader_reason};
-use crate::sys;
-use crate::wire::ElectorsChange;
 
 /// Interval at which a request to forget an elector checks whether there is a leader.
 const SETTLED_INTERVAL: Duration = Duration::from_millis(100);

@@ -6,14 +6,13 @@ use std::time::Duration;
 use axum::Json;
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use evenkeel_core::model::bounds::API_BODY_BYTES_MAX;
+use evenkeel_core::model::{PeerId, UserName};
+use evenkeel_core::settings::shorten;
 use serde_json::{Value, json};
 
 use super::access::UserRole;
 use super::server_error_code::ServerErrorCode;
-use crate::model::PeerId;
-use crate::model::UserName;
-use crate::model::bounds::API_BODY_BYTES_MAX;
-use crate::settings::shorten;
 
 /// An error response: the request was wrong, or the peer cannot handle it.
 #[derive(Clone, Debug, Eq, PartialEq)]

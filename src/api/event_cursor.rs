@@ -7,9 +7,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use evenkeel_control::history::TimelinePosition;
 use xxhash_rust::xxh3::xxh3_64;
-
-use crate::history::TimelinePosition;
 
 /// Longest time from an event until the peer that observed it reports it.
 pub(super) const LATE_MAX_MS: u64 = 30_000;

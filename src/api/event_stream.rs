@@ -8,6 +8,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use evenkeel_control::history::{
+    HistoryFilter, HistoryKind, HistoryQuery, TimelineEvent, TimelineItem, TimelinePosition,
+};
+use evenkeel_core::model::bounds::HISTORY_ITEMS_MAX;
+use evenkeel_core::sys;
 use tokio::sync::{broadcast, mpsc};
 use tokio::time::{sleep, timeout};
 
@@ -15,10 +20,7 @@ use super::access::Caller;
 use super::event_cursor::{LATE_MAX_MS, StreamPosition};
 use super::events::EventResponse;
 use super::visible_catalog::visible_event;
-use crate::history::{HistoryFilter, HistoryKind, HistoryQuery, TimelineEvent, TimelineItem, TimelinePosition};
-use crate::model::bounds::HISTORY_ITEMS_MAX;
 use crate::peer::Handles;
-use crate::sys;
 
 /// Interval at which the peers are polled for new events.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -166,11 +168,12 @@ fn format_event(event: TimelineEvent, position: &mut StreamPosition) -> Bytes {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_control::history::{History, Settings};
+    use evenkeel_core::model::{Event, EventKind, PeerId};
+    use evenkeel_core::telemetry::events::EventLog;
+
     use super::*;
     use crate::api::tests::handles;
-    use crate::history::{History, Settings};
-    use crate::model::{Event, EventKind, PeerId};
-    use crate::telemetry::events::EventLog;
 
     #[tokio::test]
     async fn a_poll_returns_all_events_of_a_burst() {

@@ -6,6 +6,9 @@ use axum::Extension;
 use axum::extract::State;
 use axum::http::{HeaderMap, Uri, header};
 use axum::response::Response;
+use evenkeel_control::history::{HistoryKind, HistoryQuery, TimelineEvent};
+use evenkeel_core::model::bounds::API_STREAMS_MAX;
+use evenkeel_core::model::{EventKind, PeerId};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -18,9 +21,6 @@ use super::state::ApiState;
 use super::streaming::streaming_response;
 use super::timestamp::rfc3339_from_ms;
 use super::visible_catalog::{visible_events, visible_position};
-use crate::history::{HistoryKind, HistoryQuery, TimelineEvent};
-use crate::model::bounds::API_STREAMS_MAX;
-use crate::model::{EventKind, PeerId};
 use crate::peer::Handles;
 
 /// Media type of a response with server-sent events.

@@ -7,21 +7,21 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
+use evenkeel_core::balance::score::HealthRating;
+use evenkeel_core::model::{
+    ListenerName, ListenerRole, NodeId, PeerId, PoolName, ProxyVersion, RegionName, Scheme, parse_server_name,
+};
+use evenkeel_core::sys::Rng;
+use evenkeel_core::view::{NodeRank, RankReason, RankedNode, UnavailableError};
+use evenkeel_proxy::explain::{ExplainError, ExplainRequest, ExplainedAction, Explanation, NoRetryReason};
+use evenkeel_proxy::request_limits::{LimitUsage, RouteLimitStatus};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::error::ApiError;
 use super::list::QueryParams;
-use crate::balance::score::HealthRating;
-use crate::model::{
-    ListenerName, ListenerRole, NodeId, PeerId, PoolName, ProxyVersion, RegionName, Scheme, parse_server_name,
-};
 use crate::peer::Handles;
-use crate::proxy::explain::{ExplainError, ExplainRequest, ExplainedAction, Explanation, NoRetryReason};
-use crate::proxy::request_limits::{LimitUsage, RouteLimitStatus};
-use crate::sys::Rng;
-use crate::view::{NodeRank, RankReason, RankedNode, UnavailableError};
 
 /// Maximum number of headers of the request to explain.
 const FIELDS_MAX: usize = 64;
@@ -245,7 +245,7 @@ impl<'a> ExplainResponse<'a> {
         };
         let picked = picked.filter(|_| limited_by.is_none());
         let chances = pool.map(|pool| answer.view.rank_nodes(pool, role)).unwrap_or_default();
-        let route = |route: &'a crate::model::Route| MatchedRouteResponse {
+        let route = |route: &'a evenkeel_core::model::Route| MatchedRouteResponse {
             name: route.name.as_str(),
             priority: route.priority,
             login: route.then.login.is_some(),
@@ -258,7 +258,7 @@ impl<'a> ExplainResponse<'a> {
             client: answer.client,
             client_region: &answer.client_region,
             routes: answer.routes.iter().map(|entry| route(&entry.route)).collect(),
-            ended_by: limited_by.or_else(|| answer.ending_route()).map(crate::model::RouteName::as_str),
+            ended_by: limited_by.or_else(|| answer.ending_route()).map(evenkeel_core::model::RouteName::as_str),
             limits: answer.limits.iter().map(limit_json).collect(),
             end,
             proxy_protocol: pool.and_then(|pool| pool.pool.proxy_protocol).map(ProxyVersion::name),
@@ -380,10 +380,11 @@ mod tests {
     use std::num::NonZeroU32;
     use std::sync::Arc;
 
+    use evenkeel_core::model::{Catalog, Member, Members, Node, Pool};
+    use evenkeel_core::sys;
+    use evenkeel_core::view::first_view;
+
     use super::*;
-    use crate::model::{Catalog, Member, Members, Node, Pool};
-    use crate::sys;
-    use crate::view::first_view;
 
     /// Returns the explanation of a request to `target`, or of a connection, to a pool with one node. `refuses` is the
     /// status with which the limit of the route rejects it.

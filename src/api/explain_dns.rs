@@ -6,17 +6,17 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
+use evenkeel_control::dns::{AddressFamily, DnsCandidate, DnsExplanation, DnsName, RegionOutcome};
+use evenkeel_core::model::{PeerId, PoolName, RegionName};
+use evenkeel_core::sys::Rng;
+use evenkeel_core::view::{NodeRank, RankReason, RankedNode};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::error::ApiError;
 use super::list::QueryParams;
-use crate::dns::{AddressFamily, DnsCandidate, DnsExplanation, DnsName, RegionOutcome};
-use crate::model::{PeerId, PoolName, RegionName};
 use crate::peer::Handles;
-use crate::sys::Rng;
-use crate::view::{NodeRank, RankReason, RankedNode};
 
 /// `GET /api/v1/explain/dns?name=&from=&type=`: explains the answer to a DNS query.
 pub(super) async fn explain(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {

@@ -4,6 +4,10 @@ use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::Uri;
 use axum::response::{IntoResponse, Response};
+use evenkeel_control::history::{HistoryFilter, HistoryKind, HistoryQuery, Resolution};
+use evenkeel_core::model::{NodeSample, PeerId, RegionName};
+use evenkeel_core::report::{Forecast, ForecastError, SeriesMetric, TimeSeries, forecast, round_hundredths};
+use evenkeel_core::sys::{self, spawn_blocking};
 use serde::Serialize;
 use serde_json::json;
 
@@ -12,11 +16,7 @@ use super::error::ApiError;
 use super::list::QueryParams;
 use super::report::{HOUR_MS, parse_hours, query_with_largest_page, report_error};
 use super::timestamp::{rfc3339, rfc3339_from_ms};
-use crate::history::{HistoryFilter, HistoryKind, HistoryQuery, Resolution};
-use crate::model::{NodeSample, PeerId, RegionName};
 use crate::peer::Handles;
-use crate::report::{Forecast, ForecastError, SeriesMetric, TimeSeries, forecast, round_hundredths};
-use crate::sys::{self, spawn_blocking};
 
 /// Maximum period of a forecast: a day.
 const AHEAD_HOURS_MAX: u64 = 24;

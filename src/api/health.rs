@@ -8,6 +8,11 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
+use evenkeel_cluster::supervise::ChildStatus;
+use evenkeel_control::problems::HealthStatus;
+use evenkeel_core::model::{ListenerName, ListenerRole, PeerId, PoolName, RegionName, Revision};
+use evenkeel_core::sys;
+use evenkeel_proxy::FailureCounts;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -20,12 +25,7 @@ use super::problems::Problems;
 use super::state::ApiState;
 use super::timestamp::rfc3339;
 use super::{catalog, cluster};
-use crate::model::{ListenerName, ListenerRole, PeerId, PoolName, RegionName, Revision};
 use crate::peer::Handles;
-use crate::problems::HealthStatus;
-use crate::proxy::FailureCounts;
-use crate::supervise::ChildStatus;
-use crate::sys;
 
 /// `GET /health`: readiness, for load balancers in front of this peer.
 pub(super) async fn ready(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {

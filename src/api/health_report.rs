@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use axum::http::StatusCode;
+use evenkeel_control::problems::{HealthStatus, Problem, ProblemCode};
+use evenkeel_core::model::PoolName;
+use evenkeel_core::sys;
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::problems::{ProblemResponse, is_serving};
 use super::timestamp::rfc3339;
-use crate::model::PoolName;
 use crate::peer::Handles;
-use crate::problems::{HealthStatus, Problem, ProblemCode};
-use crate::sys;
 
 /// Returns the health status of a peer with these problems.
 pub(super) fn health_status<'p>(problems: impl IntoIterator<Item = &'p Problem>) -> HealthStatus {

@@ -3,16 +3,18 @@
 use axum::extract::State;
 use axum::http::Uri;
 use axum::response::Response;
+use evenkeel_control::history::{
+    self, HistoryFilter, HistoryKind, HistoryQuery, RegionSample, Resolution, TimelinePosition,
+};
+use evenkeel_core::model::{NodeSample, PeerId, RegionName};
+use evenkeel_core::sys;
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::error::ApiError;
 use super::list::{PageRequest, QueryParams, list_response};
 use super::timestamp::{parse_time, rfc3339_from_ms};
-use crate::history::{self, HistoryFilter, HistoryKind, HistoryQuery, RegionSample, Resolution, TimelinePosition};
-use crate::model::{NodeSample, PeerId, RegionName};
 use crate::peer::Handles;
-use crate::sys;
 
 /// Query parameters that set the period of a request for the history.
 pub(super) const RANGE: [&str; 2] = ["since", "until"];

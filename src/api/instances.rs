@@ -6,16 +6,16 @@ use std::time::Instant;
 use axum::extract::State;
 use axum::http::Uri;
 use axum::response::Response;
+use evenkeel_control::discovery::InstanceStatus;
+use evenkeel_core::model::{Node, NodeAddress, NodeId, PeerId, PoolName, RunState};
+use evenkeel_core::sys;
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::error::ApiError;
 use super::list::{PageRequest, QueryParams};
 use super::timestamp::{rfc3339_from_ms, whole_ms};
-use crate::discovery::InstanceStatus;
-use crate::model::{Node, NodeAddress, NodeId, PeerId, PoolName, RunState};
 use crate::peer::Handles;
-use crate::sys;
 
 /// The source of a node, and the end of its lease.
 #[derive(Clone, JsonSchema, Serialize)]

@@ -83,10 +83,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for LingeringStream<S> {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
     use tokio::io::{AsyncWriteExt, duplex};
 
     use super::*;
-    use crate::sys;
 
     #[tokio::test(start_paused = true)]
     async fn a_client_can_finish_its_upload() {

@@ -8,14 +8,14 @@ use axum::Json;
 use axum::extract::Query;
 use axum::http::Uri;
 use axum::response::{IntoResponse, Response};
+use evenkeel_core::model::PeerId;
+use evenkeel_core::sys;
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::error::ApiError;
 use super::timestamp::rfc3339;
-use crate::model::PeerId;
 use crate::peer::Handles;
-use crate::sys;
 
 /// Maximum and default number of items on a page.
 const LIMIT_MAX: usize = 1_000;

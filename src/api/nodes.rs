@@ -2,11 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use axum::extract::{Path, State};
 use axum::http::Uri;
 use axum::response::Response;
+use evenkeel_cluster::catalog::ResourceKind;
+use evenkeel_core::balance::NodeCounts;
+use evenkeel_core::balance::score::HealthRating;
+use evenkeel_core::model::{
+    AdminState, NodeAddress, NodeId, PeerId, PoolName, RegionName, RunState, ServerId, Verdict,
+};
+use evenkeel_core::view::{LocalStatus, NodeView, PoolView, View};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
@@ -19,12 +27,7 @@ use super::resources::resource_response;
 use super::rounding::{round_to_thousandths, to_ms};
 use super::timestamp::rfc3339_from_ms;
 use super::write::wait_for_current_view;
-use crate::balance::NodeCounts;
-use crate::balance::score::HealthRating;
-use crate::catalog::ResourceKind;
-use crate::model::{AdminState, NodeAddress, NodeId, PeerId, PoolName, RegionName, RunState, ServerId, Verdict};
 use crate::peer::Handles;
-use crate::view::{LocalStatus, NodeView, PoolView, View};
 
 /// `GET /api/v1/nodes?pool=`: lists the nodes with their state and load.
 pub(super) async fn list(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {

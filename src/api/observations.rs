@@ -3,6 +3,8 @@
 use axum::extract::{Path, State};
 use axum::http::Uri;
 use axum::response::Response;
+use evenkeel_core::model::{Health, NodeId, Observation, PeerId};
+use evenkeel_core::view::{NodeView, PeerObservation};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -10,9 +12,7 @@ use super::error::ApiError;
 use super::list::{PageRequest, QueryParams};
 use super::nodes::find_node;
 use super::rounding::to_ms;
-use crate::model::{Health, NodeId, Observation, PeerId};
 use crate::peer::Handles;
-use crate::view::{NodeView, PeerObservation};
 
 /// `GET /api/v1/nodes/{node}/observations`: lists the reports of all peers about a node.
 pub(super) async fn list(

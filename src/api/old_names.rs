@@ -1,8 +1,9 @@
 //! Earlier names in `api`, for programs that embed a peer.
 
 pub use super::ListenAddress as Listen;
+use evenkeel_core::settings::Setting;
+
 use super::{BoundApi, InsecureSettingsError, Settings};
-use crate::settings::Setting;
 
 impl BoundApi {
     /// Earlier name of [`BoundApi::set_shown_settings`].

@@ -10,14 +10,14 @@ use axum::handler::Handler;
 use axum::http::Method;
 use axum::response::Response;
 use axum::routing::{MethodFilter, MethodRouter, on};
+use evenkeel_cluster::catalog::ResourceKind;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
-use super::access::RequiredAccess;
-use super::access::UserRole::{self, Viewer};
+use super::access::UserRole::Viewer;
+use super::access::{RequiredAccess, UserRole};
 use super::list::ListResponse;
 use super::parameters::{AFTER, LIMIT, QueryParameter};
 use super::state::ApiState;
-use crate::catalog::ResourceKind;
 
 /// An operation of the API: one method of one path.
 pub(super) struct ApiOperation {

@@ -1,8 +1,7 @@
 //! Query parameters in the OpenAPI document.
 
+use evenkeel_core::model::EventKind;
 use serde_json::{Value, json};
-
-use crate::model::EventKind;
 
 /// A query parameter in the OpenAPI document.
 pub(super) struct QueryParameter {

@@ -7,18 +7,18 @@ use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::Uri;
 use axum::response::{IntoResponse, Response};
+use evenkeel_cluster::gossip::PeerRow;
+use evenkeel_cluster::link::{LinkState, PeerLink, SeenRefusal};
+use evenkeel_core::model::{PeerId, PeerState, RegionName, Revision};
+use evenkeel_core::peer_path::PathStatus;
+use evenkeel_core::sys;
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::error::ApiError;
 use super::list::{PageRequest, QueryParams};
 use super::timestamp::whole_ms;
-use crate::gossip::PeerRow;
-use crate::link::{LinkState, PeerLink, SeenRefusal};
-use crate::model::{PeerId, PeerState, RegionName, Revision};
 use crate::peer::{ClusterHandles, Handles};
-use crate::peer_path::PathStatus;
-use crate::sys;
 
 /// `GET /api/v1/peers`: lists the peers, including refused ones.
 pub(super) async fn list(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {

@@ -4,6 +4,9 @@ use axum::Extension;
 use axum::extract::{Path, State};
 use axum::http::Uri;
 use axum::response::Response;
+use evenkeel_cluster::catalog::ResourceKind;
+use evenkeel_core::model::{ListenerName, NodeId, PoolName, Strategy};
+use evenkeel_core::view::PoolView;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -13,10 +16,7 @@ use super::list::{PageRequest, QueryParams};
 use super::resources::resource_response;
 use super::verdict_counts::VerdictCounts;
 use super::write::wait_for_current_view;
-use crate::catalog::ResourceKind;
-use crate::model::{ListenerName, NodeId, PoolName, Strategy};
 use crate::peer::Handles;
-use crate::view::PoolView;
 
 /// `GET /api/v1/pools`: lists the pools with their state and load.
 pub(super) async fn list(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {

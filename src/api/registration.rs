@@ -8,6 +8,10 @@ use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::{Extensions, StatusCode, Uri};
+use evenkeel_control::discovery::{Registration, RegistrationError};
+use evenkeel_core::model::{NodeId, PoolName, RegionName, Weight};
+use evenkeel_core::settings::parse_duration;
+use evenkeel_core::sys;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -16,11 +20,7 @@ use super::error::ApiError;
 use super::instances::format_instant;
 use super::list::QueryParams;
 use super::write::parse_body;
-use crate::discovery::{Registration, RegistrationError};
-use crate::model::{NodeId, PoolName, RegionName, Weight};
 use crate::peer::Handles;
-use crate::settings::parse_duration;
-use crate::sys;
 
 const TTL_DEFAULT: &str = "30s";
 const TTL_MIN: Duration = Duration::from_secs(1);

@@ -6,6 +6,14 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::Uri;
 use axum::response::{IntoResponse, Response};
+use evenkeel_control::history::{HistoryFilter, HistoryKind, HistoryPage, HistoryQuery, Resolution};
+use evenkeel_core::model::bounds::HISTORY_ITEMS_MAX;
+use evenkeel_core::model::{Event, NodeId, NodeSample, PeerId, RegionName, SpeedTestResult};
+use evenkeel_core::report::{
+    NodeReport, RegionReport, Report, ReportInputs, ReportSummary, ReportedNode, Trend, TrendDirection, create_report,
+    nodes_lacking_values,
+};
+use evenkeel_core::sys::{self, spawn_blocking};
 use serde::Serialize;
 use tokio::task::JoinError;
 
@@ -13,15 +21,7 @@ use super::error::ApiError;
 use super::list::QueryParams;
 use super::server_error_code::ServerErrorCode;
 use super::timestamp::rfc3339;
-use crate::history::{HistoryFilter, HistoryKind, HistoryPage, HistoryQuery, Resolution};
-use crate::model::bounds::HISTORY_ITEMS_MAX;
-use crate::model::{Event, NodeId, NodeSample, PeerId, RegionName, SpeedTestResult};
 use crate::peer::Handles;
-use crate::report::{
-    NodeReport, RegionReport, Report, ReportInputs, ReportSummary, ReportedNode, Trend, TrendDirection, create_report,
-    nodes_lacking_values,
-};
-use crate::sys::{self, spawn_blocking};
 
 pub(super) const HOUR_MS: u64 = 3_600_000;
 /// Default and maximum period of a report: a day, and a month.

@@ -9,10 +9,9 @@ use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::Response;
+use evenkeel_core::sys::decode_by_byte_order_mark;
 use http_body_util::{BodyExt, LengthLimitError};
 use tokio::time::timeout;
-
-use crate::sys::decode_by_byte_order_mark;
 
 /// Longest pause of a client while it sends a request body.
 const SILENCE_MAX: Duration = Duration::from_secs(10);

@@ -8,6 +8,11 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::{HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
+use evenkeel_cluster::catalog::{
+    AppliedCatalog, CatalogChange, Etag, JsonObject, PutMode, ResourceKind, ResourceName, WriteReceipt, find_resource,
+    hide_pool_secrets, list_resources,
+};
+use evenkeel_core::model::Server;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -17,11 +22,6 @@ use super::error::ApiError;
 use super::failover::{forget_node, managed};
 use super::list::{PageRequest, QueryParams};
 use super::write::{WriteHeaders, parse_object, with_etag};
-use crate::catalog::{
-    AppliedCatalog, CatalogChange, Etag, JsonObject, PutMode, ResourceKind, ResourceName, WriteReceipt, find_resource,
-    hide_pool_secrets, list_resources,
-};
-use crate::model::Server;
 use crate::peer::Handles;
 
 /// Reads the query parameter `pool` of a write to a resource. Only nodes support it.

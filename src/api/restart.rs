@@ -7,6 +7,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
+use evenkeel_core::model::PeerId;
 use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -15,7 +16,6 @@ use super::error::ApiError;
 use super::list::QueryParams;
 use super::state::ApiState;
 use super::write::WriteHeaders;
-use crate::model::PeerId;
 
 /// The means to restart the process; empty: a program embeds the peer.
 pub(super) type RestartCell = Arc<OnceLock<RestartControl>>;

@@ -10,6 +10,8 @@ use axum::http::{HeaderValue, StatusCode, Uri, header};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::Response;
 use axum::routing::any;
+use evenkeel_core::model::bounds::{API_BODY_BYTES_MAX, API_STREAMS_MAX};
+use evenkeel_core::sys;
 use tokio::sync::Semaphore;
 use tower::ServiceBuilder;
 use tower_http::limit::RequestBodyLimitLayer;
@@ -25,9 +27,7 @@ use super::problems::Problems;
 use super::request_body::read_body;
 use super::restart::RestartCell;
 use super::state::{ApiState, SettingsCell};
-use crate::model::bounds::{API_BODY_BYTES_MAX, API_STREAMS_MAX};
 use crate::peer::Handles;
-use crate::sys;
 
 /// Time limit for a response, from the end of the request body.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);

@@ -8,13 +8,21 @@ use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::os::unix::net::{UnixListener as StdUnixListener, UnixStream as StdUnixStream};
 use std::path::Path;
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use axum::middleware::AddExtension;
 use axum::{Extension, Router};
+use evenkeel_core::model::bounds::{API_CONNECTIONS_MAX, API_CONNECTIONS_OF_ONE_MAX, HEAD_BYTES_MAX};
+use evenkeel_core::model::{ConnectionLimit, Ipv6Prefix, LIMITED_STATUS_DEFAULT, LimitKeySource, LimitPolicy};
+use evenkeel_core::rate_limit::{ConcurrencyPermit, CounterScope, Limiter};
+use evenkeel_core::settings::Setting;
+use evenkeel_core::sys::{self, SharedSockets};
+use evenkeel_core::tls::UnrecognizedNameError;
+use evenkeel_proxy::ListenerTls;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
@@ -35,13 +43,6 @@ use super::lingering_close::LingeringStream;
 use super::restart::{RestartCell, RestartControl};
 use super::settings::{InsecureSettingsError, ListenAddress, Settings};
 use super::state::SettingsCell;
-use crate::model::bounds::{API_CONNECTIONS_MAX, API_CONNECTIONS_OF_ONE_MAX, HEAD_BYTES_MAX};
-use crate::model::{ConnectionLimit, Ipv6Prefix, LIMITED_STATUS_DEFAULT, LimitKeySource, LimitPolicy};
-use crate::proxy::ListenerTls;
-use crate::rate_limit::{ConcurrencyPermit, CounterScope, Limiter};
-use crate::settings::Setting;
-use crate::sys::{self, SharedSockets};
-use crate::tls::UnrecognizedNameError;
 
 /// Time limit for a request head, which includes the wait for the next request on a connection.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);

@@ -5,8 +5,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 
+use evenkeel_proxy::ListenerTls;
+
 use super::access::UserList;
-use crate::proxy::ListenerTls;
 
 /// Settings of the API.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -8,6 +8,10 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
+use evenkeel_cluster::catalog::{CatalogChange, ManagedSilence, SilenceChange, WriteReceipt};
+use evenkeel_core::model::{AlertCondition, Catalog, PoolName, RegionName};
+use evenkeel_core::settings::find_nearest;
+use evenkeel_core::sys;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -16,11 +20,7 @@ use super::failover::{check_reason, parse_duration};
 use super::list::{PageRequest, QueryParams};
 use super::timestamp::{rfc3339_from_ms, whole_ms};
 use super::write::{WriteHeaders, parse_body};
-use crate::catalog::{CatalogChange, ManagedSilence, SilenceChange, WriteReceipt};
-use crate::model::{AlertCondition, Catalog, PoolName, RegionName};
 use crate::peer::Handles;
-use crate::settings::find_nearest;
-use crate::sys;
 
 const DURATIONS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(30 * 24 * 3_600);
 
@@ -157,7 +157,7 @@ fn parse_condition(name: &str) -> Result<String, ApiError> {
         Some(near) => format!("Did you mean {near}?"),
         None => format!("Use one of {}.", names.join(", ")),
     };
-    Err(ApiError::bad_body(format!("Unknown condition {:?}. {hint}", crate::settings::shorten(name))))
+    Err(ApiError::bad_body(format!("Unknown condition {:?}. {hint}", evenkeel_core::settings::shorten(name))))
 }
 
 /// `DELETE /api/v1/alerts/silences/{silence}`: ends a silence.
@@ -175,8 +175,9 @@ pub(super) async fn end(
 mod tests {
     use std::net::SocketAddr;
 
+    use evenkeel_core::model::{Node, NodeId, Pool};
+
     use super::*;
-    use crate::model::{Node, NodeId, Pool};
 
     #[test]
     fn a_region_that_no_node_names_has_a_warning() {

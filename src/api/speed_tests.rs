@@ -7,6 +7,15 @@ use axum::extract::{Path, State};
 use axum::http::Uri;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use evenkeel_control::history::HistoryKind;
+use evenkeel_control::speed_test::{
+    PeerSelection, SpeedTestEvent, SpeedTestJob, TestTarget, compute_region_links, select_latest_results,
+};
+use evenkeel_core::model::{
+    EndpointResult, LatencyResult, NodeId, PeerId, PoolName, RegionName, ServerId, SpeedTestPath, SpeedTestResult,
+    SpeedTestSize, SpeedTestSubject,
+};
+use evenkeel_core::sys;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -19,16 +28,7 @@ use super::server_error_code::ServerErrorCode;
 use super::streaming::streaming_response;
 use super::timestamp::rfc3339_from_ms;
 use super::write::{parse_body, parse_optional_body};
-use crate::history::HistoryKind;
-use crate::model::{
-    EndpointResult, LatencyResult, NodeId, PeerId, PoolName, RegionName, ServerId, SpeedTestPath, SpeedTestResult,
-    SpeedTestSize, SpeedTestSubject,
-};
 use crate::peer::Handles;
-use crate::speed_test::{
-    PeerSelection, SpeedTestEvent, SpeedTestJob, TestTarget, compute_region_links, select_latest_results,
-};
-use crate::sys;
 
 /// Maximum number of progress messages of speed tests that wait for a slow client.
 const SIGNS_MAX: usize = 64;

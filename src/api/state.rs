@@ -5,13 +5,13 @@ use std::time::SystemTime;
 
 use arc_swap::ArcSwap;
 use axum::extract::FromRef;
+use evenkeel_core::settings::Setting;
 use tokio::sync::Semaphore;
 
 use super::event_stream::EventBroadcaster;
 use super::problems::Problems;
 use super::restart::RestartCell;
 use crate::peer::Handles;
-use crate::settings::Setting;
 
 /// State that is shared by all handlers.
 #[derive(Clone, Debug)]

@@ -8,6 +8,31 @@ use arc_swap::ArcSwap;
 use axum::body::Body;
 use axum::http::{Method, Request, StatusCode, header};
 use axum::response::Response;
+use evenkeel_cluster::catalog;
+use evenkeel_cluster::context::PeerContext;
+use evenkeel_cluster::gossip::{self, PeerRow};
+use evenkeel_cluster::link::{
+    Channel, Link, LinkCounts, LinkEvents, LinkFuture, LinkState, LinksSnapshot, MessageTarget, PeerLink,
+    PeerRequestError, SeenRefusal,
+};
+use evenkeel_cluster::supervise::{ChildState, ChildStatus, ChildStatusBoard, Supervisor};
+use evenkeel_cluster::wire::RejectReason;
+use evenkeel_control::history::{self, History};
+use evenkeel_core::geo::GeoCell;
+use evenkeel_core::keys::KeyRing;
+use evenkeel_core::model::bounds::{API_BODY_BYTES_MAX, API_CONNECTIONS_MAX, API_CONNECTIONS_OF_ONE_MAX};
+use evenkeel_core::model::{
+    Actions, AdminState, Catalog, CatalogParts, Conditions, FinalAction, Health, LimitKeySource, Member, Members, Node,
+    NodeId, NodeKey, Observation, PeerId, PeerState, Pool, PoolName, PostgresRole, RateLimit, RegionName,
+    ReplicationState, Route, Scaling, Weight,
+};
+use evenkeel_core::rate_limit::Limiter;
+use evenkeel_core::sys::{self, Rng};
+use evenkeel_core::view::{self, Event, View, ViewCell, ViewChanges};
+use evenkeel_proxy::access_log::{self, AccessLog, SamplingRate};
+use evenkeel_proxy::explain::{ExplainContext, Explainer};
+use evenkeel_proxy::traces::{self, Tracer};
+use evenkeel_proxy::{CookieKeys, CookieKeysCell};
 use http_body_util::BodyExt;
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -16,33 +41,8 @@ use tower::ServiceExt;
 use super::access::{Authenticator, UserList};
 use super::router::router;
 use super::settings::ListenAddress;
-use crate::catalog::{self};
-use crate::context::PeerContext;
-use crate::geo::GeoCell;
-use crate::gossip::{self, PeerRow};
-use crate::history::{self, History};
-use crate::keys::KeyRing;
-use crate::link::{
-    Channel, Link, LinkCounts, LinkEvents, LinkFuture, LinkState, LinksSnapshot, MessageTarget, PeerLink,
-    PeerRequestError, SeenRefusal,
-};
-use crate::model::bounds::{API_BODY_BYTES_MAX, API_CONNECTIONS_MAX, API_CONNECTIONS_OF_ONE_MAX};
-use crate::model::{
-    Actions, AdminState, Catalog, CatalogParts, Conditions, FinalAction, Health, LimitKeySource, Member, Members, Node,
-    NodeId, NodeKey, Observation, PeerId, PeerState, Pool, PoolName, PostgresRole, RateLimit, RegionName,
-    ReplicationState, Route, Scaling, Weight,
-};
 use crate::peer::testing::consensus_handles;
 use crate::peer::{BoundListener, ClusterHandles, Handles};
-use crate::proxy::access_log::{self, AccessLog, SamplingRate};
-use crate::proxy::explain::{ExplainContext, Explainer};
-use crate::proxy::traces::{self, Tracer};
-use crate::proxy::{CookieKeys, CookieKeysCell};
-use crate::rate_limit::Limiter;
-use crate::supervise::{ChildState, ChildStatus, ChildStatusBoard, Supervisor};
-use crate::sys::{self, Rng};
-use crate::view::{self, Event, View, ViewCell, ViewChanges};
-use crate::wire::RejectReason;
 
 mod addresses;
 mod cluster;
@@ -203,8 +203,10 @@ fn empty_handles() -> Handles {
         }]))
         .1
         .into(),
-        tls: crate::tls::ClientConfigs::trusting([]).unwrap().into(),
-        asker: crate::health::CheckBackend::Nodes(crate::tls::ClientConfigs::trusting([]).unwrap().into()),
+        tls: evenkeel_core::tls::ClientConfigs::trusting([]).unwrap().into(),
+        asker: evenkeel_control::health::CheckBackend::Nodes(
+            evenkeel_core::tls::ClientConfigs::trusting([]).unwrap().into(),
+        ),
         children: ChildStatusBoard::default(),
         readiness: context.readiness.clone(),
         agreed,

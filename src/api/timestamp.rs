@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::settings::parse_duration;
+use evenkeel_core::settings::parse_duration;
 
 /// End of the year 9999, in milliseconds since 1970. Later times are shown as this one.
 const MS_MAX: u64 = 253_402_300_799_999;

@@ -5,6 +5,10 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
+use evenkeel_cluster::secrets::Delivery;
+use evenkeel_control::users::UsersError;
+use evenkeel_core::login::{ProxyUserName, UserKind, UserLine};
+use evenkeel_core::model::PeerId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -12,11 +16,7 @@ use super::error::ApiError;
 use super::list::{PageRequest, QueryParams};
 use super::timestamp::rfc3339_from_ms;
 use super::write::{WriteHeaders, parse_body};
-use crate::login::{ProxyUserName, UserKind, UserLine};
-use crate::model::PeerId;
 use crate::peer::Handles;
-use crate::secrets::Delivery;
-use crate::users::UsersError;
 
 /// A user who logs in with a password.
 #[derive(JsonSchema, Serialize)]

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
+use evenkeel_core::model::{AdminState, Verdict};
+use evenkeel_core::view::NodeView;
 use schemars::JsonSchema;
 use serde::Serialize;
-
-use crate::model::{AdminState, Verdict};
-use crate::view::NodeView;
 
 /// The number of nodes, by state.
 #[derive(Clone, Copy, Debug, Default, Eq, JsonSchema, PartialEq, Serialize)]

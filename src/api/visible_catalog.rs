@@ -5,11 +5,12 @@
 
 use std::borrow::Cow;
 
-use super::access::Caller;
-use crate::catalog::{
+use evenkeel_cluster::catalog::{
     AppliedCatalog, CatalogChange, CatalogWriteError, Etag, JsonObject, ResourceKind, find_etag, hide_secrets,
 };
-use crate::history::{HistoryPage, TimelineEvent, TimelinePosition};
+use evenkeel_control::history::{HistoryPage, TimelineEvent, TimelinePosition};
+
+use super::access::Caller;
 
 /// Returns the desired state of a catalog, without passwords unless the caller may see them.
 pub(super) fn visible_catalog<'d>(caller: Option<&Caller>, desired: &'d JsonObject) -> Cow<'d, JsonObject> {
@@ -85,10 +86,10 @@ fn shorten_event_id(id: &str) -> Option<String> {
 mod tests {
     use std::sync::Arc;
 
+    use evenkeel_cluster::catalog::CatalogSource;
     use serde_json::json;
 
     use super::*;
-    use crate::catalog::CatalogSource;
 
     #[test]
     fn only_ids_of_catalog_events_are_shortened() {

@@ -9,6 +9,15 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use evenkeel_cluster::catalog::{
+    self, AppliedCatalog, Author, CatalogChange, CatalogWrite, CatalogWriteError, Etag, JsonError, JsonObject, PutMode,
+    WriteReceipt,
+};
+use evenkeel_cluster::election::IdempotencyId;
+use evenkeel_core::model::bounds::VALUE_BODY_BYTES_MAX;
+use evenkeel_core::model::{Revision, UserName};
+use evenkeel_core::sys::{self, Rng};
+use evenkeel_core::view::View;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -20,16 +29,7 @@ use super::error::ApiError;
 use super::problems::{describe_missing_pool, describe_missing_role_check};
 use super::server_error_code::ServerErrorCode;
 use super::visible_catalog::{required_etag, visible_etag};
-use crate::catalog::{
-    self, AppliedCatalog, Author, CatalogChange, CatalogWrite, CatalogWriteError, Etag, JsonError, JsonObject, PutMode,
-    WriteReceipt,
-};
-use crate::election::IdempotencyId;
-use crate::model::bounds::VALUE_BODY_BYTES_MAX;
-use crate::model::{Revision, UserName};
 use crate::peer::Handles;
-use crate::sys::{self, Rng};
-use crate::view::View;
 
 /// Header with the idempotency key, which makes repeated requests take effect only once.
 pub(super) const IDEMPOTENCY_KEY: &str = "idempotency-key";
@@ -86,7 +86,7 @@ impl WriteHeaders {
         let is_keyed = key.is_some();
         let id = match key {
             None => IdempotencyId::random(&mut Rng::new()),
-            Some(id) => id.parse().map_err(|error: crate::election::IdempotencyIdError| {
+            Some(id) => id.parse().map_err(|error: evenkeel_cluster::election::IdempotencyIdError| {
                 ApiError::bad_header(IDEMPOTENCY_KEY, error.to_string(), "Use a UUID, for example.")
             })?,
         };

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use evenkeel_core::model::Cidr;
 use hyper::Method;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
@@ -15,7 +16,6 @@ use super::options::RequestArgs;
 use super::outcome::{CliError, print_result};
 use super::table::{Column, format_list};
 use super::write::user_header;
-use crate::model::Cidr;
 
 const ADDRESSES: &str = "/api/v1/addresses";
 /// Longest time to wait for the end of a move, which may need a command.

@@ -4,13 +4,13 @@ use std::fmt;
 use std::io::{self, Read, Write};
 
 use clap::Args;
+use evenkeel_core::sys::decode_text;
 use hyper::Method;
 use serde_json::Value;
 
 use super::client::{RequestContent, api_error, block_on, send_raw};
 use super::connection::ApiConnection;
 use super::outcome::CliError;
-use crate::sys::decode_text;
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\

@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::{fmt, io};
 
+use evenkeel_core::model::{AddressError, Host, NodeAddress};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::config::Environment;
-use crate::model::{AddressError, Host, NodeAddress};
 
 /// Address of a peer's API.
 #[derive(Clone, Debug, Eq, PartialEq)]

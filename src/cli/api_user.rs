@@ -1,8 +1,9 @@
 //! Users of the API: their names and their sections in a settings file.
 
+use evenkeel_core::model::UserName;
+
 use super::outcome::CliError;
 use crate::api::access::UserRole;
-use crate::model::UserName;
 
 /// Returns the first lines of an API user's section in a settings file. The password or token follows.
 pub(super) fn user_section(name: &UserName, role: UserRole) -> String {

@@ -1,6 +1,7 @@
 //! `evenkeel bans`: lists, adds and removes bans of clients.
 
 use clap::{Args, Subcommand};
+use evenkeel_core::model::Cidr;
 use hyper::Method;
 use serde_json::{Value, json};
 
@@ -10,7 +11,6 @@ use super::options::RequestArgs;
 use super::outcome::{CliError, print_result};
 use super::table::{Column, format_list};
 use super::write::send_change;
-use crate::model::Cidr;
 
 const BANS: &str = "/api/v1/bans";
 

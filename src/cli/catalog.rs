@@ -4,6 +4,7 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use evenkeel_cluster::catalog::CatalogDiff;
 use hyper::Method;
 use serde_json::{Value, json};
 
@@ -15,7 +16,6 @@ use super::options::RequestArgs;
 use super::outcome::{CliError, print_result};
 use super::table::{Column, format_list, format_table};
 use super::write::send_write;
-use crate::catalog::CatalogDiff;
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct CatalogArgs {

@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use evenkeel_cluster::catalog::{CatalogDiff, JsonObject};
+use evenkeel_core::model::bounds::API_BODY_BYTES_MAX;
 use hyper::Method;
 use serde_json::{Value, json};
 
@@ -10,9 +12,7 @@ use super::connection::ApiConnection;
 use super::format::as_rows;
 use super::outcome::CliError;
 use super::write::{describe_revision, with_warnings, write_error};
-use crate::catalog::{CatalogDiff, JsonObject};
 use crate::config;
-use crate::model::bounds::API_BODY_BYTES_MAX;
 
 /// Reads the catalog sections of a settings file.
 pub(super) fn read_catalog_file(file: &Path) -> Result<JsonObject, CliError> {

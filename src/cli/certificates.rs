@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use evenkeel_core::sys::{decode_text, read_bounded};
 use hyper::Method;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
@@ -13,7 +14,6 @@ use super::options::RequestArgs;
 use super::outcome::{CliError, print_result};
 use super::table::{Column, format_list};
 use super::write::{user_header, with_warnings, write_error};
-use crate::sys::{decode_text, read_bounded};
 
 const CERTIFICATES: &str = "/api/v1/certificates";
 /// Maximum size of the file with the key of an account binding.

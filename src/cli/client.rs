@@ -1,10 +1,11 @@
 //! HTTP client for the API of a running peer. Each request has a connection of its own.
 
-use std::fmt;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
+use evenkeel_core::http_client::{self, BoxError, BoxedStream, RESPONSE_BYTES_MAX};
+use evenkeel_core::tls::{ClientHandshakeError, server_name};
 use http_body_util::Full;
 use hyper::header::{AUTHORIZATION, HOST, HeaderValue};
 use hyper::{Method, Request, StatusCode};
@@ -18,10 +19,8 @@ use super::api_address::ApiAddress;
 use super::connection::{ApiConnection, ApiTarget, ConnectionOptionsError};
 use super::format::{as_rows, format_value};
 use super::outcome::CliError;
-use crate::http_client::{self, BoxError, BoxedStream, RESPONSE_BYTES_MAX};
-use crate::tls::{ClientHandshakeError, server_name};
 
-pub(super) use crate::http_client::percent_encode;
+pub(super) use evenkeel_core::http_client::percent_encode;
 
 /// Time limit for a response of the API.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);

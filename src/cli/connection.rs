@@ -9,6 +9,8 @@ use std::sync::{Arc, OnceLock};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use evenkeel_core::sys::{decode_by_byte_order_mark, decode_text};
+use evenkeel_core::tls::{Authorities, ClientConfigs, client_configs_with_system_roots};
 use rustls::ClientConfig;
 use zeroize::Zeroizing;
 
@@ -16,8 +18,6 @@ use super::api_address::ApiAddress;
 use super::context::{SavedContext, SavedContexts};
 use super::terminal;
 use crate::config;
-use crate::sys::{decode_by_byte_order_mark, decode_text};
-use crate::tls::{Authorities, ClientConfigs, client_configs_with_system_roots};
 
 const HEADING: &str = "API connection";
 

@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use evenkeel_core::sys::decode_text;
 use serde::{Deserialize, Serialize};
 
 use super::api_address::ApiAddress;
@@ -13,7 +14,6 @@ use super::connection::ConnectionOptionsError;
 use super::outcome::CliError;
 use super::table::{Column, format_table};
 use crate::config;
-use crate::sys::decode_text;
 
 #[derive(Clone, Debug, Args)]
 #[command(

@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use std::path::{self, Path, PathBuf};
 
 use clap::Args;
+use evenkeel_core::sys;
 use rcgen::{CertificateParams, DnType, KeyPair, date_time_ymd};
 use zeroize::Zeroizing;
 
@@ -13,7 +14,6 @@ use super::api_user::{parse_user_name, user_section};
 use super::outcome::CliError;
 use super::secret_file;
 use crate::api::access::{PasswordHash, UserRole, new_token};
-use crate::sys;
 
 const USER: &str = "admin";
 /// The names by which clients reach the API through a tunnel.

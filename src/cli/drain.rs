@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
 use clap::Args;
+use evenkeel_core::sys;
 use hyper::Method;
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -13,7 +14,6 @@ use super::format::{as_rows, format_count, format_value, join_values};
 use super::options::RequestArgs;
 use super::outcome::{CliError, print_result};
 use super::write::{describe_revision, send_write, with_warnings};
-use crate::sys;
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct DrainArgs {

@@ -7,9 +7,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use evenkeel_core::sys::spawn_blocking;
 use tokio::time::{self, Interval, MissedTickBehavior};
-
-use crate::sys::spawn_blocking;
 
 /// Time between two looks at the files. A change is complete if the next look finds no other one, so that a program can
 /// write several files.
@@ -172,13 +171,17 @@ mod tests {
             std::fs::write(&file, "x").unwrap();
             let mut watch = FileWatcher::new();
             watch.watch_files([file.as_path()].into_iter());
-            let start = crate::sys::now();
+            let start = evenkeel_core::sys::now();
             tokio::select! {
                 biased;
                 () = write(&file, writes) => {}
                 () = watch.changed() => {}
             }
-            assert_eq!((crate::sys::now() - start).as_secs(), (looks * LOOK_INTERVAL).as_secs(), "{writes} writes");
+            assert_eq!(
+                (evenkeel_core::sys::now() - start).as_secs(),
+                (looks * LOOK_INTERVAL).as_secs(),
+                "{writes} writes"
+            );
         }
     }
 

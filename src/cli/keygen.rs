@@ -1,16 +1,15 @@
 //! `evenkeel keygen`: creates a cluster key, in a file that only its owner can read.
 
-use std::fmt;
-use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::{fmt, fs};
 
 use clap::Args;
+use evenkeel_core::keys::{ClusterKey, KeyRing};
+use evenkeel_core::sys::decode_text;
 
 use super::outcome::CliError;
 use super::secret_file;
-use crate::keys::{ClusterKey, KeyRing};
-use crate::sys::decode_text;
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\

@@ -4,10 +4,10 @@ use std::fmt::{self, Display};
 use std::io::{self, Write};
 use std::process::ExitCode;
 
+use evenkeel_core::telemetry::log;
 use serde_json::Value;
 
 use super::options::RequestArgs;
-use crate::telemetry::log;
 
 /// Exit code of a failed command.
 const FAILED: u8 = 1;

@@ -11,6 +11,8 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use clap::Args;
+use evenkeel_core::model::{PoolName, RegionName};
+use evenkeel_core::settings::parse_duration;
 use hyper::{Method, StatusCode};
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -22,8 +24,6 @@ use super::format::format_value;
 use super::options::RequestArgs;
 use super::outcome::{CliError, print_result};
 use super::signals::StopSignals;
-use crate::model::{PoolName, RegionName};
-use crate::settings::parse_duration;
 
 /// Longest time for a response of the API.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);

@@ -10,15 +10,17 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::{panic, thread};
 
+use evenkeel_cluster::catalog::{JsonObject, encode_canonical};
+use evenkeel_cluster::link::TrustSource;
+use evenkeel_control::dns;
+use evenkeel_control::problems::{Problem, ProblemCode};
+use evenkeel_core::model::{ListenerName, PoolName};
+use evenkeel_proxy::{ListenersError, OpenListener};
+
 use super::file_watcher::{FileStamp, FileWatcher};
-use crate::catalog::{JsonObject, encode_canonical};
+use crate::RunningPeer;
 use crate::config::{self, DocumentFault, LoadedSettings, Settings, SettingsError, SettingsSources};
-use crate::link::TrustSource;
-use crate::model::{ListenerName, PoolName};
-use crate::peer::ClusterSettings;
-use crate::problems::{Problem, ProblemCode};
-use crate::proxy::{ListenersError, OpenListener};
-use crate::{RunningPeer, dns, peer, proxy};
+use crate::peer::{self, ClusterSettings};
 
 /// Loads the settings on a thread of its own, if one can be started, and waits for it. The allocator releases the
 /// temporary memory of the parser when that thread ends; the main thread would keep it, because it is mostly idle.
@@ -501,7 +503,7 @@ fn sections_needing_restart(current: &Settings, new_settings: &Settings) -> Vec<
         providers: _,
         cluster,
     } = peer;
-    let proxy::Settings { workers, listeners: _, announce, drain, idle, connections_max, traces } = proxy;
+    let evenkeel_proxy::Settings { workers, listeners: _, announce, drain, idle, connections_max, traces } = proxy;
     let (old, old_proxy) = (&current.peer, &current.peer.proxy);
     let is_same_peer = (id, region, data_dir) == (&old.id, &old.region, &old.data_dir)
         && (workers, announce, drain, connections_max)
@@ -609,8 +611,8 @@ mod tests {
         assert_eq!(sections_needing_restart(&now, &fewer), [""; 0], "a change of listeners needs no restart");
         let mut rekeyed = now.clone();
         if let Some(cluster) = &mut rekeyed.peer.cluster {
-            let key = crate::keys::ClusterKey::generate().unwrap();
-            cluster.trust = TrustSource::Keys(crate::keys::KeyRing::of(key));
+            let key = evenkeel_core::keys::ClusterKey::generate().unwrap();
+            cluster.trust = TrustSource::Keys(evenkeel_core::keys::KeyRing::of(key));
         }
         assert_eq!(sections_needing_restart(&now, &rekeyed), [""; 0], "a change of keys needs no restart");
     }
@@ -619,7 +621,7 @@ mod tests {
     fn new_cluster_keys_are_shown_even_if_their_section_needs_a_restart() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("cluster.key");
-        std::fs::write(&file, crate::keys::ClusterKey::generate().unwrap().to_text().as_bytes()).unwrap();
+        std::fs::write(&file, evenkeel_core::keys::ClusterKey::generate().unwrap().to_text().as_bytes()).unwrap();
         let listen = ("EVENKEEL_CLUSTER_LISTEN", "127.0.0.1:7940");
         let mut now = settings(&[listen]);
         let key_file = ("EVENKEEL_CLUSTER_KEY_FILE", file.to_str().unwrap());

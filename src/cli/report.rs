@@ -1,12 +1,12 @@
 //! `evenkeel report`: a summary of recent traffic and errors, with recommendations.
 
 use clap::Args;
+use evenkeel_core::report::Report;
 
 use super::client::{block_on, get};
 use super::format::missing_peers_text;
 use super::options::RequestArgs;
 use super::outcome::{CliError, print_result};
-use crate::report::Report;
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct ReportArgs {

@@ -4,6 +4,7 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use clap::Args;
+use evenkeel_core::sys;
 use hyper::Method;
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
@@ -15,7 +16,6 @@ use super::format::format_value;
 use super::options::RequestArgs;
 use super::outcome::{CliError, print_result};
 use super::write::user_header;
-use crate::sys;
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\

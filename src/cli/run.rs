@@ -15,6 +15,9 @@ use std::thread;
 use std::time::Duration;
 
 use clap::Args;
+use evenkeel_control::history;
+use evenkeel_core::sys::{self, SharedSockets};
+use evenkeel_core::telemetry::log;
 use tokio::runtime;
 
 use super::file_watcher::file_stamp;
@@ -24,9 +27,7 @@ use super::signals::RequestSignals;
 use crate::config::{LoadedSettings, Settings, SettingsFlags, SettingsSources};
 use crate::peer::Handles;
 use crate::start::{BoundSockets, start_on};
-use crate::sys::{self, SharedSockets};
-use crate::telemetry::log;
-use crate::{RunningPeer, StartError, history};
+use crate::{RunningPeer, StartError};
 pub(super) use launcher::{is_launcher, run_launcher};
 use predecessor::Predecessor;
 use process::PeerProcess;

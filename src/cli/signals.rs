@@ -1,17 +1,15 @@
 //! Signals: SIGTERM and SIGINT stop the process, SIGHUP reloads the settings, SIGUSR1 reopens the logs, and SIGUSR2
 //! restarts the peer in a new process.
 
-use std::io;
-use std::process;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
+use std::{io, process};
 
+use evenkeel_core::sys;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag::register_conditional_shutdown;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-
-use crate::sys;
 
 /// Time within which a second stop signal counts as the first one: `timeout`, a shell or a container runtime may signal
 /// a process and then its whole process group.

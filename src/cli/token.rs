@@ -5,13 +5,14 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
+use evenkeel_core::model::PoolName;
+use evenkeel_core::sys;
 
 use super::api_user::{parse_user_name, user_section};
 use super::outcome::CliError;
 use super::secret_file;
 use crate::api::access::{UserRole, new_token};
-use crate::model::PoolName;
-use crate::{config, sys};
+use crate::config;
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\

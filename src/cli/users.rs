@@ -4,6 +4,8 @@ use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use evenkeel_core::login::UserLine;
+use evenkeel_core::sys::{decode_text, read_bounded};
 use hyper::Method;
 use serde_json::{Value, json};
 
@@ -14,8 +16,6 @@ use super::outcome::{CliError, print_result};
 use super::passwd::hash_new_password;
 use super::table::{Column, format_list};
 use super::write::send_change;
-use crate::login::UserLine;
-use crate::sys::{decode_text, read_bounded};
 
 const FILE_BYTES_MAX: usize = 1024 * 1024;
 

@@ -1,5 +1,7 @@
 //! Changes through the API. Each write to the catalog takes effect only once.
 
+use evenkeel_cluster::election::IdempotencyId;
+use evenkeel_core::sys::Rng;
 use hyper::Method;
 use serde_json::Value;
 
@@ -9,8 +11,6 @@ use super::format::{as_rows, format_value};
 use super::options::RequestArgs;
 use super::outcome::CliError;
 use crate::config;
-use crate::election::IdempotencyId;
-use crate::sys::Rng;
 
 /// Sends a write with an idempotency key, so that it takes effect only once. If the outcome is unknown, the write is
 /// sent again, and only a success can settle it: an error of a later attempt says nothing about the first one.

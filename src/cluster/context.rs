@@ -4,21 +4,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use evenkeel_core::model::bounds::VIEW_EVENTS_MAX;
+use evenkeel_core::model::{Member, Members, PeerId, PeerState};
+use evenkeel_core::sys::{self, Rng};
+use evenkeel_core::telemetry::events::EventLog;
+use evenkeel_core::tls::SharedTls;
+use evenkeel_core::view::{self, TrafficCounter, ViewCell};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use crate::catalog::AppliedCatalog;
 use crate::gossip::PeerRow;
 use crate::link::{CallError, Link, LinkState, PeerCall, PeerRequestError, Relayed};
-use crate::model::bounds::VIEW_EVENTS_MAX;
-use crate::model::{Member, Members, PeerId, PeerState};
 use crate::readiness::Readiness;
 use crate::state::StateCell;
 use crate::supervise::next_change;
-use crate::sys::{self, Rng};
-use crate::telemetry::events::EventLog;
-use crate::tls::SharedTls;
-use crate::view::{self, TrafficCounter, ViewCell};
 use crate::wire::QueryResponse;
 
 /// Maximum number of peers that are asked in turn to pass on a request. It may have the size of a catalog.

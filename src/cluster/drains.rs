@@ -4,15 +4,15 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
+use evenkeel_core::model::{DrainProgress, DrainStatus, NodeId, NodeKey, PeerId, PeerState, Revision};
+use evenkeel_core::sys;
+use evenkeel_core::view::{self, ViewCell};
 use tokio::time::timeout;
 
 use crate::context::PeerContext;
 use crate::link::PeerCall;
-use crate::model::{DrainProgress, DrainStatus, NodeId, NodeKey, PeerId, PeerState, Revision};
 use crate::readiness::NotReadyError;
 use crate::supervise::ChildSpec;
-use crate::sys;
-use crate::view::{self, ViewCell};
 use crate::wire::{Query, QueryResponse};
 
 /// Time that another peer has to respond to a request for the state of a drain.
@@ -137,9 +137,10 @@ fn drains_with_deadline(view: &ViewCell) -> Vec<(NodeId, NodeKey, Revision)> {
 mod tests {
     use std::sync::Arc;
 
+    use evenkeel_core::model::{AdminState, Catalog, Member, Node, Pool, RegionName};
+
     use super::*;
     use crate::catalog::AppliedCatalog;
-    use crate::model::{AdminState, Catalog, Member, Node, Pool, RegionName};
 
     #[test]
     fn a_peer_has_not_applied_a_drain_before_it_accepts_connections() {

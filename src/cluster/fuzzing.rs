@@ -1,8 +1,9 @@
 //! Decoders of untrusted bytes in this crate. Compiled only for tests and with `--cfg fuzzing`.
 
+use evenkeel_core::keys;
 use evenkeel_testing::Target;
 
-use crate::{catalog, election, gossip, keys, wire};
+use crate::{catalog, election, gossip, wire};
 
 /// All decoders under test.
 pub const TARGETS: [Target; 14] = [

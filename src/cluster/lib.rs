@@ -4,9 +4,6 @@
 //! It also has what all parts of the control plane share: their contract ([`part`]), the snapshot that they read
 //! ([`state`]), and their supervision ([`supervise`]).
 
-// These modules have the same paths here as in the crates `evenkeel-core` and `evenkeel`.
-use evenkeel_core::{balance, keys, model, peer_path, probe, route, settings, sys, telemetry, tls, view};
-
 pub mod carry;
 pub mod catalog;
 pub mod context;

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use evenkeel_core::model::PeerId;
+use evenkeel_core::view::{RebalanceRun, RebalanceScope};
 use tokio::time::sleep;
 
 use crate::context::PeerContext;
-use crate::model::PeerId;
-use crate::view::{RebalanceRun, RebalanceScope};
 
 /// Time that another peer has to respond to a request to rebalance its connections, longer than it waits for them to
 /// close.

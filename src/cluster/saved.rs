@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use evenkeel_core::sys::{DataFolder, DurableError, DurableFile, WRITE_AGAIN_AFTER, write_in_turn};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::{Mutex, watch};
 use tokio::time::sleep;
 
 use crate::supervise::{ChildSpec, next_change};
-use crate::sys::{DataFolder, DurableError, DurableFile, WRITE_AGAIN_AFTER, write_in_turn};
 
 /// A JSON file in the data folder.
 #[derive(Clone, Copy, Debug)]
@@ -107,9 +107,10 @@ impl<T: Serialize + Send + Sync + 'static> FileWriter<T> {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys::Rng;
+
     use super::*;
     use crate::supervise::{ChildStatusBoard, Supervisor};
-    use crate::sys::Rng;
 
     const FILE: SavedFile = SavedFile { name: "numbers.json", bytes_max: 64, pause: Duration::ZERO, if_lost: "" };
 

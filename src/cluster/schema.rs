@@ -2,10 +2,10 @@
 
 use std::borrow::Cow;
 
+use evenkeel_core::model::schema::{object_schema, schemas};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
 use crate::catalog::{CatalogDiff, Etag, WriteReceipt};
-use crate::model::schema::{object_schema, schemas};
 use crate::supervise::ChildStatus;
 
 schemas! {

@@ -1,19 +1,19 @@
 //! Everything that a peer knows about its cluster, as one snapshot. Each field has one writer, and all parts read it.
 //!
-//! The state of the nodes is not here but in the [`ViewCell`](crate::view::ViewCell), because workers read it for each
+//! The state of the nodes is not here but in the [`ViewCell`](evenkeel_core::view::ViewCell), because workers read it for each
 //! request without a lock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
+use evenkeel_core::model::{Catalog, Electors, Member, Members, Node, NodeKey, NodeSpeed, PeerId};
+use evenkeel_core::sys;
 use tokio::sync::watch;
 
 use crate::catalog::{AppliedCatalog, Discovered};
 use crate::election::{CommittedValue, ElectionStatus};
 use crate::gossip::{ContainerReport, ElectionReport, PeerLevels, PeerRow, PeerSpeeds, ReportedContainers, lost_peers};
-use crate::model::{Catalog, Electors, Member, Members, Node, NodeKey, NodeSpeed, PeerId};
-use crate::sys;
 
 /// A snapshot of what a peer knows about its cluster.
 #[derive(Clone, Debug)]

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use evenkeel_core::model::{Catalog, Members};
+use evenkeel_core::sys;
+use evenkeel_core::view::{Event, ViewWriter};
 use tokio::sync::{Mutex, OwnedMutexGuard, mpsc};
 
 use crate::context::PeerContext;
-use crate::model::{Catalog, Members};
 use crate::part::{Inbox, Part, Step, follow};
 use crate::state::StateCell;
 use crate::supervise::ChildSpec;
-use crate::sys;
-use crate::view::{Event, ViewWriter};
 
 /// Returns the child that writes the view. `queue` is the other end of [`PeerContext::view_events`].
 pub fn view_child(context: &PeerContext, queue: mpsc::Receiver<Event>) -> ChildSpec {
@@ -72,12 +72,13 @@ impl Part for ViewPart {
 mod tests {
     use std::time::Duration;
 
+    use evenkeel_core::model::{Health, Member, Node, NodeId, NodeKey, Observation, Pool, RegionName, Verdict};
+    use evenkeel_core::sys::Rng;
+    use evenkeel_core::view::{View, ViewCell};
+
     use super::*;
     use crate::catalog::AppliedCatalog;
-    use crate::model::{Health, Member, Node, NodeId, NodeKey, Observation, Pool, RegionName, Verdict};
     use crate::supervise::{ChildStatusBoard, Supervisor};
-    use crate::sys::Rng;
-    use crate::view::{View, ViewCell};
 
     fn catalog() -> Catalog {
         let mut pool = Pool::new("p".parse().unwrap());

@@ -3,15 +3,15 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use evenkeel_core::model::{Host, NodeAddress, Pool, Route};
+use evenkeel_core::settings::DocumentReader;
+use evenkeel_core::sys::receives_at;
+use evenkeel_proxy::{ListenerSettings, Protocol};
+
 use super::settings::Settings;
 use super::sources::MachineDefaults;
 use super::traffic::TrafficSections;
-use crate::api;
-use crate::api::ListenAddress;
-use crate::model::{Host, NodeAddress, Pool, Route};
-use crate::proxy::{ListenerSettings, Protocol};
-use crate::settings::DocumentReader;
-use crate::sys::receives_at;
+use crate::api::{self, ListenAddress};
 
 /// Reports conflicts between the addresses of listeners, the API, the DNS server and nodes.
 pub(super) fn report_conflicts(reader: &mut DocumentReader, traffic: &TrafficSections, api: Option<&api::Settings>) {

@@ -3,14 +3,15 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use evenkeel_core::model::bounds::API_USERS_MAX;
+use evenkeel_core::model::{LISTEN_ADDRESS, port_for_hint};
+use evenkeel_core::settings::{SectionReader, SettingType, Text, ValueError, list, optional_table, quote, section};
+use evenkeel_core::sys::Obstacle;
+use evenkeel_proxy::ListenerTls;
+
 use super::api_user::read_user;
 use crate::api::access::{User, UserList};
 use crate::api::{InsecureSettingsError, ListenAddress, Settings};
-use crate::model::bounds::API_USERS_MAX;
-use crate::model::{LISTEN_ADDRESS, port_for_hint};
-use crate::proxy::ListenerTls;
-use crate::settings::{SectionReader, SettingType, Text, ValueError, list, optional_table, quote, section};
-use crate::sys::Obstacle;
 
 /// Maximum length of the path of a Unix socket in Linux, in bytes (`sockaddr_un`, without the final NUL).
 const SOCKET_PATH_BYTES_MAX: usize = 107;

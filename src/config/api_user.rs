@@ -3,10 +3,13 @@
 use std::path::PathBuf;
 use std::time::SystemTime;
 
+use evenkeel_core::model::{Cidr, PoolName, UserName};
+use evenkeel_core::settings::{
+    Choice, FILE, ListOf, SectionReader, SettingType, Text, ValueError, parse_text, quote, section,
+};
+use evenkeel_core::sys::{self, NamedFile};
+
 use crate::api::access::{Credential, PasswordHash, RegisterScope, TokenHash, User, UserRole};
-use crate::model::{Cidr, PoolName, UserName};
-use crate::settings::{Choice, FILE, ListOf, SectionReader, SettingType, Text, ValueError, parse_text, quote, section};
-use crate::sys::{self, NamedFile};
 
 const PASSWORD: Text<PasswordHash> = Text::secret("an Argon2id hash, as printed by `evenkeel passwd`", parse_text);
 const TOKEN: Text<TokenHash> = Text::secret("the SHA-256 hash of a token, as printed by `evenkeel token`", parse_text);

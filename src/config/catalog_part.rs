@@ -4,12 +4,15 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use evenkeel_cluster::catalog::JsonObject;
+use evenkeel_cluster::catalog::schema::PARTS;
+use evenkeel_core::settings::{
+    DocumentError, DocumentFault, DocumentTable, ValueOrigin, find_nearest, parse_toml, shorten,
+};
+
 use super::descriptions::descriptions;
 use super::file::read_file;
 use super::short_forms;
-use crate::catalog::JsonObject;
-use crate::catalog::schema::PARTS;
-use crate::settings::{DocumentError, DocumentFault, DocumentTable, ValueOrigin, find_nearest, parse_toml, shorten};
 
 /// Description of the catalog in a file, for hints.
 const CATALOG: &str = "a catalog consists of [[pool]], [[region]], [[server]], [[route]], [[certificate]], [acme], \

@@ -1,11 +1,12 @@
 //! Warnings that need a catalog together with the settings of a peer. `evenkeel check` finds them for the catalog in
 //! the file, and a running peer for that of the cluster.
 
+use evenkeel_cluster::catalog::schema::UnknownKeys;
+use evenkeel_core::route::Table;
+use evenkeel_core::settings::{DocumentReader, Warning};
+
 use super::{hosts, missing_parts, protocols, routes};
-use crate::catalog::schema::UnknownKeys;
 use crate::peer::Settings;
-use crate::route::Table;
-use crate::settings::{DocumentReader, Warning};
 
 /// Warns of routes and pools that do not fit each other or the listeners, which a file with only a catalog lacks.
 pub(super) fn warn_of_catalog(reader: &mut DocumentReader, peer: &Settings) {

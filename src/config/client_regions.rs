@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use evenkeel_core::model::{Conditions, Region, RegionName};
+use evenkeel_proxy::Protocol;
+
 use super::finding::MissingPart;
-use crate::model::{Conditions, Region, RegionName};
 use crate::peer::Settings;
-use crate::proxy::Protocol;
 
 /// Places where package managers and `geoipupdate` store the free database with countries.
 const USUAL_DATABASES: [&str; 2] = ["/var/lib/GeoIP/GeoLite2-Country.mmdb", "/usr/share/GeoIP/GeoLite2-Country.mmdb"];

@@ -9,19 +9,20 @@ use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU8;
 use std::time::Duration;
 
-use crate::election::Founders;
-use crate::gossip::Seed;
-use crate::link::Protocols;
-use crate::model::bounds::{ELECTORS_MAX, SEEDS_MAX};
-use crate::model::{ClusterName, Electors, LISTEN_ADDRESS, PeerId, Preset};
-use crate::peer::ClusterSettings;
-use crate::settings::{
+use evenkeel_cluster::election::Founders;
+use evenkeel_cluster::gossip::Seed;
+use evenkeel_cluster::link::Protocols;
+use evenkeel_cluster::wire::AdvertisedAddress;
+use evenkeel_core::model::bounds::{ELECTORS_MAX, SEEDS_MAX};
+use evenkeel_core::model::{ClusterName, Electors, LISTEN_ADDRESS, PeerId, Preset};
+use evenkeel_core::settings::{
     Choice, Custom, ListOf, SectionReader, SettingType, Text, ValueError, duration, inline, integer, section,
 };
-use crate::sys;
-use crate::wire::AdvertisedAddress;
+use evenkeel_core::sys;
 use key_files::KeyFiles;
 use peer_addresses::{ADVERTISED, PORT, SEED, default_advertise};
+
+use crate::peer::ClusterSettings;
 
 /// The keys that put a peer into a cluster, also if they come from the environment or a flag.
 pub(super) const JOINING_KEYS: [&str; 7] =

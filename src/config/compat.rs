@@ -1,13 +1,13 @@
 //! Environment variables of the systems that Evenkeel replaces.
 
+use evenkeel_core::model::{CatalogParts, NodeAddress, Pool, RegionName};
+use evenkeel_core::settings::{
+    DocumentError, DocumentReader, DocumentTable, DocumentValue, ValueContent, ValueOrigin, shorten,
+};
 use serde_json::{Value, json};
 
 use super::overrides::variable_fault;
 use super::sources::Environment;
-use crate::model::{CatalogParts, NodeAddress, Pool, RegionName};
-use crate::settings::{
-    DocumentError, DocumentReader, DocumentTable, DocumentValue, ValueContent, ValueOrigin, shorten,
-};
 
 /// The variable that creates a pool with one node for each region.
 const REGIONAL_ENDPOINTS: &str = "REGIONAL_ENDPOINTS";

@@ -2,10 +2,11 @@
 
 use std::sync::LazyLock;
 
+use evenkeel_core::settings::{SectionDescription, describe};
+
 use super::optional_parts::OptionalParts;
 use super::sections::FileSections;
 use super::sources::MachineDefaults;
-use crate::settings::{SectionDescription, describe};
 
 /// Returns the description of all sections and keys.
 pub(super) fn descriptions() -> &'static [SectionDescription] {

@@ -2,11 +2,11 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use crate::dns::Settings;
-use crate::model::bounds::PUBLIC_ADDRESSES_MAX;
-use crate::proxy::ListenerSettings;
-use crate::settings::DocumentReader;
-use crate::sys;
+use evenkeel_control::dns::Settings;
+use evenkeel_core::model::bounds::PUBLIC_ADDRESSES_MAX;
+use evenkeel_core::settings::DocumentReader;
+use evenkeel_core::sys;
+use evenkeel_proxy::ListenerSettings;
 
 /// The keys that make a peer take part in DNS answers, also if they come from the environment.
 pub(super) const ENABLING_KEYS: [&str; 2] = ["listen", "public_addresses"];

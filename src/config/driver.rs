@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::driver::{DriverSettings, ExecSettings};
-use crate::model::{DriverName, FailoverDriver};
-use crate::settings::{Bool, OneOf, SectionReader, SettingType, duration, inline, is_one_of, section};
-use crate::sys::command::Program;
+use evenkeel_core::model::{DriverName, FailoverDriver};
+use evenkeel_core::settings::{Bool, OneOf, SectionReader, SettingType, duration, inline, is_one_of, section};
+use evenkeel_core::sys::command::Program;
+use evenkeel_driver::{DriverSettings, ExecSettings};
 
 const TYPE: OneOf = OneOf(if cfg!(feature = "docker") { &["exec", "docker"] } else { &["exec"] });
 const EXEC: &str = "type = \"exec\"";
@@ -63,8 +63,8 @@ fn read_docker(
     command: Option<Vec<String>>,
     environment: Option<BTreeMap<String, String>>,
 ) -> Option<Option<DriverSettings>> {
-    use crate::driver::DockerSettings;
-    use crate::sys::NamedFile;
+    use evenkeel_core::sys::NamedFile;
+    use evenkeel_driver::DockerSettings;
 
     let settings = DockerSettings::read(s)?;
     let settings = DockerSettings { command: command?, environment: environment?, ..settings };

@@ -3,9 +3,9 @@
 use std::borrow::Cow;
 use std::path::Path;
 
-use crate::model::bounds::SETTINGS_FILE_BYTES_MAX;
-use crate::settings::{DocumentError, DocumentFault, ValueError, ValueOrigin, find_nearest, shorten};
-use crate::sys::{TextError, decode_text, read_bounded};
+use evenkeel_core::model::bounds::SETTINGS_FILE_BYTES_MAX;
+use evenkeel_core::settings::{DocumentError, DocumentFault, ValueError, ValueOrigin, find_nearest, shorten};
+use evenkeel_core::sys::{TextError, decode_text, read_bounded};
 
 /// Reads a settings file. If it does not exist, the hint says how to create it: `creation`.
 pub(super) fn read_file(path: &Path, creation: &str) -> Result<String, DocumentError> {

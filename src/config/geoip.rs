@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::geo::GeoDatabase;
-use crate::model::bounds::GEOIP_FILE_BYTES_MAX;
-use crate::settings::{FILE, SectionReader, SettingType, ValueError, section};
-use crate::sys::NamedFile;
+use evenkeel_core::geo::GeoDatabase;
+use evenkeel_core::model::bounds::GEOIP_FILE_BYTES_MAX;
+use evenkeel_core::settings::{FILE, SectionReader, SettingType, ValueError, section};
+use evenkeel_core::sys::NamedFile;
 
 section! {
     /// The keys of `[geoip]`.

@@ -4,15 +4,16 @@
 use std::collections::HashSet;
 use std::ptr;
 
-use crate::discovery::is_route_of_label;
-use crate::model::{
+use evenkeel_control::discovery::is_route_of_label;
+use evenkeel_core::model::{
     Catalog, Conditions, FinalAction, Forward, ForwardTarget, HostPattern, PoolName, Route, Scheme, TemplateSegment,
     TemplateVariable,
 };
+use evenkeel_core::route::{EndSearch, Table, matches_pattern};
+use evenkeel_core::settings::DocumentReader;
+use evenkeel_proxy::{ListenerSettings, Protocol};
+
 use crate::peer::Settings;
-use crate::proxy::{ListenerSettings, Protocol};
-use crate::route::{EndSearch, Table, matches_pattern};
-use crate::settings::DocumentReader;
 
 /// Stands for the hosts that no route names.
 const OTHER_HOST: &str = "other-host.invalid";

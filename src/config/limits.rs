@@ -2,11 +2,12 @@
 
 use std::collections::HashSet;
 
+use evenkeel_core::model::{FinalAction, ListName, Route};
+use evenkeel_core::settings::DocumentReader;
+use evenkeel_proxy::Protocol;
+
 use super::finding::MissingPart;
-use crate::model::{FinalAction, ListName, Route};
 use crate::peer::Settings;
-use crate::proxy::Protocol;
-use crate::settings::DocumentReader;
 
 /// Finds routes with a list that this peer does not have, or that blocks clients only at some of its listeners.
 pub(super) fn find_list_problems(peer: &Settings) -> Vec<MissingPart> {

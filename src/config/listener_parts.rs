@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
+use evenkeel_core::model::{FinalAction, ListenerName, Route, StaticFiles};
+use evenkeel_proxy::{HttpSettings, ListenerSettings, Protocol};
+
 use super::finding::MissingPart;
-use crate::model::{FinalAction, ListenerName, Route, StaticFiles};
 use crate::peer::Settings;
-use crate::proxy::{HttpSettings, ListenerSettings, Protocol};
 
 /// Finds routes and listeners with settings that have no effect, or always fail, on this peer.
 pub(super) fn find_problems(peer: &Settings) -> Vec<MissingPart> {

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::path::PathBuf;
 
+use evenkeel_core::settings::{DocumentError, Setting, Warning};
+
 use super::settings::Settings;
-use crate::settings::{DocumentError, Setting, Warning};
 
 /// Valid settings, with which a peer can start.
 #[derive(Clone, Debug)]

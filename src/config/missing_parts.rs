@@ -4,11 +4,14 @@
 //! the catalog, but not the other sections of their files, so there is no warning about a part that another peer may
 //! have.
 
+use evenkeel_core::model::{
+    AlertPolicy, FailoverDriver, Pool, RegionStrategy, RegionWeight, Remedy, Sticky, Strategy, Weight,
+};
+use evenkeel_core::settings::DocumentReader;
+
 use super::finding::MissingPart;
 use super::{client_regions, limits, listener_parts, node_identity, node_regions};
-use crate::model::{AlertPolicy, FailoverDriver, Pool, RegionStrategy, RegionWeight, Remedy, Sticky, Strategy, Weight};
 use crate::peer::Settings;
-use crate::settings::DocumentReader;
 
 /// Warns of settings in the catalog that need others of this peer, and the other way round.
 pub(super) fn warn_of_parts_that_catalog_needs(reader: &mut DocumentReader, peer: &Settings) {

@@ -49,11 +49,11 @@ mod tests;
 mod tls_profile;
 mod traffic;
 
-pub use crate::settings::{DocumentError, DocumentFault, Setting, ValueOrigin, Warning};
 pub(crate) use api_user::parse_time_or_date;
 pub(crate) use catalog_part::{FileKind, read_catalog_sections};
 pub(crate) use catalog_warnings::find_catalog_warnings;
 pub(crate) use client::{os_user_name, secret_variable, user_file_path};
+pub use evenkeel_core::settings::{DocumentError, DocumentFault, Setting, ValueOrigin, Warning};
 pub(crate) use launch::PREDECESSOR_VARIABLE;
 pub use loaded::{LoadedSettings, SettingsError};
 #[doc(hidden)]
@@ -65,7 +65,7 @@ pub use state_folder::StateFolder;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::settings::{DocumentReader, parse_toml};
+use evenkeel_core::settings::{DocumentReader, parse_toml};
 use optional_parts::OptionalParts;
 use sections::FileSections;
 

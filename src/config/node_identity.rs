@@ -2,9 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use evenkeel_core::model::{
+    CheckKind, DriverName, FinalAction, Forward, ForwardTarget, Pool, PoolName, RegionName, Route,
+};
+use evenkeel_driver::DriverSettings;
+
 use super::finding::MissingPart;
-use crate::driver::DriverSettings;
-use crate::model::{CheckKind, DriverName, FinalAction, Forward, ForwardTarget, Pool, PoolName, RegionName, Route};
 use crate::peer::Settings;
 
 /// Finds pools whose requests must stay in a region, if another server may get the address of a node and the health

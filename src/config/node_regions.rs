@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use evenkeel_core::model::{FinalAction, Forward, ForwardTarget, Node, Pool, RegionName, Route};
+
 use super::finding::MissingPart;
-use crate::model::{FinalAction, Forward, ForwardTarget, Node, Pool, RegionName, Route};
 use crate::peer::Settings;
 
 /// Finds settings for regions in which a pool, or every pool, has no nodes.

@@ -1,7 +1,8 @@
 //! The parts of a peer that run only if the settings ask for them.
 
+use evenkeel_core::settings::DocumentTable;
+
 use super::{cluster, dns};
-use crate::settings::DocumentTable;
 
 /// The optional parts that a peer has. One environment can serve peers with different files, so a variable such as
 /// `EVENKEEL_CLUSTER_NAME` alone enables none.

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use evenkeel_core::settings::{DocumentFault, DocumentReader, DocumentTable, ValueContent, ValueOrigin, find_nearest};
+
 use super::descriptions::descriptions;
 use super::launch::PREDECESSOR_VARIABLE;
 use super::sources::{Environment, FILE_VARIABLE, SettingsSources};
 use super::{client, compat};
-use crate::settings::{DocumentFault, DocumentReader, DocumentTable, ValueContent, ValueOrigin, find_nearest};
 
 /// Returns the environment variables that set a key of a section, the weakest first. Keys in lists have none, nor have
 /// those of `[alerts]`, which are the same for all peers, and of `[geoip]`.

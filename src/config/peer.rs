@@ -4,14 +4,15 @@ use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::optional_parts::OptionalParts;
-use super::sources::MachineDefaults;
-use crate::carry::CarryRule;
-use crate::model::{PeerId, RegionName};
-use crate::settings::{
+use evenkeel_cluster::carry::CarryRule;
+use evenkeel_core::model::{PeerId, RegionName};
+use evenkeel_core::settings::{
     ABSOLUTE_FOLDER, Bool, FOLDER, ListOf, SectionReader, SettingType, Text, duration, integer, section,
 };
-use crate::sys::Obstacle;
+use evenkeel_core::sys::Obstacle;
+
+use super::optional_parts::OptionalParts;
+use super::sources::MachineDefaults;
 
 const SOCKET_OR_FOLDER: Text<PathBuf> =
     Text::new("the absolute path of a socket or folder", ABSOLUTE_FOLDER.parse, FOLDER.show);

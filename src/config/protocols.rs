@@ -2,12 +2,13 @@
 
 use std::collections::HashSet;
 
+use evenkeel_core::model::{Actions, CheckKind, FinalAction, Forward, ForwardTarget, Pool, PoolName, Sticky, Strategy};
+use evenkeel_core::route::Table;
+use evenkeel_core::settings::DocumentReader;
+use evenkeel_proxy::{ListenerSettings, Protocol};
+
 use super::routes::cover_listener;
-use crate::model::{Actions, CheckKind, FinalAction, Forward, ForwardTarget, Pool, PoolName, Sticky, Strategy};
 use crate::peer::Settings;
-use crate::proxy::{ListenerSettings, Protocol};
-use crate::route::Table;
-use crate::settings::DocumentReader;
 
 /// Names of the protocols that nodes with these checks use.
 const GRPC: &str = "gRPC";

@@ -5,18 +5,17 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use http::{HeaderName, HeaderValue};
-
-use crate::alert::{BodyTemplate, MessageFormat, Receivers, Secret, Webhook};
-use crate::http_client::SecretUrl;
-use crate::model::bounds::{RECEIVERS_MAX, TARGET_BYTES_MAX};
-use crate::model::{CommandName, ReceiverName, TlsName};
-use crate::settings::{
+use evenkeel_control::alert::{BodyTemplate, MessageFormat, Receivers, Secret, Webhook};
+use evenkeel_core::http_client::SecretUrl;
+use evenkeel_core::model::bounds::{RECEIVERS_MAX, TARGET_BYTES_MAX};
+use evenkeel_core::model::{CommandName, ReceiverName, TlsName};
+use evenkeel_core::settings::{
     FILE, OneOf, SectionReader, SettingType, Text, TextTable, ValueError, duration, inline, is_one_of, list,
     parse_text, section,
 };
-use crate::sys::NamedFile;
-use crate::sys::command::Program;
+use evenkeel_core::sys::NamedFile;
+use evenkeel_core::sys::command::Program;
+use http::{HeaderName, HeaderValue};
 
 /// URL of PagerDuty, except for accounts in the EU.
 const PAGERDUTY_URL: &str = "https://events.pagerduty.com/v2/enqueue";

@@ -2,12 +2,13 @@
 
 use std::fmt::Write as _;
 
+use evenkeel_core::model::{NAME_ALLOWED, NAME_CHARACTERS};
+use evenkeel_core::settings::{CatalogLevel, KeyDescription, SectionDescription};
+
 use super::compat::VARIABLES;
 use super::descriptions::descriptions;
 use super::overrides::variables_of;
 use super::sources::SettingsFlags;
-use crate::model::{NAME_ALLOWED, NAME_CHARACTERS};
-use crate::settings::{CatalogLevel, KeyDescription, SectionDescription};
 
 const HEAD: &str = include_str!("reference_head.md");
 

@@ -1,11 +1,12 @@
 //! Keys that name a section which does not exist, and sections that no key names.
 
+use evenkeel_cluster::catalog::schema::PARTS;
+use evenkeel_core::model::FailoverDriver;
+use evenkeel_core::settings::DocumentReader;
+
 use super::catalog_part::FileKind;
 use super::node_identity::is_unlocated;
-use crate::catalog::schema::PARTS;
-use crate::model::FailoverDriver;
 use crate::peer::Settings;
-use crate::settings::DocumentReader;
 
 /// The sections that have an effect only if the catalog uses them, each with the warning if it does not.
 const USED_BY_CATALOG: [(&str, &str); 6] = [

@@ -2,12 +2,13 @@
 
 use std::collections::{HashMap, HashSet};
 
+use evenkeel_control::discovery::is_route_of_label;
+use evenkeel_core::model::{FinalAction, HostPattern, ListenerName, Method, Route, RouteName, Scheme};
+use evenkeel_core::route::{EndSearch, Table, UnreachableReason, is_only_for_health_path, matches_pattern};
+use evenkeel_core::settings::{DocumentReader, ValueOrigin};
+use evenkeel_proxy::{ListenerSettings, Protocol};
+
 use super::hosts::is_protecting;
-use crate::discovery::is_route_of_label;
-use crate::model::{FinalAction, HostPattern, ListenerName, Method, Route, RouteName, Scheme};
-use crate::proxy::{ListenerSettings, Protocol};
-use crate::route::{EndSearch, Table, UnreachableReason, is_only_for_health_path, matches_pattern};
-use crate::settings::{DocumentReader, ValueOrigin};
 
 /// Warns of routes that never match: other routes take their requests, their conditions exclude each other, or their
 /// listeners have no suitable requests or respond to them at their `health_path`. Also warns of paths that match fewer

@@ -4,6 +4,19 @@ mod build;
 
 use std::path::Path;
 
+use evenkeel_control::addresses::FloatingAddress;
+use evenkeel_control::alert::Receivers;
+use evenkeel_control::discovery::SourceSettings;
+use evenkeel_control::limits::ListSource;
+use evenkeel_control::{history, speed_test};
+use evenkeel_core::login::ProviderSettings;
+use evenkeel_core::model::bounds::{DRIVERS_MAX, FLOATING_ADDRESSES_MAX};
+use evenkeel_core::model::{DriverName, PoolName};
+use evenkeel_core::settings::{inline, list, section, table};
+use evenkeel_core::telemetry::log;
+use evenkeel_driver::DriverSettings;
+use evenkeel_proxy::ConnectionPoolSettings;
+
 use super::api::read_api;
 use super::cluster::read_cluster;
 use super::driver::read_driver;
@@ -12,19 +25,8 @@ use super::peer::{CatalogKeys, PeerKeys};
 use super::receiver::read_receivers;
 use super::sources::MachineDefaults;
 use super::traffic::TrafficSections;
-use crate::addresses::FloatingAddress;
-use crate::alert::Receivers;
-use crate::discovery::SourceSettings;
-use crate::driver::DriverSettings;
-use crate::limits::ListSource;
-use crate::login::ProviderSettings;
-use crate::model::bounds::{DRIVERS_MAX, FLOATING_ADDRESSES_MAX};
-use crate::model::{DriverName, PoolName};
+use crate::api;
 use crate::peer::ClusterSettings;
-use crate::proxy::ConnectionPoolSettings;
-use crate::settings::{inline, list, section, table};
-use crate::telemetry::log;
-use crate::{api, history, proxy, speed_test};
 
 section! {
     /// The top level of the settings file.
@@ -37,7 +39,7 @@ section! {
         log: log::Settings = table(log::Settings::read),
         /// Sends traces of requests to an OpenTelemetry collector, by OTLP over gRPC. Spans have the attribute names of
         /// OpenTelemetry.
-        traces: Option<proxy::traces::Settings> = table(|s| Some(proxy::traces::Settings::read(s))),
+        traces: Option<evenkeel_proxy::traces::Settings> = table(|s| Some(evenkeel_proxy::traces::Settings::read(s))),
         /// Idle connections to nodes, kept open for the next requests.
         upstream: ConnectionPoolSettings = table(ConnectionPoolSettings::read),
         /// Peers that share the catalog and the health of nodes. Without this section, the peer runs alone and opens no

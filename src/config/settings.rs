@@ -1,7 +1,8 @@
 //! Validated settings of the whole process.
 
-use crate::telemetry::log;
-use crate::tls::CertificateUse;
+use evenkeel_core::telemetry::log;
+use evenkeel_core::tls::CertificateUse;
+
 use crate::{api, peer};
 
 /// Validated settings of the whole process.

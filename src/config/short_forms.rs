@@ -1,9 +1,9 @@
 //! Short forms in a settings file. They are replaced by their long forms before anything is read, because the catalog
 //! goes to peers of older versions too.
 
-use crate::model::bounds::{ID_BYTES_MAX, LISTENERS_MAX};
-use crate::model::{FinalAction, NodeAddress, PoolName};
-use crate::settings::{DocumentTable, DocumentValue, ValueContent};
+use evenkeel_core::model::bounds::{ID_BYTES_MAX, LISTENERS_MAX};
+use evenkeel_core::model::{FinalAction, NodeAddress, PoolName};
+use evenkeel_core::settings::{DocumentTable, DocumentValue, ValueContent};
 
 /// The keys of a listener that tell which routes may leave out its pool.
 struct ListenerPool {

@@ -6,8 +6,9 @@ use std::net::IpAddr;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
+use evenkeel_core::model::PeerId;
+
 use super::state_folder::StateFolder;
-use crate::model::PeerId;
 
 /// Environment variable with the path of the settings file.
 pub(super) const FILE_VARIABLE: &str = "EVENKEEL_CONFIG";
@@ -156,7 +157,7 @@ impl MachineDefaults {
             peer_id: peer_id_from_host_name(&host_name),
             cores: std::thread::available_parallelism().unwrap_or(NonZeroUsize::MIN),
             state: StateFolder::from_environment(environment, is_writable),
-            lacks_address: crate::sys::is_missing_address,
+            lacks_address: evenkeel_core::sys::is_missing_address,
         }
     }
 }
@@ -186,7 +187,7 @@ fn peer_id_from_host_name(host_name: &str) -> PeerId {
         .chars()
         .map(|c| c.to_ascii_lowercase())
         .map(|c| if c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_' { c } else { '-' })
-        .take(crate::model::bounds::ID_BYTES_MAX)
+        .take(evenkeel_core::model::bounds::ID_BYTES_MAX)
         .collect();
     let made = made.trim_matches(['-', '_']);
     made.parse().or_else(|_| "peer".parse()).expect("`peer` is a legal id")

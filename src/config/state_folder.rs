@@ -2,8 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
+use evenkeel_core::model::PeerId;
+
 use super::sources::Environment;
-use crate::model::PeerId;
 
 /// Standard location of the data folders of services that are installed from packages.
 const OF_MACHINE: &str = "/var/lib/evenkeel";

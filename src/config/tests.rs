@@ -1,10 +1,11 @@
 //! Settings as users write them.
 
+use evenkeel_core::model::{CheckKind, HashKey, HostHeaderSource, ObserverPolicy, PanicMode, Strategy};
+use evenkeel_core::telemetry::log;
+use evenkeel_proxy::Protocol;
+
 use super::*;
 use crate::api;
-use crate::model::{CheckKind, HashKey, HostHeaderSource, ObserverPolicy, PanicMode, Strategy};
-use crate::proxy::Protocol;
-use crate::telemetry::log;
 
 mod access;
 mod bad_values;
@@ -77,11 +78,12 @@ fn a_minimal_file_has_the_default_settings() {
     assert_eq!((peer.data_dir.to_str(), peer.follow_file), (Some("evenkeel-peer"), true));
     assert_eq!(api, api::Settings::default());
     assert_eq!(log, log::Settings::default());
-    assert_eq!(peer.proxy.idle, crate::proxy::ConnectionPoolSettings::default());
-    assert_eq!(peer.proxy.listeners[0].protocol, Protocol::Http(crate::proxy::HttpSettings::default()));
+    assert_eq!(peer.proxy.idle, evenkeel_proxy::ConnectionPoolSettings::default());
+    assert_eq!(peer.proxy.listeners[0].protocol, Protocol::Http(evenkeel_proxy::HttpSettings::default()));
     let pool = &peer.catalog.pools()[0];
-    let node = crate::model::Node::new("web-1".parse().unwrap(), "127.0.0.1:3000".parse().unwrap());
-    let expected = crate::model::Pool { nodes: vec![node], ..crate::model::Pool::new("web".parse().unwrap()) };
+    let node = evenkeel_core::model::Node::new("web-1".parse().unwrap(), "127.0.0.1:3000".parse().unwrap());
+    let expected =
+        evenkeel_core::model::Pool { nodes: vec![node], ..evenkeel_core::model::Pool::new("web".parse().unwrap()) };
     assert_eq!(*pool, expected);
 }
 
@@ -218,7 +220,7 @@ health = { send = "PING\r\n", expect = "PONG" }
         (node.address.to_string(), node.weight.get(), node.backup, node.max_connections.get()),
         ("https://web.example:443".into(), 1_000, true, 100)
     );
-    assert_eq!(node.region.as_ref().map(crate::model::RegionName::as_str), Some("us-east"));
+    assert_eq!(node.region.as_ref().map(evenkeel_core::model::RegionName::as_str), Some("us-east"));
     let db = &peer.catalog.pools()[1];
     assert!(db.exact);
     let CheckKind::Tcp(check) = &db.checks.first().kind else { panic!("tcp") };

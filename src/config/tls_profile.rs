@@ -2,12 +2,11 @@
 
 use std::path::PathBuf;
 
+use evenkeel_core::model::TlsName;
+use evenkeel_core::settings::{FILE, SectionReader, SettingType, Text, ValueError, quote, section};
+use evenkeel_core::tls::{Certificate, TlsProfile};
+use evenkeel_proxy::certificate_files::{read_authorities, read_certificates};
 use rustls::pki_types::ServerName;
-
-use crate::model::TlsName;
-use crate::proxy::certificate_files::{read_authorities, read_certificates};
-use crate::settings::{FILE, SectionReader, SettingType, Text, ValueError, quote, section};
-use crate::tls::{Certificate, TlsProfile};
 
 const SERVER_NAME: Text<ServerName<'static>> = Text::new(
     "a host name or an IP address",

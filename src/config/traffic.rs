@@ -2,19 +2,21 @@
 
 use std::sync::Arc;
 
+use evenkeel_cluster::catalog::schema::{warn_of_missing_nodes, warn_of_shared_values};
+use evenkeel_control::dns;
+use evenkeel_core::geo::GeoDatabase;
+use evenkeel_core::model::bounds::{FOLDERS_MAX, LISTENERS_MAX, TLS_PROFILES_MAX};
+use evenkeel_core::model::{CatalogParts, Pool, PoolName};
+use evenkeel_core::route::Table;
+use evenkeel_core::settings::{DocumentReader, SectionReader, inline, list, section, table};
+use evenkeel_core::tls::TlsProfile;
+use evenkeel_proxy::{ListenerSettings, Protocol, StaticFolder};
+
 use super::geoip::read_geoip;
 use super::optional_parts::OptionalParts;
 use super::tls_profile::read_profile;
 use super::{addresses, routes};
-use crate::catalog::schema::{warn_of_missing_nodes, warn_of_shared_values};
-use crate::geo::GeoDatabase;
-use crate::model::bounds::{FOLDERS_MAX, LISTENERS_MAX, TLS_PROFILES_MAX};
-use crate::model::{CatalogParts, Pool, PoolName};
-use crate::proxy::{ListenerSettings, Protocol, StaticFolder};
-use crate::route::Table;
-use crate::settings::{DocumentReader, SectionReader, inline, list, section, table};
-use crate::tls::TlsProfile;
-use crate::{api, dns};
+use crate::api;
 
 /// A minimal settings file, for hints.
 pub(super) const MINIMAL_FILE: &str = "a minimal file for `evenkeel run --config FILE` is:\n

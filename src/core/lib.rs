@@ -1,5 +1,5 @@
 //! The lowest layers of Evenkeel: settings, models, routes, balancing and the state of nodes. All other crates build on
-//! them, and `evenkeel` exports these modules as its own.
+//! them, and `evenkeel` exports `model`, `sys` and `view` as its own.
 
 pub mod balance;
 pub mod geo;

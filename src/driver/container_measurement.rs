@@ -3,9 +3,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use evenkeel_core::model::{Host, NodeAddress};
 use serde::{Deserialize, Serialize};
-
-use crate::model::{Host, NodeAddress};
 
 /// The quantity that is measured from inside of a container.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use evenkeel_core::model::DriverName;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::executor::Executor;
 use super::location::{ContainerLocation, ContainerLocations};
-use crate::model::DriverName;
 
 impl Executor {
     /// Lets drivers that look for their nodes only at intervals do so soon.

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::bounds::NODES_MAX;
+use evenkeel_core::model::{DriverName, sanitize_line};
+use evenkeel_core::sys;
 use tokio::sync::watch;
 use tokio::time::{timeout, timeout_at};
 
 use super::effect::{Driver, Drivers, EffectError, NodeUsage};
 use super::order::{DriverList, DriverStatus};
-use crate::model::bounds::NODES_MAX;
-use crate::model::{DriverName, sanitize_line};
-use crate::sys;
 
 /// Maximum time for the queries of all drivers together.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -5,11 +5,11 @@ use std::fmt::{self, Debug};
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use evenkeel_core::model::{DriverName, NodeId, PlanId, PoolName, RegionName, ServerId, Term};
 use serde::{Deserialize, Serialize};
 
 use super::container_measurement::{MeasurementRequest, MeasurementResult};
 use super::location::{ContainerAddresses, ContainerLocation};
-use crate::model::{DriverName, NodeId, PlanId, PoolName, RegionName, ServerId, Term};
 
 /// An action that a driver carries out on a node.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
@@ -114,7 +114,7 @@ pub struct EffectServer {
 /// The result of an effect that succeeded.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct EffectResult {
-    /// New address of the node, in the format of [`NodeAddress`](crate::model::NodeAddress); `None` if it has not
+    /// New address of the node, in the format of [`NodeAddress`](evenkeel_core::model::NodeAddress); `None` if it has not
     /// changed.
     #[serde(default)]
     pub address: Option<String>,

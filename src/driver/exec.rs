@@ -15,15 +15,17 @@
 
 mod locate;
 
-use std::fmt;
 use std::fs::{DirBuilder, File, OpenOptions};
-use std::io;
 use std::net::SocketAddr;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fmt, io};
 
 use async_trait::async_trait;
+use evenkeel_core::model::{Host, NodeAddress, NodeId, ServerAddress, sanitize_line};
+use evenkeel_core::sys::command::{CommandResult, Program, create_memory_file, fill_file, run_blocking};
+use evenkeel_core::sys::{self, NameResolver};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use serde::Deserialize;
@@ -33,9 +35,6 @@ use tokio::time::{sleep, timeout, timeout_at};
 use self::locate::Locator;
 use super::effect::{Driver, DriverAction, Effect, EffectError, EffectResult, EffectServer, NodeUsage};
 use super::location::ContainerLocation;
-use crate::model::{Host, NodeAddress, NodeId, ServerAddress, sanitize_line};
-use crate::sys::command::{CommandResult, Program, create_memory_file, fill_file, run_blocking};
-use crate::sys::{self, NameResolver};
 
 /// Maximum size of an effect as JSON, in bytes.
 const INPUT_BYTES_MAX: usize = 256 * 1024;

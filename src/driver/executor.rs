@@ -28,19 +28,18 @@ use std::sync::{Arc, Mutex as StdMutex, MutexGuard, OnceLock, PoisonError, Weak}
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, oneshot, watch};
-use tokio::time::timeout;
-
+use evenkeel_core::model::{DriverName, NodeId, Term, sanitize_line};
+use evenkeel_core::sys::{self, Rng};
 use nodes::{ExecutorNodeState, ExecutorNodeStates, FenceState, NODES_REMEMBERED_MAX, UNDELIVERED_MAX};
 use running_effect::{EffectKey, RequestCaller, RunningEffect};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, oneshot, watch};
+use tokio::time::timeout;
 
 use super::container_measurement::{MeasurementGuard, MeasurementRequest};
 use super::describe::DriverQueries;
 use super::effect::{Driver, DriverAction, Drivers, Effect, EffectError, EffectResult};
 use super::fence::{Fence, FenceDecision, is_retryable, sanitize_result};
 use super::order::{DriverStatus, ExecutorRequest, ExecutorResponse};
-use crate::model::{DriverName, NodeId, Term, sanitize_line};
-use crate::sys::{self, Rng};
 
 /// Maximum time for a response, even if the disk is slow.
 const RESPONSE_TIME_MAX: Duration = Duration::from_secs(1);

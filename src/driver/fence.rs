@@ -14,13 +14,13 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use evenkeel_core::model::bounds::{HOST_BYTES_MAX, WORDS_CHARS_MAX};
+use evenkeel_core::model::{NodeAddress, NodeId, PlanId, Term, ValueHash, sanitize_line};
+use evenkeel_core::sys::{DurableError, DurableFile};
 use serde::{Deserialize, Serialize};
 
 use super::effect::{DriverAction, Effect, EffectError, EffectResult};
 use super::order::ExecutorResponse;
-use crate::model::bounds::{HOST_BYTES_MAX, WORDS_CHARS_MAX};
-use crate::model::{NodeAddress, NodeId, PlanId, Term, ValueHash, sanitize_line};
-use crate::sys::{DurableError, DurableFile};
 
 /// Maximum size of an address in bytes: a scheme, a host and a port.
 const ADDRESS_BYTES_MAX: usize = HOST_BYTES_MAX + 32;

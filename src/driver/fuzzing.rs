@@ -1,11 +1,11 @@
 //! Decoders of untrusted bytes in this crate. Compiled only for tests and with `--cfg fuzzing`.
 
+use evenkeel_core::model::{NodeId, PlanId, Term};
 use evenkeel_testing::Target;
 
 use super::effect::{DriverAction, EffectError, EffectResult};
 use super::fence::Fence;
 use super::order::{ExecutorRequest, ExecutorResponse};
-use crate::model::{NodeId, PlanId, Term};
 
 /// All decoders under test.
 pub const TARGETS: [Target; 2] = [

@@ -13,9 +13,6 @@
 //! `located_containers.rs` and `restart_watch.rs` decide which addresses stay valid while a driver or its engine does
 //! not respond.
 
-// These modules have the same paths here as in the crates `evenkeel-core` and `evenkeel`.
-use evenkeel_core::{http_client, model, settings, sys};
-
 mod container_measurement;
 mod container_watch;
 mod describe;

@@ -7,8 +7,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::NodeKey;
+
 use super::restart_watch::ConnectionHistory;
-use crate::model::NodeKey;
 
 /// Time for which a connection of this peer to the container must last while another peer also sees no restart. Then
 /// both are connected to the same container. The other peer may need several seconds to notice a restart and report it.
@@ -103,8 +104,9 @@ impl LocatedContainers {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
+
     use super::*;
-    use crate::sys;
 
     const LOCATED: ContainerSigns = ContainerSigns {
         is_located: true,

@@ -8,9 +8,8 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 
+use evenkeel_core::model::{Cidr, DriverName, NodeId, PeerId};
 use serde::{Deserialize, Serialize};
-
-use crate::model::{Cidr, DriverName, NodeId, PeerId};
 
 /// The addresses of a container at one moment.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]

@@ -1,10 +1,10 @@
 //! Requests of leaders to executors, and their responses. Peers exchange them as JSON.
 
+use evenkeel_core::model::{DriverName, NodeId, PlanId, Term};
 use serde::{Deserialize, Serialize};
 
 use super::container_measurement::{MeasurementRequest, MeasurementResult};
 use super::effect::{Effect, EffectResult, NodeUsage};
-use crate::model::{DriverName, NodeId, PlanId, Term};
 
 /// A request to an executor.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]

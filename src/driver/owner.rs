@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::{fmt, fs};
 
-use crate::model::{ClusterId, PeerId};
+use evenkeel_core::model::{ClusterId, PeerId};
 
 /// The peer whose driver creates containers, and its cluster.
 #[derive(Clone)]

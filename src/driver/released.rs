@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use evenkeel_core::model::{NodeId, PlanId, Term};
+use evenkeel_testing::{Rewrite, Sample, check, rewrite};
+
 use super::fence::Fence;
 use super::{DriverAction, Effect, EffectNode, EffectServer, ExecutorRequest, ExecutorResponse, MeasurementRequest};
-use crate::model::{NodeId, PlanId, Term};
-use evenkeel_testing::{Rewrite, Sample, check, rewrite};
 
 #[test]
 fn fences_and_requests_stay_compatible_with_released_versions() {

@@ -3,13 +3,13 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering::Relaxed;
 
+use evenkeel_control::addresses::{ListenerAccess, Service, Vacating};
+use evenkeel_core::sys;
+use evenkeel_proxy::TrafficPhase;
 use tokio::sync::watch;
 
 use super::handles::Handles;
 use super::listener_list::PeerListeners;
-use crate::addresses::{ListenerAccess, Service, Vacating};
-use crate::proxy::TrafficPhase;
-use crate::sys;
 
 /// The listeners of a peer, and the state of its nodes.
 pub(super) struct AddressTraffic {

@@ -1,11 +1,12 @@
 //! The open listeners of a peer.
 
-use crate::model::{ListenerName, ListenerRole, PoolName};
-use crate::proxy::access_log::AccessLog;
-use crate::proxy::{FailureCounts, ListenerCounts};
-use crate::supervise::next_change;
 use std::net::SocketAddr;
 use std::sync::Arc;
+
+use evenkeel_cluster::supervise::next_change;
+use evenkeel_core::model::{ListenerName, ListenerRole, PoolName};
+use evenkeel_proxy::access_log::AccessLog;
+use evenkeel_proxy::{FailureCounts, ListenerCounts};
 use tokio::sync::watch;
 
 /// A listener of the peer, bound to its address.

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use evenkeel_cluster::secrets::Secrets;
+use evenkeel_cluster::supervise::ChildSpec;
+use evenkeel_control::certificates::{CertificateHandle, ListenerFacts, certificate_children};
+use evenkeel_core::sys::command::Commands;
+use evenkeel_proxy::{Listeners, Protocol};
+
 use super::resources::PeerResources;
-use crate::certificates::{CertificateHandle, ListenerFacts, certificate_children};
-use crate::proxy::{Listeners, Protocol};
-use crate::secrets::Secrets;
-use crate::supervise::ChildSpec;
-use crate::sys::command::Commands;
 
 /// Creates the secrets and the certificates, and adds their children.
 pub(super) fn build_certificates(

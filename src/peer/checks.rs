@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use evenkeel_control::health::{ManualCheckReport, ManualChecker, NodeFilter};
+use evenkeel_core::model::PeerId;
+
 use super::handles::Handles;
-use crate::health::{ManualCheckReport, ManualChecker, NodeFilter};
-use crate::model::PeerId;
 
 /// Time that another peer has to respond to a request for health checks, slightly longer than its checks may take.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);

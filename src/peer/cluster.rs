@@ -3,6 +3,18 @@
 use std::io;
 use std::sync::Arc;
 
+use evenkeel_cluster::carry::paths_child;
+use evenkeel_cluster::context::PeerContext;
+use evenkeel_cluster::drains::drain_start_times_child;
+use evenkeel_cluster::election::founding_child;
+use evenkeel_cluster::gossip::{self, GossipSetup, GossipTiming, gossip_child};
+use evenkeel_cluster::link::memory::SimulatedNetwork;
+use evenkeel_cluster::link::{self, Inboxes, Link, LinkTiming, QuicLink, ReceivedMessage};
+use evenkeel_cluster::supervise::ChildSpec;
+use evenkeel_cluster::wire::AdvertisedAddress;
+use evenkeel_core::model::Preset;
+use evenkeel_core::sys::Incarnations;
+use evenkeel_core::sys::simulation::simulated;
 use tokio::runtime;
 use tokio::sync::{Mutex, mpsc};
 
@@ -10,18 +22,6 @@ use super::handles::ClusterHandles;
 use super::paths::create_paths;
 use super::settings::{ClusterSettings, Settings};
 use super::start_error::PeerStartError;
-use crate::carry::paths_child;
-use crate::context::PeerContext;
-use crate::drains::drain_start_times_child;
-use crate::election::founding_child;
-use crate::gossip::{self, GossipSetup, GossipTiming, gossip_child};
-use crate::link::memory::SimulatedNetwork;
-use crate::link::{self, Inboxes, Link, LinkTiming, QuicLink, ReceivedMessage};
-use crate::model::Preset;
-use crate::supervise::ChildSpec;
-use crate::sys::Incarnations;
-use crate::sys::simulation::simulated;
-use crate::wire::AdvertisedAddress;
 
 /// The running link of a peer to its cluster.
 #[derive(Debug)]

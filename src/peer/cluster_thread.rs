@@ -2,13 +2,13 @@
 
 use std::thread;
 
+use evenkeel_cluster::supervise::{ChildStatusBoard, Supervisor};
+use evenkeel_core::sys::simulation::is_simulated;
+use evenkeel_core::sys::{self, Rng};
 use tokio::runtime;
 use tokio::sync::oneshot;
 
 use super::start_error::PeerStartError;
-use crate::supervise::{ChildStatusBoard, Supervisor};
-use crate::sys::simulation::is_simulated;
-use crate::sys::{self, Rng};
 
 /// The running thread for health checks, the view and supervision.
 #[derive(Debug)]

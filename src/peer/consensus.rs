@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
+use evenkeel_cluster::catalog::{CatalogFile, CatalogHandle, CatalogSetup};
+use evenkeel_cluster::election::{ElectionTiming, Founders, election_child};
+use evenkeel_cluster::link::ReceivedMessage;
+use evenkeel_cluster::supervise::ChildSpec;
+use evenkeel_core::model::Preset;
 use tokio::sync::mpsc;
 
 use super::resources::PeerResources;
 use super::settings::Settings;
-use crate::catalog::{CatalogFile, CatalogHandle, CatalogSetup};
-use crate::election::{ElectionTiming, Founders, election_child};
-use crate::link::ReceivedMessage;
-use crate::model::Preset;
-use crate::supervise::ChildSpec;
 
 /// Creates the election and the catalog, and adds their children. `messages` are those of other electors.
 pub(super) fn build_catalog(

@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
-use crate::addresses::AddressHandle;
-use crate::alert::AlertHandle;
-use crate::catalog::{CatalogFile, CatalogHandle};
-use crate::certificates::CertificateHandle;
-use crate::containers::ContainerEngines;
-use crate::discovery::DiscoveryHandle;
-use crate::election::ElectionStatus;
-use crate::failover::FailoverHandle;
-use crate::limits::LimitsHandle;
-use crate::speed_test::SpeedHandle;
-use crate::sys::DataFolder;
-use crate::users::UsersHandle;
+use evenkeel_cluster::catalog::{CatalogFile, CatalogHandle};
+use evenkeel_cluster::election::ElectionStatus;
+use evenkeel_control::addresses::AddressHandle;
+use evenkeel_control::alert::AlertHandle;
+use evenkeel_control::certificates::CertificateHandle;
+use evenkeel_control::containers::ContainerEngines;
+use evenkeel_control::discovery::DiscoveryHandle;
+use evenkeel_control::failover::FailoverHandle;
+use evenkeel_control::limits::LimitsHandle;
+use evenkeel_control::speed_test::SpeedHandle;
+use evenkeel_control::users::UsersHandle;
+use evenkeel_core::sys::DataFolder;
 
 /// Handles to the catalog and the services that depend on it, such as failover and alerts.
 #[derive(Clone, Debug)]

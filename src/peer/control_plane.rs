@@ -4,6 +4,16 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use evenkeel_cluster::context::PeerContext;
+use evenkeel_cluster::gossip::GossipTiming;
+use evenkeel_cluster::link::Inboxes;
+use evenkeel_cluster::supervise::{ChildStatusBoard, Supervisor};
+use evenkeel_cluster::view_part::view_child;
+use evenkeel_control::health::CheckBackend;
+use evenkeel_control::history::{ClusterEventRecorder, History};
+use evenkeel_core::model::TrafficFailure;
+use evenkeel_core::sys::{self, spawn_blocking};
+use evenkeel_core::view;
 use tokio::sync::mpsc;
 use tokio::time::{Sleep, sleep};
 
@@ -17,16 +27,6 @@ use super::rpc_server::queries_child;
 use super::services::build_services;
 use super::settings::Settings;
 use super::start_error::PeerStartError;
-use crate::context::PeerContext;
-use crate::gossip::GossipTiming;
-use crate::health::CheckBackend;
-use crate::history::{ClusterEventRecorder, History};
-use crate::link::Inboxes;
-use crate::model::TrafficFailure;
-use crate::supervise::{ChildStatusBoard, Supervisor};
-use crate::sys::spawn_blocking;
-use crate::view_part::view_child;
-use crate::{sys, view};
 
 /// The control plane of a running peer.
 #[derive(Debug)]

@@ -5,6 +5,16 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_cluster::context::PeerContext;
+use evenkeel_cluster::supervise::{AddChildError, ChildSpec};
+use evenkeel_core::geo::GeoCell;
+use evenkeel_core::keys::KeyRing;
+use evenkeel_core::rate_limit::Limiter;
+use evenkeel_core::sys;
+use evenkeel_proxy::explain::{ExplainContext, Explainer};
+use evenkeel_proxy::request_limits::ProcessConnectionLimit;
+use evenkeel_proxy::traces::Tracer;
+use evenkeel_proxy::{CookieKeysCell, TrafficPhase, WorkerContext};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -12,16 +22,6 @@ use super::control_plane::ControlPlane;
 use super::listener_list::PeerListeners;
 use super::resources::PeerResources;
 use super::settings::Settings;
-use crate::context::PeerContext;
-use crate::geo::GeoCell;
-use crate::keys::KeyRing;
-use crate::proxy::explain::{ExplainContext, Explainer};
-use crate::proxy::request_limits::ProcessConnectionLimit;
-use crate::proxy::traces::Tracer;
-use crate::proxy::{self, CookieKeysCell, TrafficPhase, WorkerContext};
-use crate::rate_limit::Limiter;
-use crate::supervise::{AddChildError, ChildSpec};
-use crate::sys;
 
 /// Time that the workers have to close the remaining connections when the drain time is over.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,7 +32,7 @@ const LAST_CALL: Duration = Duration::from_secs(2);
 /// The data plane of a running peer.
 #[derive(Debug)]
 pub(super) struct DataPlane {
-    pub(super) settings: Arc<proxy::Settings>,
+    pub(super) settings: Arc<evenkeel_proxy::Settings>,
     pub(super) listeners: PeerListeners,
     /// The keys that sign session cookies.
     pub(super) cookie_keys: CookieKeysCell,
@@ -226,6 +226,6 @@ impl DataPlane {
 }
 
 fn worker_child(index: usize, shared: WorkerContext) -> ChildSpec {
-    let start = move || ready(proxy::start_worker(index, shared.clone()).map_err(|error| error.to_string()));
+    let start = move || ready(evenkeel_proxy::start_worker(index, shared.clone()).map_err(|error| error.to_string()));
     ChildSpec::fallible(&format!("proxy-{index}"), start).critical()
 }

@@ -2,12 +2,13 @@
 
 use std::net::SocketAddr;
 
+use evenkeel_cluster::secrets::Secrets;
+use evenkeel_cluster::supervise::ChildSpec;
+use evenkeel_control::discovery::DiscoveryHandle;
+use evenkeel_core::sys::command::Commands;
+
 use super::resources::PeerResources;
 use super::settings::Settings;
-use crate::discovery::DiscoveryHandle;
-use crate::secrets::Secrets;
-use crate::supervise::ChildSpec;
-use crate::sys::command::Commands;
 
 /// Creates the discovery, and adds its children. `advertised` is the address of this peer in its cluster.
 pub(super) fn build_discovery(

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use evenkeel_cluster::supervise::{AddChildError, ChildSpec};
+use evenkeel_control::dns::{DnsHandle, DnsServer, DnsSockets, DnsSources, Settings, region_distances_child};
+use evenkeel_core::geo::GeoCell;
 use tokio::sync::watch;
 
 use super::control_plane::ControlPlane;
-use crate::dns::{DnsHandle, DnsServer, DnsSockets, DnsSources, Settings, region_distances_child};
-use crate::geo::GeoCell;
-use crate::supervise::{AddChildError, ChildSpec};
 
 /// The DNS server of a peer.
 #[derive(Debug)]

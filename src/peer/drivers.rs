@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::context::PeerContext;
-use crate::driver::{ContainerOwner, Driver, DriverSettings, locate_folder};
-use crate::model::DriverName;
-use crate::sys::DataFolder;
+use evenkeel_cluster::context::PeerContext;
+use evenkeel_core::model::DriverName;
+use evenkeel_core::sys::DataFolder;
+use evenkeel_driver::{ContainerOwner, Driver, DriverSettings, locate_folder};
 
 /// Creates the drivers that move, start and stop nodes, from settings that were already validated. A driver that fails
 /// nevertheless is logged and left out.

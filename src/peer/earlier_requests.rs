@@ -4,9 +4,9 @@
 use std::mem;
 use std::sync::Arc;
 
-use crate::balance::NodeActivity;
-use crate::model::NodeId;
-use crate::view::ViewCell;
+use evenkeel_core::balance::NodeActivity;
+use evenkeel_core::model::NodeId;
+use evenkeel_core::view::ViewCell;
 
 /// Returns the number of active requests and connections of a peer at each node that has any.
 pub(crate) fn count_active_requests(view: &ViewCell) -> Vec<(NodeId, u32)> {

@@ -5,27 +5,27 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use arc_swap::ArcSwapOption;
+use evenkeel_cluster::carry::Paths;
+use evenkeel_cluster::context::PeerContext;
+use evenkeel_cluster::gossip::GossipCounters;
+use evenkeel_cluster::link::Link;
+use evenkeel_cluster::readiness::{NotReadyError, Readiness};
+use evenkeel_cluster::state::State;
+use evenkeel_cluster::supervise::ChildStatusBoard;
+use evenkeel_control::dns::DnsHandle;
+use evenkeel_control::health::CheckBackend;
+use evenkeel_control::history::History;
+use evenkeel_core::model::{ClusterName, PeerId, Preset, RegionName};
+use evenkeel_core::peer_path::PathStatus;
+use evenkeel_core::rate_limit::Limiter;
+use evenkeel_core::tls::NodeTlsCell;
+use evenkeel_core::view::ViewCell;
+use evenkeel_proxy::explain::Explainer;
+use evenkeel_proxy::traces::Tracer;
 
 use super::bound_listeners::BoundListeners;
 use super::consensus_handles::ConsensusHandles;
 use super::settings_status::SettingsStatus;
-use crate::carry::Paths;
-use crate::context::PeerContext;
-use crate::dns::DnsHandle;
-use crate::gossip::GossipCounters;
-use crate::health::CheckBackend;
-use crate::history::History;
-use crate::link::Link;
-use crate::model::{ClusterName, PeerId, Preset, RegionName};
-use crate::peer_path::PathStatus;
-use crate::proxy::explain::Explainer;
-use crate::proxy::traces::Tracer;
-use crate::rate_limit::Limiter;
-use crate::readiness::{NotReadyError, Readiness};
-use crate::state::State;
-use crate::supervise::ChildStatusBoard;
-use crate::tls::NodeTlsCell;
-use crate::view::ViewCell;
 
 /// Handles to the parts of a running peer.
 #[derive(Clone, Debug)]

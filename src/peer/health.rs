@@ -2,19 +2,19 @@
 
 use std::sync::Arc;
 
+use evenkeel_cluster::link::ReceivedMessage;
+use evenkeel_cluster::supervise::ChildSpec;
+use evenkeel_control::containers::address_problems_child;
+use evenkeel_control::health::{
+    CheckBackend, HOST_ADDRESSES, HealthSetup, NodeChecker, dead_nodes_child, far_regions_child, health_child,
+    outliers_child, role_changes_child,
+};
+use evenkeel_core::model::TrafficFailure;
+use evenkeel_core::sys::{ProcessMonitor, Rng};
 use tokio::sync::{mpsc, watch};
 
 use super::consensus_handles::ConsensusHandles;
 use super::resources::PeerResources;
-use crate::containers::address_problems_child;
-use crate::health::{
-    CheckBackend, HOST_ADDRESSES, HealthSetup, NodeChecker, dead_nodes_child, far_regions_child, health_child,
-    outliers_child, role_changes_child,
-};
-use crate::link::ReceivedMessage;
-use crate::model::TrafficFailure;
-use crate::supervise::ChildSpec;
-use crate::sys::{ProcessMonitor, Rng};
 
 /// Creates the health checks, and adds their children. Returns what runs single checks, and the queue for signs of
 /// failed nodes. `hints` are those of other peers.

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
+use evenkeel_control::history::{
+    self, History, HistoryPage, HistoryQuery, HistoryResponse, RegionSample, TimelineEvent, TimelinePosition,
+};
+use evenkeel_core::model::bounds::{HISTORY_ITEMS_MAX, QUERY_LIST_BYTES_MAX};
+use evenkeel_core::model::{Event, NodeSample, PeerId, SpeedTestResult};
+use evenkeel_core::sys;
 use tokio::time::{timeout, timeout_at};
 
 use super::handles::Handles;
-use crate::history::{
-    self, History, HistoryPage, HistoryQuery, HistoryResponse, RegionSample, TimelineEvent, TimelinePosition,
-};
-use crate::model::bounds::{HISTORY_ITEMS_MAX, QUERY_LIST_BYTES_MAX};
-use crate::model::{Event, NodeSample, PeerId, SpeedTestResult};
-use crate::sys;
 
 /// Time that another peer has to return a page of its history, so that a read takes less than a second even if some
 /// peers do not respond.

@@ -3,14 +3,15 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use evenkeel_cluster::context::PeerContext;
+use evenkeel_cluster::secrets::Secrets;
+use evenkeel_cluster::supervise::ChildSpec;
+use evenkeel_control::addresses::FloatingAddress;
+use evenkeel_control::limits::LimitsHandle;
+use evenkeel_core::model::Cidr;
+
 use super::resources::PeerResources;
 use super::settings::Settings;
-use crate::addresses::FloatingAddress;
-use crate::context::PeerContext;
-use crate::limits::LimitsHandle;
-use crate::model::Cidr;
-use crate::secrets::Secrets;
-use crate::supervise::ChildSpec;
 
 /// Creates the limits, and adds their children. `advertised` is the address of this peer in its cluster.
 pub(super) fn build_limits(

@@ -4,12 +4,12 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use evenkeel_proxy::{Listeners, OpenListener};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
 use super::bound_listeners::{BoundListener, BoundListeners};
-use crate::proxy::{self, Listeners, OpenListener};
 
 /// The listeners of a peer: those that are open, and those that wait to be opened.
 #[derive(Clone, Debug)]
@@ -56,7 +56,7 @@ impl PeerListeners {
         if let Some(PendingListeners { waiting, .. }) = next.take() {
             waiting.abort();
         }
-        proxy::retire(&before, all);
+        evenkeel_proxy::retire(&before, all);
         let open = Arc::clone(&self.now.borrow());
         // Routes refer to a listener by its name, so a renamed listener keeps its old name until `after` completes.
         let meanwhile = |bound: &Arc<OpenListener>| {

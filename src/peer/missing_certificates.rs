@@ -1,9 +1,10 @@
 //! Finds hosts for which no listener has a certificate, and for which none is ordered.
 
+use evenkeel_core::model::{Catalog, SiteName};
+use evenkeel_core::route::matches_pattern;
+use evenkeel_core::tls::Certificate;
+
 use super::settings::Settings;
-use crate::model::{Catalog, SiteName};
-use crate::route::matches_pattern;
-use crate::tls::Certificate;
 
 impl Settings {
     /// Describes why clients cannot use HTTPS for a host; `None` if they can, or if that is not known.

@@ -3,11 +3,12 @@
 
 use std::collections::BTreeSet;
 
+use evenkeel_cluster::supervise::{ChildSpec, next_change};
+use evenkeel_core::model::ListenerName;
+use evenkeel_core::view::{View, ViewCell};
+
 use super::bound_listeners::{BoundListener, BoundListeners};
 use super::handles::Handles;
-use crate::model::ListenerName;
-use crate::supervise::{ChildSpec, next_change};
-use crate::view::{View, ViewCell};
 
 impl Handles {
     /// Returns the listeners of this peer whose pool is not in the catalog.

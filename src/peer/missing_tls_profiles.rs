@@ -5,11 +5,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use evenkeel_cluster::supervise::{ChildSpec, next_change};
+use evenkeel_core::model::{PoolName, TlsName};
+use evenkeel_core::tls::{NodeTls, NodeTlsCell};
+use evenkeel_core::view::{View, ViewCell};
+
 use super::handles::Handles;
-use crate::model::{PoolName, TlsName};
-use crate::supervise::{ChildSpec, next_change};
-use crate::tls::{NodeTls, NodeTlsCell};
-use crate::view::{View, ViewCell};
 
 /// Interval at which the TLS profiles of the settings file are checked. Changes of the catalog are checked at once.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);

@@ -47,11 +47,11 @@ mod start_error;
 pub(crate) mod testing;
 mod users;
 
-pub use crate::readiness::{NotReadyError, Readiness};
 pub use bound_listeners::{BoundListener, BoundListeners};
 pub(crate) use checks::CheckOrigin;
 pub use consensus_handles::ConsensusHandles;
 pub(crate) use earlier_requests::{EarlierRequests, count_active_requests};
+pub use evenkeel_cluster::readiness::{NotReadyError, Readiness};
 #[doc(hidden)]
 pub use evenkeel_cluster::supervise;
 pub use handles::{ClusterHandles, Handles};

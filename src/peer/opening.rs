@@ -5,13 +5,12 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use evenkeel_cluster::context::PeerContext;
+use evenkeel_cluster::state::State;
+use evenkeel_control::certificates::CertificateHandle;
+use evenkeel_core::model::{Preset, Verdict};
+use evenkeel_core::view::{NodeView, PoolView, View};
 use tokio::time::{sleep, timeout};
-
-use crate::certificates::CertificateHandle;
-use crate::context::PeerContext;
-use crate::model::{Preset, Verdict};
-use crate::state::State;
-use crate::view::{NodeView, PoolView, View};
 
 /// Longest time that a starting peer waits. A peer that cannot reach some nodes or the leader serves with what it
 /// knows.
@@ -64,7 +63,7 @@ fn needs_paths(view: &View, is_restart: bool) -> bool {
     let is_missing = |node: &NodeView| {
         node.node.is_carried
             && node.state.verdict != Verdict::Down
-            && crate::problems::is_enabled(node)
+            && evenkeel_control::problems::is_enabled(node)
             && !is_ready(node)
             && (is_restart || view.members().iter().any(|peer| node.node.is_reached_by(peer)))
     };

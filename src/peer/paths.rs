@@ -2,9 +2,10 @@
 
 use std::time::Instant;
 
+use evenkeel_cluster::carry::{PathSettings, Paths};
+use evenkeel_cluster::wire::PathEnd;
+
 use super::settings::{ClusterSettings, Settings};
-use crate::carry::{PathSettings, Paths};
-use crate::wire::PathEnd;
 
 /// Number of workers for which the paths get one thread.
 const WORKERS_PER_THREAD: usize = 2;

@@ -3,14 +3,14 @@
 
 use std::future::ready;
 
+use evenkeel_cluster::carry::Paths;
+use evenkeel_core::sys::{self, DataFolder};
+use evenkeel_core::view::ViewCell;
 use tokio::task::JoinSet;
 
 use super::Peer;
 use super::data_plane::DataPlane;
 use super::paths::PathsGuard;
-use crate::carry::Paths;
-use crate::sys::{self, DataFolder};
-use crate::view::ViewCell;
 
 /// The workers of a released peer. They accept connections, with the last state of the nodes that the peer knew.
 /// Dropping it closes all connections immediately.

@@ -3,6 +3,15 @@
 use std::io;
 use std::sync::Arc;
 
+use evenkeel_cluster::context::PeerContext;
+use evenkeel_control::dns::DnsSockets;
+use evenkeel_control::history::History;
+use evenkeel_control::speed_test;
+use evenkeel_core::model::Member;
+use evenkeel_core::sys::spawn_blocking;
+use evenkeel_core::tls::{self, NodeTls, NodeTlsCell};
+use evenkeel_core::view;
+use evenkeel_proxy::traces::Tracer;
 use tokio::sync::{mpsc, watch};
 
 use super::listener_list::PeerListeners;
@@ -10,14 +19,6 @@ use super::saved_state::SavedState;
 use super::settings::Settings;
 use super::sockets::PeerSockets;
 use super::start_error::PeerStartError;
-use crate::context::PeerContext;
-use crate::dns::DnsSockets;
-use crate::history::History;
-use crate::model::Member;
-use crate::proxy::traces::Tracer;
-use crate::sys::spawn_blocking;
-use crate::tls::{self, NodeTls, NodeTlsCell};
-use crate::{speed_test, view};
 
 /// Name of the folder for the history, inside the peer's data folder.
 const HISTORY_FOLDER: &str = "history";

@@ -6,12 +6,12 @@
 
 use std::time::Instant;
 
+use evenkeel_cluster::gossip::{ABSENCE_MAX, GossipTiming, PeerRow};
+use evenkeel_core::model::{PeerId, PeerState};
+use evenkeel_core::sys;
 use tokio::time::sleep;
 
 use super::Peer;
-use crate::gossip::{ABSENCE_MAX, GossipTiming, PeerRow};
-use crate::model::{PeerId, PeerState};
-use crate::sys;
 
 /// Number of gossip intervals within which all peers learn of an announcement, with as many for a second one on its
 /// way.

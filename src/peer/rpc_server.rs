@@ -3,23 +3,23 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use evenkeel_cluster::carry::Paths;
+use evenkeel_cluster::catalog::Etag;
+use evenkeel_cluster::context::PeerContext;
+use evenkeel_cluster::link::PeerRequest;
+use evenkeel_cluster::part::{Inbox, Part, Step, catch_panic};
+use evenkeel_cluster::supervise::ChildSpec;
+use evenkeel_cluster::wire::{Kind, Query, QueryResponse, WireError};
+use evenkeel_control::health::{CheckBackend, ManualChecker};
+use evenkeel_core::model::PeerId;
+use evenkeel_core::model::bounds::QUESTIONS_OF_A_KIND_MAX;
+use evenkeel_driver::ExecutorRequest;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 
 use super::consensus_handles::ConsensusHandles;
 use super::history::answer_history_query;
-use crate::carry::Paths;
-use crate::catalog::Etag;
-use crate::context::PeerContext;
-use crate::driver::ExecutorRequest;
-use crate::health::{CheckBackend, ManualChecker};
-use crate::link::PeerRequest;
-use crate::model::PeerId;
-use crate::model::bounds::QUESTIONS_OF_A_KIND_MAX;
-use crate::part::{Inbox, Part, Step, catch_panic};
-use crate::supervise::ChildSpec;
-use crate::wire::{Kind, Query, QueryResponse, WireError};
 
 /// A kind of query from another peer. Each kind has its own concurrency limit, so that slow queries do not block
 /// others: a write waits for a majority, which may first have to read the new value from this peer, and a measurement
@@ -206,18 +206,18 @@ mod tests {
     use std::time::Duration;
 
     use bytes::Bytes;
+    use evenkeel_cluster::catalog::{AppliedCatalog, Author, CatalogChange, JsonObject};
+    use evenkeel_cluster::election::{self, ElectionStore};
+    use evenkeel_cluster::link::memory::SimulatedNetwork;
+    use evenkeel_cluster::link::{Channel, Link, LinkEvent, LinkTiming, MessageTarget, PeerIdentity, PeerRequestError};
+    use evenkeel_cluster::supervise::{ChildStatusBoard, Supervisor};
+    use evenkeel_core::model::{Member, RegionName, ValueHash};
+    use evenkeel_core::sys::Rng;
+    use evenkeel_core::tls::ClientConfigs;
     use tokio::task::JoinSet;
 
     use super::*;
-    use crate::catalog::{AppliedCatalog, Author, CatalogChange, JsonObject};
-    use crate::election::{self, ElectionStore};
-    use crate::link::memory::SimulatedNetwork;
-    use crate::link::{Channel, Link, LinkEvent, LinkTiming, MessageTarget, PeerIdentity, PeerRequestError};
-    use crate::model::{Member, RegionName, ValueHash};
     use crate::peer::testing::consensus_handles;
-    use crate::supervise::{ChildStatusBoard, Supervisor};
-    use crate::sys::Rng;
-    use crate::tls::ClientConfigs;
 
     #[test]
     fn a_query_is_relayed_once_and_never_with_secrets() {

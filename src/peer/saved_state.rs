@@ -1,21 +1,23 @@
 //! Reads what a peer has saved in its data folder.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use evenkeel_cluster::catalog::{self, AppliedCatalog, CatalogBody, ManagedAlerts, NodeContainer, VersionStore};
+use evenkeel_cluster::election::{CommittedValue, ElectionStore};
+use evenkeel_cluster::secrets::{SavedSecrets, load_secrets};
+use evenkeel_control::alert::OWN_ALERTS;
+use evenkeel_control::discovery::{DISCOVERED, Reports};
+use evenkeel_control::health::{HOST_ADDRESSES, SavedHostAddresses};
+use evenkeel_control::limits::SavedClients;
+use evenkeel_core::keys::KeyRing;
+use evenkeel_core::model::NodeId;
+use evenkeel_core::sys::DataFolder;
+use evenkeel_proxy::{CookieKeys, CookieKeysCell};
+
 use super::session_cookie_keys::{load_or_create_own_cookie_key, shared_cookie_keys};
 use super::settings::Settings;
 use super::start_error::PeerStartError;
-use crate::alert::OWN_ALERTS;
-use crate::catalog::{self, AppliedCatalog, CatalogBody, ManagedAlerts, NodeContainer, VersionStore};
-use crate::discovery::{DISCOVERED, Reports};
-use crate::election::{CommittedValue, ElectionStore};
-use crate::health::{HOST_ADDRESSES, SavedHostAddresses};
-use crate::keys::KeyRing;
-use crate::limits::SavedClients;
-use crate::model::NodeId;
-use crate::proxy::{CookieKeys, CookieKeysCell};
-use crate::secrets::{SavedSecrets, load_secrets};
-use crate::sys::DataFolder;
-use std::collections::BTreeMap;
-use std::sync::Arc;
 
 /// The state that a peer has saved in its data folder.
 pub(super) struct SavedState {

@@ -3,6 +3,18 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use evenkeel_cluster::catalog::{CatalogFile, CatalogHandle};
+use evenkeel_cluster::link::ReceivedMessage;
+use evenkeel_cluster::supervise::ChildSpec;
+use evenkeel_control::addresses::AddressHandle;
+use evenkeel_control::alert::{AlertHandle, Notifier, alert_children};
+use evenkeel_control::containers::ContainerEngines;
+use evenkeel_control::failover::{failover_child, wake_child};
+use evenkeel_control::speed_test::{SpeedSetup, speed_test_child};
+use evenkeel_core::model::{ListenerRole, NodeAddress};
+use evenkeel_core::sys::{self, Rng};
+use evenkeel_core::tls::CertificateList;
+use evenkeel_driver::Executor;
 use tokio::sync::{mpsc, watch};
 
 use super::certificates::build_certificates;
@@ -13,18 +25,6 @@ use super::limits::build_limits;
 use super::resources::PeerResources;
 use super::settings::Settings;
 use super::users::build_users;
-use crate::addresses::AddressHandle;
-use crate::alert::{AlertHandle, Notifier, alert_children};
-use crate::catalog::{CatalogFile, CatalogHandle};
-use crate::containers::ContainerEngines;
-use crate::driver::Executor;
-use crate::failover::{failover_child, wake_child};
-use crate::link::ReceivedMessage;
-use crate::model::{ListenerRole, NodeAddress};
-use crate::speed_test::{SpeedSetup, speed_test_child};
-use crate::supervise::ChildSpec;
-use crate::sys::{self, Rng};
-use crate::tls::CertificateList;
 
 /// Name of the folder, inside the peer's data folder, in which the executor records the latest plan for each node.
 const DRIVER_FOLDER: &str = "driver";

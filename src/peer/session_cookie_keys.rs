@@ -3,17 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_cluster::link::TrustSource;
+use evenkeel_cluster::secrets::{SecretChange, SecretScope, Secrets};
+use evenkeel_cluster::supervise::{ChildSpec, next_change};
+use evenkeel_core::keys::{ClusterKey, KeyRing};
+use evenkeel_core::model::bounds::KEY_FILE_BYTES_MAX;
+use evenkeel_core::sys::{self, DataFolder, DurableError, DurableFile};
+use evenkeel_proxy::{CookieKeys, CookieKeysCell};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::settings::ClusterSettings;
-use crate::keys::{ClusterKey, KeyRing};
-use crate::link::TrustSource;
-use crate::model::bounds::KEY_FILE_BYTES_MAX;
-use crate::proxy::{CookieKeys, CookieKeysCell};
-use crate::secrets::{SecretChange, SecretScope, Secrets};
-use crate::supervise::{ChildSpec, next_change};
-use crate::sys::{self, DataFolder, DurableError, DurableFile};
 
 /// Name of the file in the data folder with the key for session cookies, if a peer shares no such key with others.
 const FILE: &str = "cookie.key";
@@ -129,10 +129,11 @@ pub(super) fn load_or_create_own_cookie_key(folder: &DataFolder) -> Option<KeyRi
 mod tests {
     use std::fs;
 
+    use evenkeel_cluster::election::Founders;
+    use evenkeel_cluster::link::{AuthorityFiles, Protocols};
+    use evenkeel_core::model::Preset;
+
     use super::*;
-    use crate::election::Founders;
-    use crate::link::{AuthorityFiles, Protocols};
-    use crate::model::Preset;
 
     #[test]
     fn the_own_key_survives_a_restart_and_is_replaced_if_its_file_is_corrupt() {

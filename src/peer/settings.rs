@@ -6,26 +6,22 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_cluster::carry::CarryRule;
+use evenkeel_cluster::election::Founders;
+use evenkeel_cluster::gossip::Seed;
+use evenkeel_cluster::link::{Protocols, TrustSource};
+use evenkeel_cluster::wire::AdvertisedAddress;
+use evenkeel_control::addresses::FloatingAddress;
+use evenkeel_control::alert::Receivers;
+use evenkeel_control::discovery::SourceSettings;
+use evenkeel_control::{dns, history, speed_test};
+use evenkeel_core::geo::GeoDatabase;
+use evenkeel_core::keys::KeyRing;
+use evenkeel_core::model::{Catalog, ClusterName, DriverName, PeerId, Preset, RegionName};
+use evenkeel_core::sys::{self, NodeSocketRules};
+use evenkeel_core::tls::TlsProfile;
+use evenkeel_driver::DriverSettings;
 use serde_json::{Map, Value};
-
-use crate::addresses::FloatingAddress;
-use crate::alert::Receivers;
-use crate::carry::CarryRule;
-use crate::discovery::SourceSettings;
-use crate::dns;
-use crate::driver::DriverSettings;
-use crate::election::Founders;
-use crate::geo::GeoDatabase;
-use crate::gossip::Seed;
-use crate::history;
-use crate::keys::KeyRing;
-use crate::link::{Protocols, TrustSource};
-use crate::model::{Catalog, ClusterName, DriverName, PeerId, Preset, RegionName};
-use crate::proxy;
-use crate::speed_test;
-use crate::sys::{self, NodeSocketRules};
-use crate::tls::TlsProfile;
-use crate::wire::AdvertisedAddress;
 
 /// All settings of a peer, validated.
 #[derive(Clone, Debug, PartialEq)]
@@ -37,7 +33,7 @@ pub struct Settings {
     /// Folder for persistent data. It is created if it is missing. No other peer may use the same folder.
     pub data_dir: PathBuf,
     /// Settings of the data plane.
-    pub proxy: proxy::Settings,
+    pub proxy: evenkeel_proxy::Settings,
     /// Catalog from the settings file.
     pub catalog: Catalog,
     /// The document that users write, from which `catalog` was read.
@@ -69,9 +65,9 @@ pub struct Settings {
     /// Sources from which this peer learns of nodes and servers.
     pub sources: Vec<SourceSettings>,
     /// Sources of lists of clients.
-    pub lists: Vec<crate::limits::ListSource>,
+    pub lists: Vec<evenkeel_control::limits::ListSource>,
     /// OpenID providers and issuers of tokens.
-    pub providers: crate::login::ProviderSettings,
+    pub providers: evenkeel_core::login::ProviderSettings,
     /// Settings of the cluster; `None`: a cluster of one.
     pub cluster: Option<ClusterSettings>,
 }

@@ -2,11 +2,12 @@
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
+use evenkeel_control::problems::Problem;
+use evenkeel_core::model::Catalog;
+use evenkeel_core::settings::Warning;
+
 use super::handles::Handles;
 use super::settings::Settings;
-use crate::model::Catalog;
-use crate::problems::Problem;
-use crate::settings::Warning;
 
 /// A function that finds the warnings about the catalog in the settings of a peer.
 pub(crate) type FindWarnings = fn(&Settings) -> Vec<Warning>;

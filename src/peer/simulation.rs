@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 use std::future::ready;
 use std::sync::Arc;
 
+use evenkeel_cluster::context::PeerContext;
+use evenkeel_cluster::gossip::GossipCounters;
+use evenkeel_control::certificates::CertificateHandle;
+use evenkeel_control::discovery::DiscoveryHandle;
+use evenkeel_control::limits::LimitsHandle;
+use evenkeel_core::login::Logins;
+use evenkeel_core::model::{DriverName, TrafficFailure};
+use evenkeel_core::sys::{DataFolder, SharedSockets};
+use evenkeel_driver::Driver;
+use evenkeel_proxy::CookieKeysCell;
 use tokio::sync::mpsc;
 
 use super::{Peer, PeerSockets, PeerStartError, Settings};
-use crate::certificates::CertificateHandle;
-use crate::context::PeerContext;
-use crate::discovery::DiscoveryHandle;
-use crate::driver::Driver;
-use crate::gossip::GossipCounters;
-use crate::limits::LimitsHandle;
-use crate::login::Logins;
-use crate::model::{DriverName, TrafficFailure};
-use crate::proxy::{self, CookieKeysCell};
-use crate::sys::{DataFolder, SharedSockets};
 
 /// The parts of a simulated peer that a simulation uses or checks.
 #[derive(Clone, Debug)]
@@ -49,7 +49,7 @@ impl Peer {
         settings: Settings,
         drivers: BTreeMap<DriverName, Arc<dyn Driver>>,
     ) -> Result<(Self, SimulatedParts), PeerStartError> {
-        let listeners = proxy::bind_inherited(&settings.proxy.listeners, 0, &mut SharedSockets::default())?;
+        let listeners = evenkeel_proxy::bind_inherited(&settings.proxy.listeners, 0, &mut SharedSockets::default())?;
         let peer =
             Self::start_on(settings, String::new(), PeerSockets { listeners, dns: None, is_restart: false }).await?;
         let agreed = &peer.handles.agreed;

@@ -1,12 +1,13 @@
 //! The listening sockets of a peer. They are bound before anything else, because an address in use is the most frequent
 //! error, and are passed on to the process that replaces this one.
 
+use evenkeel_control::addresses::check_permissions;
+use evenkeel_control::dns::DnsSockets;
+use evenkeel_core::sys::SharedSockets;
+use evenkeel_proxy::Listeners;
+
 use super::settings::Settings;
 use super::start_error::PeerStartError;
-use crate::addresses::check_permissions;
-use crate::dns::DnsSockets;
-use crate::proxy::{self, Listeners};
-use crate::sys::SharedSockets;
 
 /// The bound sockets of a peer that is about to start.
 #[derive(Debug)]
@@ -22,8 +23,8 @@ impl PeerSockets {
     /// Binds the listeners and the DNS server. Uses inherited sockets where there are any.
     pub(crate) fn bind(settings: &Settings, inherited: &mut SharedSockets) -> Result<Self, PeerStartError> {
         check_permissions(&settings.addresses)?;
-        let proxy::Settings { listeners, workers, .. } = &settings.proxy;
-        let listeners = proxy::bind_inherited(listeners, workers.get(), inherited)?;
+        let evenkeel_proxy::Settings { listeners, workers, .. } = &settings.proxy;
+        let listeners = evenkeel_proxy::bind_inherited(listeners, workers.get(), inherited)?;
         let dns = settings.dns.as_ref().map(|dns| DnsSockets::bind_inherited(&dns.listen, inherited)).transpose()?;
         Ok(Self { listeners, dns, is_restart: inherited.are_served() })
     }

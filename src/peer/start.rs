@@ -5,6 +5,10 @@ use std::future::ready;
 use std::io;
 use std::sync::Arc;
 
+use evenkeel_cluster::carry::Paths;
+use evenkeel_cluster::supervise::{AddChildError, ChildSpec};
+use evenkeel_control::speed_test;
+use evenkeel_core::sys::{self, SharedSockets};
 use tokio::sync::watch;
 
 use super::address_traffic::AddressTraffic;
@@ -21,10 +25,6 @@ use super::session_cookie_keys::cookie_key_child;
 use super::settings::Settings;
 use super::sockets::PeerSockets;
 use super::start_error::PeerStartError;
-use crate::carry::Paths;
-use crate::speed_test;
-use crate::supervise::{AddChildError, ChildSpec};
-use crate::sys::{self, SharedSockets};
 
 mod reload;
 

@@ -2,14 +2,14 @@
 
 use std::io;
 
-use crate::addresses::PermissionError;
-use crate::dns::DnsBindError;
-use crate::link::LinkStartError;
-use crate::proxy::ListenersError;
-use crate::proxy::traces::TraceExportError;
-use crate::supervise::AddChildError;
-use crate::sys::FolderError;
-use crate::tls::TlsError;
+use evenkeel_cluster::link::LinkStartError;
+use evenkeel_cluster::supervise::AddChildError;
+use evenkeel_control::addresses::PermissionError;
+use evenkeel_control::dns::DnsBindError;
+use evenkeel_core::sys::FolderError;
+use evenkeel_core::tls::TlsError;
+use evenkeel_proxy::ListenersError;
+use evenkeel_proxy::traces::TraceExportError;
 
 /// An error that prevents a peer from starting.
 #[derive(Debug, thiserror::Error)]

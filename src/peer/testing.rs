@@ -4,23 +4,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
+use evenkeel_cluster::catalog::{CatalogFile, CatalogHandle, CatalogSetup};
+use evenkeel_cluster::context::PeerContext;
+use evenkeel_cluster::secrets::{SavedSecrets, Secrets};
+use evenkeel_cluster::supervise::ChildSpec;
+use evenkeel_control::addresses::AddressHandle;
+use evenkeel_control::alert::{AlertHandle, Notifier, Receivers};
+use evenkeel_control::certificates::CertificateHandle;
+use evenkeel_control::containers::ContainerEngines;
+use evenkeel_control::failover::failover_child;
+use evenkeel_control::history::History;
+use evenkeel_control::speed_test::{self, SpeedSetup, speed_test_child};
+use evenkeel_core::sys::{DataFolder, Rng};
+use evenkeel_core::tls::{CertificateList, ClientConfigs, NodeTlsCell};
+use evenkeel_driver::Executor;
 use tokio::sync::{mpsc, watch};
 
 use super::ConsensusHandles;
-use crate::addresses::AddressHandle;
-use crate::alert::{AlertHandle, Notifier, Receivers};
-use crate::catalog::{CatalogFile, CatalogHandle, CatalogSetup};
-use crate::certificates::CertificateHandle;
-use crate::containers::ContainerEngines;
-use crate::context::PeerContext;
-use crate::driver::Executor;
-use crate::failover::failover_child;
-use crate::history::History;
-use crate::secrets::{SavedSecrets, Secrets};
-use crate::speed_test::{self, SpeedSetup, speed_test_child};
-use crate::supervise::ChildSpec;
-use crate::sys::{DataFolder, Rng};
-use crate::tls::{CertificateList, ClientConfigs, NodeTlsCell};
 
 /// Returns handles whose requests fail at once, except writes to the catalog: they wait while its child exists.
 pub(crate) fn consensus_handles(context: &PeerContext, folder: &Path) -> (ConsensusHandles, ChildSpec) {
@@ -53,20 +53,20 @@ pub(crate) fn consensus_handles(context: &PeerContext, folder: &Path) -> (Consen
     let file = CatalogFile::new(catalog.clone(), &Arc::default(), false);
     let data_folder = DataFolder::open_and_lock(folder).unwrap();
     let addresses = AddressHandle::new(context.own.id.clone(), &[], Default::default());
-    let (discovery, _) = crate::discovery::DiscoveryHandle::new(
+    let (discovery, _) = evenkeel_control::discovery::DiscoveryHandle::new(
         &certificates.secrets,
         None,
         (&[], &Default::default()),
         (&data_folder, Default::default()),
     );
-    let (limits, _) = crate::limits::LimitsHandle::new(
+    let (limits, _) = evenkeel_control::limits::LimitsHandle::new(
         &certificates.secrets,
         Arc::new(Vec::new),
         (&[], &tls),
         (&data_folder, Default::default()),
     );
-    let logins = Arc::new(crate::login::Logins::new(&limits.limiter, tls));
-    let (users, _) = crate::users::UsersHandle::new(certificates.secrets.clone(), logins);
+    let logins = Arc::new(evenkeel_core::login::Logins::new(&limits.limiter, tls));
+    let (users, _) = evenkeel_control::users::UsersHandle::new(certificates.secrets.clone(), logins);
     let handles = ConsensusHandles {
         catalog,
         file,

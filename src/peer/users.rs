@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use evenkeel_cluster::secrets::Secrets;
+use evenkeel_cluster::supervise::ChildSpec;
+use evenkeel_control::users::UsersHandle;
+use evenkeel_core::login::Logins;
+use evenkeel_core::rate_limit::Limiter;
+use evenkeel_core::tls::NodeTlsCell;
+
 use super::settings::Settings;
-use crate::login::Logins;
-use crate::rate_limit::Limiter;
-use crate::secrets::Secrets;
-use crate::supervise::ChildSpec;
-use crate::tls::NodeTlsCell;
-use crate::users::UsersHandle;
 
 /// Creates the users and providers, and adds their child.
 pub(super) fn build_users(

@@ -6,13 +6,14 @@
 
 use std::time::{Duration, Instant};
 
+use evenkeel_core::balance::RetryPermit;
+use evenkeel_core::model::ListenerRole;
+use evenkeel_core::view::{AttemptedNodes, LocalStatus, NodeView, PickRequest, PickedNode, PoolView};
+
 use super::http::retry::AttemptError;
 use super::listener_counters::increment;
 use super::pick::pick_next_now;
 use super::worker::Worker;
-use crate::balance::RetryPermit;
-use crate::model::ListenerRole;
-use crate::view::{AttemptedNodes, LocalStatus, NodeView, PickRequest, PickedNode, PoolView};
 
 /// Time after the first failed connection from which on further attempts count as retries. Each node that does not
 /// respond takes `connect_timeout`, and no client waits for all nodes of a large pool.
@@ -200,12 +201,13 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::Ordering::Relaxed;
 
-    use super::*;
-    use crate::model::{
+    use evenkeel_core::model::{
         Catalog, Health, Instance, Member, Members, Node, NodeKey, Observation, Pool, PoolName, RegionName,
     };
-    use crate::sys::{self, Rng};
-    use crate::view::{Event, PickContext, View, ViewChanges, first_view};
+    use evenkeel_core::sys::{self, Rng};
+    use evenkeel_core::view::{Event, PickContext, View, ViewChanges, first_view};
+
+    use super::*;
 
     const ADDRESS: &str = "192.0.2.1:80";
 

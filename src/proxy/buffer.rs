@@ -4,8 +4,9 @@
 
 use std::cell::RefCell;
 
+use evenkeel_core::model::bounds::{BULK_BUFFER_BYTES, RELAY_BUFFER_BYTES};
+
 use super::splice::SplicePipe;
-use crate::model::bounds::{BULK_BUFFER_BYTES, RELAY_BUFFER_BYTES};
 
 /// Maximum number of free buffers that a worker keeps, for each buffer size.
 const STOCK_MAX: [usize; 3] = [64, 64, 16];

@@ -5,12 +5,12 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::Poll;
 
+use evenkeel_core::peer_path::{CarriedStream, CarryError};
 use tokio::io::AsyncWrite;
 
 use super::buffer::BufferPool;
 use super::client_disconnect::ClientPresence;
 use super::stream::{BufferedStream, Stream};
-use crate::peer_path::{CarriedStream, CarryError};
 
 /// Waits until the peer in between has connected to the node, if there is such a peer.
 pub(crate) async fn wait_connected(node: &mut Stream) -> Result<(), CarryError> {

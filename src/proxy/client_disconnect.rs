@@ -11,13 +11,13 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use evenkeel_core::model::bounds::RELAY_BUFFER_BYTES;
+use evenkeel_core::sys;
 use tokio::io::Interest;
 
 use super::buffer::BufferPool;
 use super::deadline_timer::DeadlineTimer;
 use super::stream::{BufferedStream, Stream};
-use crate::model::bounds::RELAY_BUFFER_BYTES;
-use crate::sys;
 
 /// Maximum time without progress for a client that has closed its sending side and has no data to read.
 pub(crate) const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(5);

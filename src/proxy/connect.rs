@@ -8,6 +8,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_core::model::{CheckKind, Host, ListenerRole, Node, Pool, Transport};
+use evenkeel_core::peer_path::{Carrier, CarryError, PATH_SILENCE_MAX};
+use evenkeel_core::probe::ProbeError;
+use evenkeel_core::sys;
+use evenkeel_core::tls::{ClientHandshakeError, InnerProtocol, NodeTlsError};
+use evenkeel_core::view::{NodeView, PickRequest, PickedNode};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, Connection};
 use tokio::io::AsyncWriteExt;
@@ -24,12 +30,6 @@ use super::stream::Stream;
 use super::tls_stream::{ScratchBuffer, TlsStream};
 use super::upstream_pool::{ConnectionSetup, NodeConnection};
 use super::worker::Worker;
-use crate::model::{CheckKind, Host, ListenerRole, Node, Pool, Transport};
-use crate::peer_path::{Carrier, CarryError, PATH_SILENCE_MAX};
-use crate::probe::ProbeError;
-use crate::sys;
-use crate::tls::{ClientHandshakeError, InnerProtocol, NodeTlsError};
-use crate::view::{NodeView, PickRequest, PickedNode};
 
 /// Minimum time for opening a connection while another node is left, as a multiple of the time that health checks need
 /// to connect. TLS needs several round trips.

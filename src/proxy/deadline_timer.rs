@@ -7,9 +7,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
+use evenkeel_core::sys;
 use tokio::time::{Sleep, sleep_until};
-
-use crate::sys;
 
 /// A timer with a movable deadline.
 #[derive(Debug)]

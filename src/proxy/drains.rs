@@ -6,10 +6,11 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use evenkeel_core::balance::NodeActivity;
+use evenkeel_core::view::View;
+
 use super::listen::OpenListener;
 use super::listener_counters::increment;
-use crate::balance::NodeActivity;
-use crate::view::View;
 
 /// The nodes that drain with a deadline. Nearly always empty.
 #[derive(Debug, Default)]
@@ -57,10 +58,11 @@ pub(crate) fn count_closed_by_drain(listener: &OpenListener, node: &NodeActivity
 mod tests {
     use std::time::Duration;
 
+    use evenkeel_core::model::{AdminState, Catalog, Member, Members, Node, Pool, RegionName, Revision};
+    use evenkeel_core::sys;
+    use evenkeel_core::view::{Event, ViewChanges, first_view};
+
     use super::*;
-    use crate::model::{AdminState, Catalog, Member, Members, Node, Pool, RegionName, Revision};
-    use crate::sys;
-    use crate::view::{Event, ViewChanges, first_view};
 
     fn catalog(nodes: &[(&str, Option<u64>)]) -> Catalog {
         let mut pool = Pool::new("web".parse().unwrap());

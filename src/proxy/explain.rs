@@ -8,6 +8,16 @@ mod retry;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use connection::{explain_connection, find_destination};
+use evenkeel_core::geo::GeoCell;
+use evenkeel_core::model::{
+    FolderName, ListenerName, ListenerRole, NodeId, PoolName, ProxyHeaderError, RegionName, RouteName, Scheme,
+};
+use evenkeel_core::rate_limit::Limiter;
+use evenkeel_core::route::RouteEntry;
+use evenkeel_core::sys::Rng;
+use evenkeel_core::view::{PickContext, PickRequest, UnavailableError, View, ViewCell};
+use request::explain_request;
 use tokio::sync::watch;
 
 use super::attempts::is_healthy;
@@ -17,16 +27,6 @@ use super::settings::Protocol;
 use super::sticky::CookieKeysCell;
 use super::tcp::routing::{client_region, find_passthrough};
 use super::upstream_target::UpstreamTarget;
-use crate::geo::GeoCell;
-use crate::model::{
-    FolderName, ListenerName, ListenerRole, NodeId, PoolName, ProxyHeaderError, RegionName, RouteName, Scheme,
-};
-use crate::rate_limit::Limiter;
-use crate::route::RouteEntry;
-use crate::sys::Rng;
-use crate::view::{PickContext, PickRequest, UnavailableError, View, ViewCell};
-use connection::{explain_connection, find_destination};
-use request::explain_request;
 
 /// A request or connection to explain.
 #[derive(Clone, Debug)]

@@ -1,5 +1,6 @@
 //! Decoders of untrusted bytes in this crate. Compiled only for tests and with `--cfg fuzzing`.
 
+use evenkeel_core::model::{ConnectionInfo, ProxyHeader, ProxyVersion};
 use evenkeel_testing::Target;
 
 use super::first_bytes::client_hello::{find_server_name, sample_hello};
@@ -11,7 +12,6 @@ use super::http::h1::head::{self, HeadScanner, ScanResult};
 use super::http::h1::response::ResponseReader;
 use super::http::h2::fuzzing as h2;
 use super::http::message::{Length, RequestHead, ResponseHead};
-use crate::model::{ConnectionInfo, ProxyHeader, ProxyVersion};
 
 /// All decoders under test.
 pub const TARGETS: [Target; 5] = [

@@ -13,11 +13,6 @@
 //!
 //! `explain.rs` does steps 1 to 3 with the same code, and sends nothing.
 
-// These modules have the same paths here as in the crates `evenkeel-core` and `evenkeel`.
-use evenkeel_core::{
-    balance, geo, http_client, keys, login, model, peer_path, probe, rate_limit, route, sys, tls, view,
-};
-
 pub mod access_log;
 mod attempts;
 mod buffer;

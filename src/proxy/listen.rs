@@ -9,17 +9,18 @@
 
 use std::io;
 use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use evenkeel_core::model::{ListenerName, PoolName};
+use evenkeel_core::sys::{self, SharedSockets};
+use evenkeel_core::view::View;
 use socket2::{SockRef, Type};
 
 use super::access_log::{self, AccessLog, LogOpenError};
 use super::listener_counters::{FailureCounts, ListenerCounts};
 use super::settings::ListenerSettings;
-use crate::model::{ListenerName, PoolName};
-use crate::sys::{self, SharedSockets};
-use crate::view::View;
 
 /// Maximum number of established connections that wait in the kernel to be accepted.
 const BACKLOG: i32 = 4_096;

@@ -1,9 +1,10 @@
 //! Counters of each listener since the peer started. Workers write them with relaxed operations, and `/metrics` reads
 //! them.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
-use crate::model::GrpcStatus;
+use evenkeel_core::model::GrpcStatus;
 
 /// Adds one to a counter.
 pub(crate) fn increment(counter: &AtomicU64) {

@@ -30,8 +30,9 @@ impl LogThrottle {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
+
     use super::*;
-    use crate::sys;
 
     #[test]
     fn repeated_events_are_logged_at_once_and_then_every_ten_seconds() {

@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use crate::balance::hash;
+use evenkeel_core::balance::hash;
 
 const CONNECT: u8 = 0x10;
 /// Maximum length of a variable byte integer (MQTT 5.0 section 1.5.5).

@@ -6,15 +6,15 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicU64, fence};
 use std::time::Duration;
 
+use evenkeel_core::balance::{PoolActivity, QueueFullError};
+use evenkeel_core::sys;
+use evenkeel_core::view::{AttemptedNodes, PickRequest, PickedNode, PoolView, UnavailableError, View};
 use tokio::time::{sleep_until, timeout, timeout_at};
 
 use super::listen::OpenListener;
 use super::listener_counters::increment;
 use super::worker::Worker;
 use crate::attempts::is_healthy;
-use crate::balance::{PoolActivity, QueueFullError};
-use crate::sys;
-use crate::view::{AttemptedNodes, PickRequest, PickedNode, PoolView, UnavailableError, View};
 
 /// Interval at which a queued request checks whether it still has to wait, if regions have a maximum rate, or if its
 /// session stays at a full node. The capacity of regions becomes available with time, and sessions leave a node after a

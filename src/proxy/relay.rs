@@ -8,6 +8,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use evenkeel_core::balance::NodeActivity;
+use evenkeel_core::sys;
 use tokio::io::AsyncWrite;
 
 use super::buffer::BufferPool;
@@ -15,8 +17,6 @@ use super::copy::{Pump, PumpError, PumpSide};
 use super::deadline_timer::DeadlineTimer;
 use super::listen::OpenListener;
 use super::stream::{AbortOnClose, BufferedStream, Stream};
-use crate::balance::NodeActivity;
-use crate::sys;
 
 /// Number of times within the idle timeout that a relay is checked for progress. A relay therefore ends up to one
 /// interval late, but relayed bytes need no clock.

@@ -10,18 +10,20 @@
 use std::net::IpAddr;
 use std::num::NonZeroU32;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
+
+use evenkeel_core::model::{
+    Cidr, ConnectionLimit, FieldName, Ipv6Prefix, LIMITED_STATUS_DEFAULT, LimitKeySource, LimitPolicy, Rate, RouteName,
+};
+use evenkeel_core::rate_limit::{ConcurrencyLimitError, ConcurrencyPermit, CounterScope, LimitKey, Limiter, Offense};
+use evenkeel_core::route::{RouteDecision, RouteEntry};
+use evenkeel_core::view::PickedNode;
 
 use super::listen::OpenListener;
 use super::listener_counters::increment;
 use super::settings::ListenerSettings;
-use crate::model::{
-    Cidr, ConnectionLimit, FieldName, Ipv6Prefix, LIMITED_STATUS_DEFAULT, LimitKeySource, LimitPolicy, Rate, RouteName,
-};
-use crate::rate_limit::{ConcurrencyLimitError, ConcurrencyPermit, CounterScope, LimitKey, Limiter, Offense};
-use crate::route::{RouteDecision, RouteEntry};
-use crate::view::PickedNode;
 
 /// Percentage of a connection limit from which on the remaining connections are kept for clients that are not slow.
 const NEAR_LIMIT_PERCENT: u64 = 80;
@@ -308,11 +310,12 @@ pub(crate) fn is_node_in_demand(picked: &PickedNode) -> bool {
 mod tests {
     use std::hash::RandomState;
 
+    use evenkeel_core::model::{Actions, Conditions, RateLimit, Route};
+    use evenkeel_core::route::Table;
+    use evenkeel_core::sys::{self, Rng};
+
     use super::*;
-    use crate::model::{Actions, Conditions, RateLimit, Route};
-    use crate::route::Table;
     use crate::settings::{HttpSettings, Protocol, TcpSettings};
-    use crate::sys::{self, Rng};
 
     fn route(name: &str, then: Actions) -> Route {
         Route { name: name.parse().unwrap(), priority: 100, enabled: true, when: Conditions::default(), then }
@@ -330,25 +333,25 @@ mod tests {
 
     struct AnyRequest;
 
-    impl crate::route::RequestFacts for AnyRequest {
-        fn listener(&self) -> &crate::model::ListenerName {
-            static NAME: std::sync::OnceLock<crate::model::ListenerName> = std::sync::OnceLock::new();
+    impl evenkeel_core::route::RequestFacts for AnyRequest {
+        fn listener(&self) -> &evenkeel_core::model::ListenerName {
+            static NAME: std::sync::OnceLock<evenkeel_core::model::ListenerName> = std::sync::OnceLock::new();
             NAME.get_or_init(|| "web".parse().unwrap())
         }
-        fn scheme(&self) -> crate::model::Scheme {
-            crate::model::Scheme::Http
+        fn scheme(&self) -> evenkeel_core::model::Scheme {
+            evenkeel_core::model::Scheme::Http
         }
         fn client(&self) -> IpAddr {
             CLIENT
         }
-        fn region(&self) -> Option<&crate::model::RegionName> {
+        fn region(&self) -> Option<&evenkeel_core::model::RegionName> {
             None
         }
         fn now(&self) -> jiff::Timestamp {
             sys::wall_timestamp()
         }
-        fn head(&self) -> Option<crate::route::RequestTarget<'_>> {
-            Some(crate::route::RequestTarget { method: b"GET", authority: b"a", target: b"/", path: b"/" })
+        fn head(&self) -> Option<evenkeel_core::route::RequestTarget<'_>> {
+            Some(evenkeel_core::route::RequestTarget { method: b"GET", authority: b"a", target: b"/", path: b"/" })
         }
         fn has_field(&self, _: &str, _: &mut dyn FnMut(&[u8]) -> bool) -> bool {
             false

@@ -6,12 +6,12 @@
 use std::cell::Cell;
 use std::io::{self, PipeReader, PipeWriter, Read};
 
+use evenkeel_core::model::bounds::BULK_BUFFER_BYTES;
 use rustix::io::Errno;
 use rustix::pipe::{SpliceFlags, fcntl_setpipe_size, splice};
 use tokio::net::TcpStream;
 
 use super::buffer::{BufferPool, BufferSize, InputBuffer};
-use crate::model::bounds::BULK_BUFFER_BYTES;
 
 /// The pipe of a worker, once it was needed.
 #[derive(Default)]

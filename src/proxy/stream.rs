@@ -6,6 +6,7 @@ use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
+use evenkeel_core::peer_path::CarriedStream;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -15,7 +16,6 @@ use super::http::fields::Fields;
 use super::http::h1::error::ProtocolError;
 use super::http::h2::H2Stream;
 use super::tls_stream::TlsStream;
-use crate::peer_path::CarriedStream;
 
 /// A connection to a client or to a node.
 #[derive(Debug)]

@@ -10,6 +10,13 @@ pub(crate) mod routing;
 mod setup;
 pub(crate) mod upstream;
 
+use access_log_record::ConnectionLogGuard;
+use cancel_requests::handle_cancel_request;
+use evenkeel_core::balance::NodeActivity;
+use evenkeel_core::sys;
+use setup::{ConnectedNode, route_and_connect};
+use upstream::WaitingClient;
+
 use super::access_log::ExchangeEnd;
 use super::deadline_timer::DeadlineTimer;
 use super::drains::count_closed_by_drain;
@@ -21,12 +28,6 @@ use super::relay::{RelayEnd, RelayLimits, RelayedBytes, relay};
 use super::settings::TcpSettings;
 use super::stream::{AbortOnClose, BufferedStream, Stream};
 use super::worker::Worker;
-use crate::balance::NodeActivity;
-use crate::sys;
-use access_log_record::ConnectionLogGuard;
-use cancel_requests::handle_cancel_request;
-use setup::{ConnectedNode, route_and_connect};
-use upstream::WaitingClient;
 
 /// Serves one TCP connection of a client from start to end.
 pub(crate) async fn serve(

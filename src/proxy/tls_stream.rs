@@ -10,12 +10,12 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker, ready};
 
+use evenkeel_core::model::bounds::RELAY_BUFFER_BYTES;
 use rustls::Connection;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::buffer::COPY_PIECE_BYTES;
 use super::stream::Stream;
-use crate::model::bounds::RELAY_BUFFER_BYTES;
 
 /// Maximum size of the encrypted output of one write, in bytes: a full buffer with its head or its frame headers.
 const OUTPUT_BYTES_MAX: usize = RELAY_BUFFER_BYTES + 4 * 1024;

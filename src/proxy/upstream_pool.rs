@@ -6,16 +6,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::balance::NodeActivity;
+use evenkeel_core::model::AdminState;
+use evenkeel_core::peer_path::{Carrier, CarryError};
+use evenkeel_core::view::{NodeView, PoolView, View};
 use rustls::ClientConfig;
 use tokio::sync::watch;
 
 use super::http::h2::SharedConnection;
 use super::settings::ConnectionPoolSettings as Settings;
 use super::stream::Stream;
-use crate::balance::NodeActivity;
-use crate::model::AdminState;
-use crate::peer_path::{Carrier, CarryError};
-use crate::view::{NodeView, PoolView, View};
 
 /// Maximum idle time of a connection for a request that cannot be sent twice. The longer a connection was idle, the
 /// more likely the node is just closing it.

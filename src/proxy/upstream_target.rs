@@ -2,11 +2,11 @@
 
 use std::borrow::Cow;
 
-use crate::model::{
+use evenkeel_core::model::{
     Cidr, Fallback, FinalAction, FixedResponse, Forward, ForwardTarget, PoolName, Redirect, RegionChoice, RegionName,
     StaticFiles,
 };
-use crate::view::{PickContext, PickRequest, PreferredNode, View};
+use evenkeel_core::view::{PickContext, PickRequest, PreferredNode, View};
 
 /// The action for a request.
 #[derive(Clone, Debug)]

@@ -19,6 +19,12 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant, SystemTime};
 
+use context::{TrafficPhase, WorkerContext};
+use evenkeel_core::balance::NodeActivity;
+use evenkeel_core::model::{AdminState, ListenerRole, PoolName, TrafficFailure};
+use evenkeel_core::sys::{self, NameResolver, Rng};
+use evenkeel_core::view::{ConnectionClosure, NodeView, PickContext, PickedNode, PoolView, View, ViewCache};
+use moved_addresses::ConnectionTasks;
 use tokio::sync::{Notify, Semaphore};
 
 use super::buffer::BufferPool;
@@ -30,12 +36,6 @@ use super::relay::RelayEnd;
 use super::settings::IDLE_CONNECTIONS_DEFAULT;
 use super::tls_stream::ScratchBuffer;
 use super::upstream_pool::{ConnectionPool, NodeConnection};
-use crate::balance::NodeActivity;
-use crate::model::{AdminState, ListenerRole, PoolName, TrafficFailure};
-use crate::sys::{self, NameResolver, Rng};
-use crate::view::{ConnectionClosure, NodeView, PickContext, PickedNode, PoolView, View, ViewCache};
-use context::{TrafficPhase, WorkerContext};
-use moved_addresses::ConnectionTasks;
 
 pub(crate) use main_loop::run;
 

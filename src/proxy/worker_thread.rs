@@ -4,11 +4,11 @@
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use evenkeel_core::sys;
 use tokio::sync::oneshot;
 
 use super::worker;
 use super::worker::context::{TrafficPhase, WorkerContext};
-use crate::sys;
 
 /// Starts the worker with this number. The returned future ends with the reason if the worker fails. Dropping it ends
 /// the worker.

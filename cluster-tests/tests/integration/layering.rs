@@ -1,8 +1,8 @@
 //! Checks the rules for imports in `docs/internals/layout.md`: modules import only lower layers, never another folder
 //! of the same layer, and only supervision uses ractor.
 //!
-//! Reads the paths in `src/` as text: `crate::x`, `crate::{x, y}`, and `super::super` if it leaves its folder. Ignores
-//! comments and strings. Unit tests follow the same rules.
+//! Reads the paths in `src/` as text: `crate::x`, `crate::{x, y}`, `evenkeel_core::x`, and `super::super` if it leaves
+//! its folder. Ignores comments and strings. Unit tests follow the same rules.
 //!
 //! The submodules check the size of folders and of circles of imports.
 
@@ -172,6 +172,12 @@ fn imports_of(file: &[String], tokens: &[Token<'_>]) -> Vec<Import> {
                 inline.push(depth);
                 at += 3;
                 continue;
+            }
+            "evenkeel_core" | "evenkeel_cluster" | "evenkeel_control" if word(at + 1) == "::" => {
+                imports.extend(first_names(tokens, at + 2));
+            }
+            name @ ("evenkeel_driver" | "evenkeel_proxy") => {
+                imports.push(Import { line: tokens[at].line, target: name.replace("evenkeel_", "") });
             }
             // The start of a path, unless `::` precedes it.
             start @ ("crate" | "super" | "self") if word(at + 1) == "::" && (at == 0 || word(at - 1) != "::") => {
@@ -383,7 +389,7 @@ fn imports_of_higher_and_sibling_modules_are_found() {
         ),
         (
             "alert/notifier.rs",
-            "\nuse crate::proxy::Counts;",
+            "\nuse evenkeel_proxy::Counts;",
             "src/alert/notifier.rs:2: alert/ names its sibling proxy/, both of layer 11",
         ),
         (
@@ -395,6 +401,11 @@ fn imports_of_higher_and_sibling_modules_are_found() {
             "model/id.rs",
             "use crate::{self as root};",
             "src/model/id.rs:1: model/ of layer 1 names crate::self, of the top",
+        ),
+        (
+            "health/part.rs",
+            "use evenkeel_core::sys;\nuse evenkeel_control::{failover, history};",
+            "src/health/part.rs:2: health/ names its sibling failover/, both of layer 8",
         ),
         ("model/id.rs", "use crate::*;", "src/model/id.rs:1: model/ of layer 1 names crate::*, of the top"),
         (

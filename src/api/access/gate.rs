@@ -10,6 +10,10 @@ use axum::extract::{Request, State};
 use axum::http::{Extensions, HeaderMap, Method, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use evenkeel_core::login::{LoginAttempt, PasswordChecker, PasswordError, parse_basic};
+use evenkeel_core::model::{Ipv6Prefix, UserName};
+use evenkeel_core::rate_limit::{LimitKey, Limiter};
+use evenkeel_core::sys;
 use zeroize::Zeroizing;
 
 use super::session::SessionList;
@@ -17,10 +21,6 @@ use super::{Credential, RegisterScope, TokenHash, User, UserList, UserRole};
 use crate::api::error::ApiError;
 use crate::api::server_error_code::ServerErrorCode;
 use crate::api::settings::Settings;
-use crate::login::{LoginAttempt, PasswordChecker, PasswordError, parse_basic};
-use crate::model::{Ipv6Prefix, UserName};
-use crate::rate_limit::{LimitKey, Limiter};
-use crate::sys;
 
 /// The client that sent a request. The accept loop adds it to the request's extensions.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

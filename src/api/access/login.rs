@@ -7,6 +7,8 @@ use aws_lc_rs::hmac;
 use axum::http::{HeaderMap, StatusCode, header};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use evenkeel_core::model::PeerId;
+use evenkeel_core::sys;
 use zeroize::Zeroizing;
 
 use super::gate::check_expiry;
@@ -14,8 +16,6 @@ use super::session::{SESSION_LIFETIME, SessionUse};
 use super::{ApiClient, Authenticator, Caller, TokenHash, new_token};
 use crate::api::error::ApiError;
 use crate::api::server_error_code::ServerErrorCode;
-use crate::model::PeerId;
-use crate::sys;
 
 /// Prefix of the name of the session cookie. The rest is the id of the peer, because browsers share cookies between the
 /// ports of a machine, where several peers may run.

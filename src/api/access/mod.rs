@@ -24,8 +24,8 @@ pub(super) use login::session_id;
 pub(super) use origin::reject_cross_site_requests;
 pub(super) use session::SessionUse;
 
-pub use crate::login::{Credential, CredentialError, PasswordHash, TokenHash, new_token};
-use crate::model::{Cidr, PoolName, UserName};
+pub use evenkeel_core::login::{Credential, CredentialError, PasswordHash, TokenHash, new_token};
+use evenkeel_core::model::{Cidr, PoolName, UserName};
 
 /// Role of an API user. From `Viewer` on, each role includes the permissions of the one before it.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, clap::ValueEnum)]

@@ -90,9 +90,10 @@ impl SessionList {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
+
     use super::*;
     use crate::api::access::{Credential, UserRole};
-    use crate::sys;
 
     fn user(name: &str, role: UserRole, secret: &str) -> User {
         let credential = Credential::Token(TokenHash::of(secret));

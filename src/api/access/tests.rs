@@ -6,6 +6,7 @@ use axum::extract::Request;
 use axum::http::{Method, StatusCode, header};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use evenkeel_core::sys;
 use http_body_util::BodyExt;
 use serde_json::Value;
 use tower::ServiceExt;
@@ -14,7 +15,6 @@ use super::*;
 use crate::api::paths::operations;
 use crate::api::router::router;
 use crate::api::tests::{gate, handles};
-use crate::sys;
 
 fn token_of(role: UserRole) -> String {
     format!("token of a {role}")

@@ -7,6 +7,10 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
+use evenkeel_cluster::catalog::{JsonObject, ResourceKind};
+use evenkeel_core::model::{NodeId, RunState, Strategy};
+use evenkeel_core::sys;
+use evenkeel_core::view::{NodeView, RebalanceScope};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -17,11 +21,7 @@ use crate::api::error::ApiError;
 use crate::api::list::QueryParams;
 use crate::api::timestamp::rfc3339;
 use crate::api::write::{WriteHeaders, parse_body};
-use crate::catalog::{JsonObject, ResourceKind};
-use crate::model::{NodeId, RunState, Strategy};
 use crate::peer::Handles;
-use crate::sys;
-use crate::view::{NodeView, RebalanceScope};
 
 /// Name of the node label with the address of a node in a Tailscale network.
 const TAILSCALE_IP: &str = "tailscale_ip";

@@ -4,6 +4,9 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::Uri;
 use axum::response::{IntoResponse, Response};
+use evenkeel_core::model::RegionName;
+use evenkeel_core::sys;
+use evenkeel_core::view::PoolView;
 use serde_json::{Value, json};
 
 use super::{PoolNode, find_pool, group_by_region, is_healthy};
@@ -11,10 +14,7 @@ use crate::api::access::ApiClient;
 use crate::api::error::ApiError;
 use crate::api::list::QueryParams;
 use crate::api::timestamp::rfc3339;
-use crate::model::RegionName;
 use crate::peer::Handles;
-use crate::sys;
-use crate::view::PoolView;
 
 /// Number of endpoints in the response if the request has no `limit`, and the maximum.
 const LIMIT_DEFAULT: usize = 10;

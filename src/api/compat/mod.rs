@@ -20,9 +20,10 @@ pub(super) use regional::{
 };
 pub(super) use rules::{RoutingRule, create, delete, rules};
 
+use evenkeel_core::model::{PoolName, RegionName};
+use evenkeel_core::view::{NodeView, PoolView, View};
+
 use super::error::ApiError;
-use crate::model::{PoolName, RegionName};
-use crate::view::{NodeView, PoolView, View};
 
 /// Returns true if the node is healthy by the definition of the systems that Evenkeel replaces.
 fn is_healthy(node: &NodeView) -> bool {
@@ -107,10 +108,11 @@ fn pool_of_region(view: &View, region: &str, name: Option<&str>) -> Result<PoolN
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::model::{Catalog, Member, Members, Pool, Scaling};
+    use evenkeel_core::sys;
+    use evenkeel_core::view::first_view;
+
     use super::*;
-    use crate::model::{Catalog, Member, Members, Pool, Scaling};
-    use crate::sys;
-    use crate::view::first_view;
 
     #[test]
     fn a_scaled_region_belongs_to_its_pool_before_the_first_node_has_started() {

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use axum::http::StatusCode;
+use evenkeel_cluster::catalog::{JsonObject, ResourceKind, list_resources};
+use evenkeel_core::model::NodeAddress;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::api::editing::{find_resource_mut, resource_list_mut};
 use crate::api::error::ApiError;
-use crate::catalog::{JsonObject, ResourceKind, list_resources};
-use crate::model::NodeAddress;
 
 /// Default pool for the endpoints of regions. The environment variable `REGIONAL_ENDPOINTS` creates the same pool.
 pub(super) const POOL: &str = "regions";

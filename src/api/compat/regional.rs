@@ -7,6 +7,10 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
+use evenkeel_cluster::catalog::{JsonObject, ResourceKind};
+use evenkeel_core::model::{NodeAddress, RegionName, RegionStrategy};
+use evenkeel_core::sys;
+use evenkeel_core::view::{NodeView, PoolView, View};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -18,11 +22,7 @@ use crate::api::error::ApiError;
 use crate::api::list::QueryParams;
 use crate::api::timestamp::rfc3339;
 use crate::api::write::{WriteHeaders, parse_body};
-use crate::catalog::{JsonObject, ResourceKind};
-use crate::model::{NodeAddress, RegionName, RegionStrategy};
 use crate::peer::Handles;
-use crate::sys;
-use crate::view::{NodeView, PoolView, View};
 
 fn region_rows(view: &View) -> Vec<Value> {
     let row = |(region, nodes): (&RegionName, Vec<_>)| {

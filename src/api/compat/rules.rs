@@ -7,6 +7,8 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
+use evenkeel_cluster::catalog::{CatalogChange, Etag, JsonObject, PutMode, ResourceKind, ResourceName, list_resources};
+use evenkeel_core::model::bounds::ID_BYTES_MAX;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -15,8 +17,6 @@ use super::pool_of_region;
 use crate::api::error::ApiError;
 use crate::api::list::QueryParams;
 use crate::api::write::{WriteHeaders, parse_body};
-use crate::catalog::{CatalogChange, Etag, JsonObject, PutMode, ResourceKind, ResourceName, list_resources};
-use crate::model::bounds::ID_BYTES_MAX;
 use crate::peer::{BoundListener, Handles};
 
 /// Name of each condition in a rule, and its names in `when` of a route: for proxy listeners, and for all others.
@@ -320,7 +320,7 @@ mod tests {
         assert_eq!(name("a b", &["a-b", "a-b-2"]).as_deref(), Some("a-b-3"));
         assert_eq!(name("!?", &[]), None);
         let long = name(&"x".repeat(200), &[]).unwrap();
-        assert!(long.parse::<crate::model::RouteName>().is_ok(), "{long}");
+        assert!(long.parse::<evenkeel_core::model::RouteName>().is_ok(), "{long}");
     }
 
     #[test]

@@ -1,13 +1,13 @@
 //! Buttons for the actions that a user may do with a node, a region or a pool. An action that cannot work now has none.
 
+use evenkeel_control::problems::OtherRegionsStatus;
+use evenkeel_core::model::{AdminState, CheckKind, NodeId};
+use evenkeel_core::view::{NodeView, PoolView};
 use maud::{Markup, html};
 
 use super::actions::Action;
 use super::page_context::PageContext;
 use crate::api::certificates::CertificateResponse;
-use crate::model::{AdminState, CheckKind, NodeId};
-use crate::problems::OtherRegionsStatus;
-use crate::view::{NodeView, PoolView};
 
 /// Shows a button for each action that can work and that the visitor's role allows.
 fn buttons(page: &PageContext, candidates: &[(&str, bool)], subject: &str) -> Markup {

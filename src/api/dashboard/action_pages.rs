@@ -6,6 +6,9 @@ use axum::Extension;
 use axum::extract::{Path, State};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
+use evenkeel_cluster::election::IdempotencyId;
+use evenkeel_core::model::{Event, EventKind};
+use evenkeel_core::sys::{self, Rng};
 use maud::{Markup, html};
 use serde_json::json;
 use tokio::time::timeout;
@@ -20,9 +23,6 @@ use super::page_context::PageContext;
 use super::runs::{ActionOutcome, ActionRun};
 use super::visitor::{ConfirmedForm, TOKEN_FIELD, Visitor};
 use crate::api::error::ApiError;
-use crate::election::IdempotencyId;
-use crate::model::{Event, EventKind};
-use crate::sys::{self, Rng};
 
 /// Time that a browser waits for the result of an action. After that, the result appears on the page that it gets.
 const RESULT_WAIT: Duration = Duration::from_millis(1_500);

@@ -2,13 +2,13 @@
 //! Pure.
 
 use axum::http::Method;
+use evenkeel_core::model::RegionName;
+use evenkeel_core::view::View;
 use serde_json::{Map, Value, json};
 
 use super::api_request::ApiRequest;
 use super::query::{link, percent_encode};
 use crate::api::access::UserRole;
-use crate::model::RegionName;
-use crate::view::View;
 
 /// A kind of thing that actions are about.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -336,13 +336,14 @@ fn constant_value(name: &str, value: &str, subject: &str) -> Value {
 mod tests {
     use std::sync::Arc;
 
+    use evenkeel_core::model::{Catalog, Member, Members, Pool, Scaling};
+    use evenkeel_core::sys;
+    use evenkeel_core::view::first_view;
+
     use super::*;
     use crate::api::access::RequiredAccess;
     use crate::api::paths::operations;
     use crate::api::tests::handles;
-    use crate::model::{Catalog, Member, Members, Pool, Scaling};
-    use crate::sys;
-    use crate::view::first_view;
 
     #[test]
     fn each_action_needs_the_same_role_as_its_request() {

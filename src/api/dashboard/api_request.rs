@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::{Method, Request, StatusCode, header};
+use evenkeel_core::http_client::RESPONSE_BYTES_MAX;
 use http_body_util::{BodyExt, Limited};
 use serde_json::Value;
 use tokio::time::timeout;
@@ -13,7 +14,6 @@ use tower::ServiceExt;
 use super::Dashboard;
 use super::layout::PageError;
 use super::visitor::Visitor;
-use crate::http_client::RESPONSE_BYTES_MAX;
 
 /// Time limit for a response. Speed tests and checks of slow nodes take the longest.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -83,13 +83,13 @@ mod tests {
     use axum::Router;
     use axum::http::HeaderMap;
     use axum::routing::get;
+    use evenkeel_core::model::bounds::API_BODY_BYTES_MAX;
     use serde_json::json;
 
     use super::*;
     use crate::api::access::{ApiClient, UserList};
     use crate::api::problems::Problems;
     use crate::api::tests::{gate, handles};
-    use crate::model::bounds::API_BODY_BYTES_MAX;
 
     #[tokio::test]
     async fn a_response_may_be_longer_than_the_longest_request() {

@@ -5,12 +5,11 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use evenkeel_control::history::TimelineEvent;
+use evenkeel_core::model::PeerId;
+use evenkeel_core::sys;
 use tokio::sync::watch;
 use tokio::time::timeout;
-
-use crate::history::TimelineEvent;
-use crate::model::PeerId;
-use crate::sys;
 
 /// Maximum number of different queries whose results are kept.
 const ENTRIES_MAX: usize = 64;

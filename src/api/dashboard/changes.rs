@@ -5,6 +5,9 @@ use std::sync::Arc;
 
 use axum::extract::Path;
 use axum::response::Response;
+use evenkeel_cluster::catalog::CatalogDiff;
+use evenkeel_control::history::HistoryFilter;
+use evenkeel_core::model::{EventKind, PeerId, PlanEvent};
 use maud::{Markup, html};
 use serde_json::Value;
 
@@ -20,9 +23,6 @@ use super::query::percent_encode;
 use super::table_head::table_head;
 use super::time_range::{RangeLength, TimeRange};
 use super::traffic_plots::range_links;
-use crate::catalog::CatalogDiff;
-use crate::history::HistoryFilter;
-use crate::model::{EventKind, PeerId, PlanEvent};
 
 /// Something that a user did.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -76,7 +76,8 @@ pub(super) async fn show(page: PageContext) -> Response {
     let events: Option<Vec<Arc<EventList>>> = [catalog, plans, refused, tests].into_iter().collect();
     let changes = events.as_deref().map(user_changes);
     let history = dashboard.handles.agreed.catalog.history();
-    let revisions: Vec<u64> = history.iter().map(crate::catalog::CatalogHistoryEntry::change_number).collect();
+    let revisions: Vec<u64> =
+        history.iter().map(evenkeel_cluster::catalog::CatalogHistoryEntry::change_number).collect();
     let content = html! {
         h1 { "Who did what" }
         (range_links(range, &page))
@@ -180,9 +181,10 @@ fn difference_text(difference: Option<&CatalogDiff>, if_unknown: &str) -> Markup
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_control::history::TimelineEvent;
+    use evenkeel_core::model::Event;
+
     use super::*;
-    use crate::history::TimelineEvent;
-    use crate::model::Event;
 
     #[test]
     fn the_list_has_what_users_did_and_not_what_the_cluster_did() {

@@ -6,6 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::response::Response;
+use evenkeel_control::history::{HistoryFilter, HistoryKind, HistoryPage, HistoryQuery, TimelineEvent};
+use evenkeel_core::model::bounds::HISTORY_ITEMS_MAX;
+use evenkeel_core::model::{EventKind, IdError, PeerId};
+use evenkeel_core::sys;
+use evenkeel_core::view::View;
 use maud::{Markup, html};
 
 use super::Dashboard;
@@ -18,12 +23,7 @@ use super::query::PageQuery;
 use super::time_range::{RangeLength, TimeRange};
 use super::traffic_plots::range_links;
 use crate::api::visible_catalog::shared_event_id;
-use crate::history::{HistoryFilter, HistoryKind, HistoryPage, HistoryQuery, TimelineEvent};
-use crate::model::bounds::HISTORY_ITEMS_MAX;
-use crate::model::{EventKind, IdError, PeerId};
 use crate::peer::Handles;
-use crate::sys;
-use crate::view::View;
 
 /// Number of events that one page shows.
 const EVENTS_MAX: usize = 300;
@@ -245,9 +245,10 @@ fn filter_form(query: &PageQuery, range: TimeRange) -> Markup {
 mod tests {
     use std::future::ready;
 
+    use evenkeel_control::history::TimelinePosition;
+    use evenkeel_core::model::Event;
+
     use super::*;
-    use crate::history::TimelinePosition;
-    use crate::model::Event;
 
     #[test]
     fn an_earlier_period_has_no_events_of_the_next_one() {

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use evenkeel_core::model::FinalAction;
 use maud::{Markup, html};
 
-use crate::model::FinalAction;
 use crate::peer::Handles;
 
 const LISTENER: &str = "[[listener]]\nname = \"web\"\nlisten = \"0.0.0.0:80\"\npool = \"web\"\n";

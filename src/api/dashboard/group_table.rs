@@ -2,6 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use evenkeel_control::problems::{Problem, ProblemCode};
+use evenkeel_core::report::format_count;
+use evenkeel_core::view::View;
 use maud::{Markup, html};
 
 use super::format::format_measurement;
@@ -9,9 +12,6 @@ use super::query::percent_encode;
 use super::table_head::table_head;
 use super::traffic::{NodeTraffic, NodeTrafficList};
 use crate::api::verdict_counts::VerdictCounts;
-use crate::problems::{Problem, ProblemCode};
-use crate::report::format_count;
-use crate::view::View;
 
 /// Number of rows in a table.
 const ROWS_MAX: usize = 200;

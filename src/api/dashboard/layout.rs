@@ -3,13 +3,13 @@
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use evenkeel_control::problems::HealthStatus;
 use maud::{DOCTYPE, Markup, html};
 use serde_json::Value;
 
 use super::format::{TimeStyle, capitalized, time_element};
 use super::visitor::TOKEN_FIELD;
 use crate::api::error::ApiError;
-use crate::problems::HealthStatus;
 
 /// Directives for browsers: a page loads only the files of its own peer, and no other site can show it in a frame.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self' data:; \

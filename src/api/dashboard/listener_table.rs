@@ -1,15 +1,16 @@
 //! The page of the listeners of this peer: where clients connect, and which pool gets their traffic.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use axum::response::Response;
+use evenkeel_core::model::ListenerRole;
 use maud::html;
 
 use super::format::format_number;
 use super::group_table::pool_link;
 use super::page_context::PageContext;
 use super::table_head::{Column, table_head};
-use crate::model::ListenerRole;
 
 const COLUMNS: [Column; 7] = [
     ("Listener", None),

@@ -63,6 +63,8 @@ use axum::Router;
 
 pub(super) use self::routes::{add_pages, redirect_browser_to_dashboard, show_error_if_page};
 
+use evenkeel_core::model::SpeedTestResult;
+
 use self::cache::{EventList, QueryCache};
 use self::peers::{LeaderInfo, PeerInfo, convert_response};
 use self::runs::ActionRuns;
@@ -71,7 +73,6 @@ use super::access::Authenticator;
 use super::electors::LeaderResponse;
 use super::peers::all_peers;
 use super::problems::Problems;
-use crate::model::SpeedTestResult;
 use crate::peer::Handles;
 
 /// State that all pages share.

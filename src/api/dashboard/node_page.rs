@@ -3,6 +3,11 @@
 
 use axum::extract::Path;
 use axum::response::Response;
+use evenkeel_control::history::HistoryFilter;
+use evenkeel_control::problems::is_unexpectedly_down;
+use evenkeel_core::balance::score::{ScoreFactor, score_factors};
+use evenkeel_core::model::{Health, NodeId};
+use evenkeel_core::view::{NodeView, PeerObservation, PoolView, View};
 use maud::{Markup, html};
 use serde_json::Value;
 
@@ -20,11 +25,6 @@ use super::traffic_plots::history_section;
 use crate::api::draining::drain_progress;
 use crate::api::error::ApiError;
 use crate::api::instances::{NodeSources, SourceResponse};
-use crate::balance::score::{ScoreFactor, score_factors};
-use crate::history::HistoryFilter;
-use crate::model::{Health, NodeId};
-use crate::problems::is_unexpectedly_down;
-use crate::view::{NodeView, PeerObservation, PoolView, View};
 
 /// The columns of the table of health checks.
 const CHECK_COLUMNS: [Column; 5] =

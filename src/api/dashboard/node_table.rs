@@ -5,6 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::response::Response;
+use evenkeel_control::history::HistoryFilter;
+use evenkeel_control::problems::is_full;
+use evenkeel_core::model::{AdminState, RunState, ServerId, Verdict};
+use evenkeel_core::report::format_count;
+use evenkeel_core::sys;
+use evenkeel_core::view::{LocalStatus, NodeView, PoolView, View};
 use maud::{Markup, html};
 
 use super::Dashboard;
@@ -15,12 +21,6 @@ use super::node_list::{NodeFilter, NodeRow, NodeStatus, PAGE_SIZE, SortColumn};
 use super::page_context::PageContext;
 use super::query::{PageQuery, percent_encode};
 use super::traffic::{NodeTrafficList, load_node_traffic};
-use crate::history::HistoryFilter;
-use crate::model::{AdminState, RunState, ServerId, Verdict};
-use crate::problems::is_full;
-use crate::report::format_count;
-use crate::sys;
-use crate::view::{LocalStatus, NodeView, PoolView, View};
 
 /// Time after which the traffic of the nodes is read again.
 const MAX_AGE: Duration = Duration::from_secs(15);

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use axum::response::Response;
+use evenkeel_control::history::HistoryFilter;
+use evenkeel_control::problems::{HealthStatus, ProblemCode, Severity};
 use maud::{Markup, html};
 
 use super::Dashboard;
@@ -16,8 +18,6 @@ use super::problems::{ProblemCard, problem_cards, problem_list};
 use super::time_range::TimeRange;
 use super::traffic_plots::traffic_plots;
 use crate::api::health_report::health_status;
-use crate::history::HistoryFilter;
-use crate::problems::{HealthStatus, ProblemCode, Severity};
 
 /// Number of events on the overview.
 const EVENTS_SHOWN: usize = 8;
@@ -103,8 +103,9 @@ fn banner(status: HealthStatus, cards: &[ProblemCard<'_>]) -> Markup {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_control::problems::Problem;
+
     use super::*;
-    use crate::problems::Problem;
 
     #[test]
     fn the_first_line_promises_nothing_about_traffic_that_may_fail() {

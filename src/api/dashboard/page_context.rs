@@ -7,6 +7,8 @@ use axum::extract::rejection::ExtensionRejection;
 use axum::http::request::Parts;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
+use evenkeel_cluster::gossip::leader_known_elsewhere;
+use evenkeel_core::sys;
 use maud::{Markup, html};
 
 use super::Dashboard;
@@ -17,8 +19,6 @@ use super::query::PageQuery;
 use super::time_range::TimeRange;
 use super::visitor::Visitor;
 use crate::api::health_report::health_status;
-use crate::gossip::leader_known_elsewhere;
-use crate::sys;
 
 /// The request for a page.
 #[derive(Clone)]

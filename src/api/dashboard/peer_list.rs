@@ -1,6 +1,8 @@
 //! The peers of the cluster: on the overview, and on a page with everything that helps to find out why one is missing.
 
 use axum::response::Response;
+use evenkeel_control::history::HistoryFilter;
+use evenkeel_control::problems::{Now, no_leader};
 use maud::{Markup, html};
 
 use super::event_list::event_section;
@@ -9,8 +11,6 @@ use super::page_context::PageContext;
 use super::peers::{LeaderInfo, PeerInfo, dashboard_address};
 use super::table_head::{Column, table_head};
 use super::time_range::TimeRange;
-use crate::history::HistoryFilter;
-use crate::problems::{Now, no_leader};
 
 /// The columns of the table on the overview.
 const COLUMNS: [Column; 5] =

@@ -2,6 +2,12 @@
 
 use axum::extract::Path;
 use axum::response::Response;
+use evenkeel_cluster::catalog::ManagedShift;
+use evenkeel_control::history::HistoryFilter;
+use evenkeel_control::problems::OtherRegionsStatus;
+use evenkeel_core::model::{PoolName, RegionName};
+use evenkeel_core::sys;
+use evenkeel_core::view::{PoolView, RegionLoad};
 use maud::{Markup, html};
 
 use super::action_buttons::{pool_action_buttons, region_action_buttons};
@@ -12,13 +18,7 @@ use super::node_list::NodeFilter;
 use super::page_context::PageContext;
 use super::traffic_plots::history_section;
 use crate::api::error::ApiError;
-use crate::catalog::ManagedShift;
-use crate::history::HistoryFilter;
-use crate::model::{PoolName, RegionName};
 use crate::peer::Handles;
-use crate::problems::OtherRegionsStatus;
-use crate::sys;
-use crate::view::{PoolView, RegionLoad};
 
 /// `GET /ui/pools/{pool}`: a pool.
 pub(super) async fn show_pool(page: PageContext, Path(name): Path<String>) -> Result<Response, PageError> {

@@ -1,10 +1,10 @@
 //! The list at the top of the overview: each problem with its beginning, the next step, and a link to the cause.
 
+use evenkeel_control::problems::{Problem, ProblemCode, Severity};
 use maud::{Markup, html};
 
 use super::format::{TimeStyle, elapsed_time, time_element, with_code};
 use super::query::{link, percent_encode};
-use crate::problems::{Problem, ProblemCode, Severity};
 
 /// A problem, and the others with the same cause.
 pub(super) struct ProblemCard<'p> {

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use axum::response::Response;
+use evenkeel_cluster::catalog::{JsonObject, ResourceKind, list_resources};
+use evenkeel_core::model::Route;
 use maud::{Markup, html};
 use serde_json::Value;
 
 use super::group_table::pool_link;
 use super::page_context::PageContext;
 use super::table_head::table_head;
-use crate::catalog::{JsonObject, ResourceKind, list_resources};
-use crate::model::Route;
 
 /// Maximum number of routes on the page.
 const ROUTES_SHOWN: usize = 500;

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_core::model::{NodeId, SpeedTestResult};
 use maud::{Markup, html};
 
 use super::Dashboard;
 use super::format::{TimeStyle, format_measurement, replace_underscores, time_element};
 use super::table_head::{Column, table_head};
-use crate::model::{NodeId, SpeedTestResult};
 
 /// Number of speed tests in the table.
 const ROWS_SHOWN: usize = 20;

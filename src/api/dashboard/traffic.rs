@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
+use evenkeel_control::history::{HistoryFilter, HistoryKind, HistoryPage, HistoryQuery, RegionSample, Resolution};
+use evenkeel_core::model::bounds::HISTORY_ITEMS_MAX;
+use evenkeel_core::model::{NodeId, NodeSample, PeerId, RegionName};
+use evenkeel_core::report::WeightedMean;
+use evenkeel_core::sys;
+
 use crate::api::peers::dead_peers;
-use crate::history::{HistoryFilter, HistoryKind, HistoryPage, HistoryQuery, RegionSample, Resolution};
-use crate::model::bounds::HISTORY_ITEMS_MAX;
-use crate::model::{NodeId, NodeSample, PeerId, RegionName};
 use crate::peer::Handles;
-use crate::report::WeightedMean;
-use crate::sys;
 
 /// Number of node samples that one query reads. Larger queries would take longer than peers wait for each other.
 const SAMPLES_PER_QUERY: usize = 100_000;

@@ -4,6 +4,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_control::history::HistoryFilter;
+use evenkeel_core::sys;
 use maud::{Markup, html};
 
 use super::Dashboard;
@@ -13,8 +15,6 @@ use super::page_context::PageContext;
 use super::plot::{Plot, PlottedValue, draw};
 use super::time_range::{RangeLength, TimeRange};
 use super::traffic::{TrafficHistory, TrafficPoint, load_traffic};
-use crate::history::HistoryFilter;
-use crate::sys;
 
 impl RangeLength {
     /// Returns the time after which the plots of a period are read again.

@@ -17,9 +17,10 @@ pub(super) use regions::{DrillRequest, ShiftRequest, TriggerShiftRequest, drill,
 pub(super) use servers::{BlacklistRequest, blacklist, blacklist_status, unblacklist};
 pub(super) use status::status;
 
+use evenkeel_cluster::catalog::{AppliedCatalog, ManagedState};
+use evenkeel_core::model::{Catalog, PoolName, RegionName, ServerId};
+
 use super::error::ApiError;
-use crate::catalog::{AppliedCatalog, ManagedState};
-use crate::model::{Catalog, PoolName, RegionName, ServerId};
 use crate::peer::Handles;
 
 /// Allowed durations of a manual traffic shift and of a blacklist entry.
@@ -35,7 +36,7 @@ pub(super) fn parse_duration(
     within: RangeInclusive<Duration>,
 ) -> Result<Option<Duration>, ApiError> {
     let read = |text: String| {
-        crate::settings::parse_duration(&text, *within.start(), *within.end())
+        evenkeel_core::settings::parse_duration(&text, *within.start(), *within.end())
             .map_err(|why| ApiError::bad_body(format!("Invalid value for \"duration\": {why}")))
     };
     duration.map(read).transpose()
@@ -44,7 +45,7 @@ pub(super) fn parse_duration(
 /// Checks a text that an operator wrote, such as a reason, against the limits of the catalog.
 pub(super) fn check_reason(key: &str, words: Option<String>) -> Result<String, ApiError> {
     let words = words.unwrap_or_default();
-    let most = crate::model::bounds::REASON_BYTES_MAX;
+    let most = evenkeel_core::model::bounds::REASON_BYTES_MAX;
     if words.len() > most || words.chars().any(char::is_control) {
         return Err(ApiError::bad_body(format!(
             "Invalid value for \"{key}\". Use a single line of at most {most} bytes."
@@ -89,8 +90,9 @@ fn list_regions(catalog: &Catalog) -> BTreeSet<&RegionName> {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::model::{Pool, Scaling};
+
     use super::*;
-    use crate::model::{Pool, Scaling};
 
     #[test]
     fn the_region_of_a_scaled_pool_is_known_before_it_has_a_node() {

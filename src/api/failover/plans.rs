@@ -6,6 +6,8 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
+use evenkeel_control::failover::{Operation, OperationAction, OperationError, OperationResponse};
+use evenkeel_core::model::{FailoverMode, NodeId, Pool, RegionName};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
@@ -15,8 +17,6 @@ use crate::api::error::ApiError;
 use crate::api::list::QueryParams;
 use crate::api::server_error_code::ServerErrorCode;
 use crate::api::write::{IDEMPOTENCY_KEY, WriteHeaders, parse_body, parse_optional_body};
-use crate::failover::{Operation, OperationAction, OperationError, OperationResponse};
-use crate::model::{FailoverMode, NodeId, Pool, RegionName};
 use crate::peer::Handles;
 
 #[derive(Default, Deserialize, JsonSchema)]

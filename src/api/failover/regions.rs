@@ -5,6 +5,9 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
+use evenkeel_cluster::catalog::{CatalogChange, DrillChange, ManagedState, ShiftChange};
+use evenkeel_control::failover::can_shift;
+use evenkeel_core::model::{Drill, RegionName, ShiftKind};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -13,9 +16,6 @@ use crate::api::error::ApiError;
 use crate::api::list::QueryParams;
 use crate::api::timestamp::whole_ms;
 use crate::api::write::{WriteHeaders, parse_body, parse_optional_body};
-use crate::catalog::{CatalogChange, DrillChange, ManagedState, ShiftChange};
-use crate::failover::can_shift;
-use crate::model::{Drill, RegionName, ShiftKind};
 use crate::peer::Handles;
 
 #[derive(Deserialize, JsonSchema)]

@@ -5,6 +5,8 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::Uri;
 use axum::response::{IntoResponse, Response};
+use evenkeel_cluster::catalog::CatalogChange;
+use evenkeel_core::sys;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
@@ -14,9 +16,7 @@ use crate::api::error::ApiError;
 use crate::api::list::QueryParams;
 use crate::api::timestamp::{rfc3339_from_ms, whole_ms};
 use crate::api::write::{WriteHeaders, parse_optional_body};
-use crate::catalog::CatalogChange;
 use crate::peer::Handles;
-use crate::sys;
 
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

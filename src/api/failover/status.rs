@@ -7,16 +7,16 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::Uri;
 use axum::response::{IntoResponse, Response};
+use evenkeel_cluster::catalog::{Intent, ManagedDrill, ManagedShift, ManagedState, PlanAttempt};
+use evenkeel_core::model::{Catalog, PlanId, RegionName, ScheduledDrill};
+use evenkeel_core::sys;
 use serde_json::{Value, json};
 
 use super::managed;
 use crate::api::error::ApiError;
 use crate::api::list::QueryParams;
 use crate::api::timestamp::rfc3339_from_ms;
-use crate::catalog::{Intent, ManagedDrill, ManagedShift, ManagedState, PlanAttempt};
-use crate::model::{Catalog, PlanId, RegionName, ScheduledDrill};
 use crate::peer::Handles;
-use crate::sys;
 
 /// `GET /api/v1/failover`, also under the paths of the systems that Evenkeel replaces: returns the status of failover.
 pub(in crate::api) async fn status(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
@@ -27,7 +27,7 @@ pub(in crate::api) async fn status(State(handles): State<Handles>, uri: Uri) -> 
     let managed = managed(&applied).unwrap_or(&none);
     let now_ms = sys::wall_now_ms();
     let policy = applied.catalog.region_failover_policy();
-    let failed = |attempt: &&PlanAttempt| attempt.outcome != crate::model::PlanOutcome::Done;
+    let failed = |attempt: &&PlanAttempt| attempt.outcome != evenkeel_core::model::PlanOutcome::Done;
     let pools = applied.catalog.pools().iter().filter(|pool| pool.failover.is_some() || pool.scaling.is_some());
     let pools: Vec<Value> = pools
         .map(|pool| {
@@ -136,7 +136,7 @@ fn plan_json(id: PlanId, intent: &Intent) -> Value {
         "region": intent.region,
         "step": intent.step,
         "mode": intent.mode,
-        "driver": intent.driver.as_ref().map_or(crate::model::FailoverDriver::STATIC, |driver| driver.as_str()),
+        "driver": intent.driver.as_ref().map_or(evenkeel_core::model::FailoverDriver::STATIC, |driver| driver.as_str()),
         "executor": intent.executor,
         "from": intent.from,
         "from_address": intent.from_address,

@@ -1,10 +1,11 @@
 //! Metrics of the other peers and of gossip. A peer without a cluster reports one peer, and nothing else.
 
+use evenkeel_cluster::gossip::GossipCounts;
+use evenkeel_core::telemetry::metrics;
+
 use super::writer::{EncodeResult, MetricReader, MetricsWriter};
 use crate::api::cluster::PeerCounts;
-use crate::gossip::GossipCounts;
 use crate::peer::Handles;
-use crate::telemetry::metrics;
 
 pub(super) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
     let by_state = PeerCounts::from_handles(handles).by_state();

@@ -1,10 +1,11 @@
 //! Metrics of what the peers agree on: the leader, the catalog, failover and the alerts.
 
+use evenkeel_cluster::election::Leadership;
+use evenkeel_core::model::{Alert, AlertSubject, Electors, PoolName, RegionName, Revision};
+use evenkeel_core::telemetry::metrics;
+
 use super::writer::{EncodeResult, MetricsWriter};
-use crate::election::Leadership;
-use crate::model::{Alert, AlertSubject, Electors, PoolName, RegionName, Revision};
 use crate::peer::Handles;
-use crate::telemetry::metrics;
 
 pub(super) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
     let (status, applied) = (handles.agreed.election_status(), handles.agreed.catalog.applied());

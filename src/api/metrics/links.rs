@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use evenkeel_cluster::link::{Channel, ChannelCounts, LinkCounts};
+use evenkeel_cluster::wire::RejectReason;
+use evenkeel_core::peer_path::PathStatus;
+use evenkeel_core::telemetry::metrics;
+
 use super::writer::{EncodeResult, MetricReader, MetricsWriter};
-use crate::link::{Channel, ChannelCounts, LinkCounts};
 use crate::peer::Handles;
-use crate::peer_path::PathStatus;
-use crate::telemetry::metrics;
-use crate::wire::RejectReason;
 
 pub(super) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
     let counts = handles.cluster.as_ref().map(|cluster| cluster.link.known().counts);

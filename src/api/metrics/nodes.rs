@@ -2,11 +2,12 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use evenkeel_core::model::Verdict;
+use evenkeel_core::telemetry::metrics;
+use evenkeel_core::view::{LocalStatus, NodeView, PoolView};
+
 use super::writer::{EncodeResult, MetricReader, MetricsWriter};
 use crate::api::nodes::CLASSES;
-use crate::model::Verdict;
-use crate::telemetry::metrics;
-use crate::view::{LocalStatus, NodeView, PoolView};
 
 /// Counters of a node.
 const COUNTERS: [MetricReader<NodeView, u64>; 10] = [

@@ -3,13 +3,14 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::UNIX_EPOCH;
 
+use evenkeel_cluster::supervise::{ChildState, ChildStatus};
+use evenkeel_control::certificates::OrderedCertificate;
+use evenkeel_control::history::{self, HistoryCounters};
+use evenkeel_core::sys::ProcessUsage;
+use evenkeel_core::telemetry::metrics;
+
 use super::writer::{EncodeResult, MetricReader, MetricsWriter};
 use crate::api::state::ApiState;
-use crate::certificates::OrderedCertificate;
-use crate::history::{self, HistoryCounters};
-use crate::supervise::{ChildState, ChildStatus};
-use crate::sys::ProcessUsage;
-use crate::telemetry::metrics;
 
 pub(super) fn write_metrics(state: &ApiState, page: &mut MetricsWriter<'_>) -> EncodeResult {
     let ApiState { handles, started, .. } = state;

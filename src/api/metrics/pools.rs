@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use evenkeel_core::telemetry::metrics;
+use evenkeel_core::view::PoolView;
+
 use super::nodes;
 use super::writer::{EncodeResult, MetricReader, MetricsWriter};
 use crate::api::verdict_counts::VerdictCounts;
 use crate::peer::Handles;
-use crate::telemetry::metrics;
-use crate::view::PoolView;
 
 /// Writes the metrics of all pools and their nodes.
 pub(super) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {

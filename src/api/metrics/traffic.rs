@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use evenkeel_core::model::GrpcStatus;
+use evenkeel_core::telemetry::metrics;
+use evenkeel_proxy::access_log::AccessLog;
+use evenkeel_proxy::traces::Tracer;
 
 use super::writer::{EncodeResult, MetricsWriter};
-use crate::model::GrpcStatus;
 use crate::peer::Handles;
-use crate::proxy::access_log::AccessLog;
-use crate::proxy::traces::Tracer;
-use crate::telemetry::metrics;
 
 pub(super) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
     write_listeners(handles, page)?;

@@ -1,11 +1,10 @@
 //! Writes metrics in the OpenMetrics format.
 
+use evenkeel_core::balance::response_times::{BOUNDS_MS, ResponseTimeHistogram};
+use evenkeel_core::telemetry::metrics::{self, Kind, Metric};
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Unit;
-
-use crate::balance::response_times::{BOUNDS_MS, ResponseTimeHistogram};
-use crate::telemetry::metrics::{self, Kind, Metric};
 
 pub(super) type EncodeResult = Result<(), std::fmt::Error>;
 

@@ -1,10 +1,11 @@
 //! Operations for problems, alerts, their receivers and silences.
 
+use evenkeel_cluster::catalog::WriteReceipt;
+
 use crate::api::access::UserRole::Operator;
 use crate::api::operation::{ApiOperation, delete_operation, get_operation, post_operation};
 use crate::api::parameters::{POOL, REGION};
 use crate::api::{alerts, problems, silences};
-use crate::catalog::WriteReceipt;
 
 /// Returns the operations for alerts.
 pub(super) fn operations() -> Vec<ApiOperation> {

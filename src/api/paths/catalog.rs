@@ -1,9 +1,10 @@
 //! Operations for the whole catalog.
 
+use evenkeel_cluster::catalog::{CatalogDiff, WriteReceipt};
+
 use crate::api::access::UserRole::{Admin, Viewer};
 use crate::api::catalog;
 use crate::api::operation::{ApiOperation, get_operation, post_operation, put_operation};
-use crate::catalog::{CatalogDiff, WriteReceipt};
 
 /// Returns the operations for the catalog.
 pub(super) fn operations() -> Vec<ApiOperation> {

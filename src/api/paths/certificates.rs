@@ -1,9 +1,10 @@
 //! Operations for certificates.
 
+use evenkeel_cluster::catalog::WriteReceipt;
+
 use crate::api::access::UserRole::{Admin, Operator};
 use crate::api::certificates::{self, BindingRequest, BindingResponse, CertificateRequest, CertificateResponse};
 use crate::api::operation::{ApiOperation, delete_operation, get_operation, post_operation, put_operation};
-use crate::catalog::WriteReceipt;
 
 const ONE: &str = "/api/v1/certificates/{certificate}";
 

@@ -1,10 +1,11 @@
 //! Operations for the health, strategy and failover of regions, under the paths of a system that Evenkeel replaces.
 
+use evenkeel_cluster::catalog::WriteReceipt;
+
 use crate::api::access::UserRole::{Admin, Operator};
 use crate::api::operation::{ApiOperation, get_operation, post_operation, put_operation};
 use crate::api::parameters::{FROM_PEER, OF_NODE, OF_POOL, OF_REGION, REGION, RESOLUTION_OF_REGIONS, SINCE, UNTIL};
 use crate::api::{checks, compat, failover, history};
-use crate::catalog::WriteReceipt;
 
 /// Returns the operations for the health, strategy and failover of regions.
 pub(super) fn operations() -> Vec<ApiOperation> {

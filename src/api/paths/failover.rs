@@ -1,10 +1,11 @@
 //! Operations that drain, move, start and stop nodes, and those that shift the traffic of regions.
 
+use evenkeel_cluster::catalog::WriteReceipt;
+
 use crate::api::access::UserRole::Operator;
 use crate::api::draining::{DrainRequest, drain, undrain};
 use crate::api::failover;
 use crate::api::operation::{ApiOperation, delete_operation, get_operation, post_operation};
-use crate::catalog::WriteReceipt;
 
 /// Returns the operations for nodes in operation, and for failover.
 pub(super) fn operations() -> Vec<ApiOperation> {

@@ -1,11 +1,12 @@
 //! Operations that show pools and nodes with their state.
 
+use evenkeel_cluster::catalog::{ResourceKind, WriteReceipt};
+
 use crate::api::access::UserRole::{Admin, Register};
 use crate::api::operation::{ApiOperation, delete_operation, get_operation, post_operation, put_operation};
 use crate::api::parameters::{INSTANCE_ADDRESS, INSTANCE_PORT, POOL};
 use crate::api::resources::{ResourceResponse, add_node};
 use crate::api::{instances, nodes, observations, pools, registration};
-use crate::catalog::{ResourceKind, WriteReceipt};
 
 const SELF: &str = "/api/v1/pools/{pool}/nodes/self";
 

@@ -1,12 +1,12 @@
 //! Operations that create, change and delete single resources of the catalog.
 
 use axum::extract::Path;
+use evenkeel_cluster::catalog::{ResourceKind, WriteReceipt};
 
 use crate::api::access::UserRole::Admin;
 use crate::api::operation::{ApiOperation, delete_operation, get_operation, post_operation, put_operation};
 use crate::api::parameters::OF_POOL;
 use crate::api::resources::{create_resource, delete, get_resource, list, put};
-use crate::catalog::{ResourceKind, WriteReceipt};
 
 /// Returns the operations for single resources of each kind.
 pub(super) fn operations() -> Vec<ApiOperation> {

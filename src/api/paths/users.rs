@@ -1,9 +1,10 @@
 //! Operations for the users of sites and proxies.
 
+use evenkeel_core::login::UserKind;
+
 use crate::api::access::UserRole::Admin;
 use crate::api::operation::{ApiOperation, delete_operation, get_operation, post_operation};
 use crate::api::users::{self, UserResponse, UsersChangeResponse, UsersRequest};
-use crate::login::UserKind;
 
 /// Returns the operations for both lists of users.
 pub(super) fn operations() -> Vec<ApiOperation> {

@@ -2,11 +2,12 @@
 
 use std::collections::HashMap;
 
-use crate::history::{HistoryFilter, HistoryKind, HistoryPage, HistoryQuery, TimelineEvent};
-use crate::model::bounds::HISTORY_ITEMS_MAX;
-use crate::model::{EventKind, NodeId, PeerId, Verdict, VerdictChange};
+use evenkeel_control::history::{HistoryFilter, HistoryKind, HistoryPage, HistoryQuery, TimelineEvent};
+use evenkeel_core::model::bounds::HISTORY_ITEMS_MAX;
+use evenkeel_core::model::{EventKind, NodeId, PeerId, Verdict, VerdictChange};
+use evenkeel_core::sys;
+
 use crate::peer::Handles;
-use crate::sys;
 
 /// Period of the history that is read.
 const HISTORY_MS: u64 = 30 * 24 * 3_600_000;
@@ -65,9 +66,10 @@ fn note_verdict(down: &mut HashMap<NodeId, u64>, change: VerdictChange, at_ms: u
 mod tests {
     use std::future::ready;
 
+    use evenkeel_control::history::TimelinePosition;
+    use evenkeel_core::model::Event;
+
     use super::*;
-    use crate::history::TimelinePosition;
-    use crate::model::Event;
 
     fn change_to(verdict: Verdict) -> VerdictChange {
         VerdictChange {

@@ -18,14 +18,15 @@ use tokio::time::sleep;
 pub(super) use own::{describe_missing_pool, describe_missing_role_check, is_serving};
 pub(super) use response::ProblemResponse;
 
+use evenkeel_cluster::catalog::ManagedState;
+use evenkeel_control::alert::ActiveAlert;
+use evenkeel_control::problems::{self, Now, Problem, ProblemCode, StartTimes};
+use evenkeel_core::model::{AlertCondition, NodeId, PoolName, RegionName};
+use evenkeel_core::sys;
+
 use super::error::ApiError;
 use super::list::{PageRequest, QueryParams};
-use crate::alert::ActiveAlert;
-use crate::catalog::ManagedState;
-use crate::model::{AlertCondition, NodeId, PoolName, RegionName};
 use crate::peer::Handles;
-use crate::problems::{self, Now, Problem, ProblemCode, StartTimes};
-use crate::sys;
 
 /// Interval at which problems are searched while nobody asks for them, in units of the interval for work that visits
 /// every node. A problem may have begun this much earlier than its time says.

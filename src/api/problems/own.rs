@@ -2,14 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use evenkeel_cluster::catalog::ManagedState;
+use evenkeel_cluster::supervise::{ChildState, ChildStatus};
+use evenkeel_control::problems::{self, HealthStatus, Now, Problem, ProblemCode};
+use evenkeel_core::model::{Actions, ListenerRole};
+use evenkeel_core::sys;
+use evenkeel_core::view::{PoolView, View};
+
 use crate::api::verdict_counts::VerdictCounts;
-use crate::catalog::ManagedState;
-use crate::model::{Actions, ListenerRole};
 use crate::peer::{BoundListener, Handles, NotReadyError};
-use crate::problems::{self, HealthStatus, Now, Problem, ProblemCode};
-use crate::supervise::{ChildState, ChildStatus};
-use crate::sys;
-use crate::view::{PoolView, View};
 
 /// Describes a peer that is starting or shutting down.
 pub(super) fn not_ready(handles: &Handles) -> Option<Problem> {

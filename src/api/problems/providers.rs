@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use evenkeel_control::problems::{Problem, ProblemCode};
+use evenkeel_core::model::ProviderName;
 use tokio::time::sleep;
 
-use crate::model::ProviderName;
 use crate::peer::Handles;
-use crate::problems::{Problem, ProblemCode};
 
 /// Interval at which providers are read if that is due, so that a failure and its end show without a visitor.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);

@@ -1,12 +1,12 @@
 //! A problem in responses of the API.
 
+use evenkeel_control::problems::{Problem, ProblemCode, Severity};
+use evenkeel_core::model::bounds::ALERT_NAMES_MAX;
+use evenkeel_core::model::{PoolName, RegionName};
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::api::timestamp::rfc3339_from_ms;
-use crate::model::bounds::ALERT_NAMES_MAX;
-use crate::model::{PoolName, RegionName};
-use crate::problems::{Problem, ProblemCode, Severity};
 
 /// Something that is wrong, or that an operator should know about.
 #[derive(Debug, JsonSchema, Serialize)]

@@ -2,16 +2,17 @@
 
 use std::cell::LazyCell;
 
+use evenkeel_cluster::catalog::schema::is_about_empty_pool;
+use evenkeel_control::problems::{Problem, ProblemCode, join_names};
+use evenkeel_core::login::UserKind;
+use evenkeel_core::model::TextPattern;
+use evenkeel_core::route::matches_pattern;
+use evenkeel_core::settings::Warning;
+use evenkeel_core::view::View;
+use evenkeel_proxy::Protocol;
+
 use crate::api::timestamp::rfc3339_from_ms;
-use crate::catalog::schema::is_about_empty_pool;
-use crate::login::UserKind;
-use crate::model::TextPattern;
 use crate::peer::Handles;
-use crate::problems::{Problem, ProblemCode, join_names};
-use crate::proxy::Protocol;
-use crate::route::matches_pattern;
-use crate::settings::Warning;
-use crate::view::View;
 
 /// Describes everything that is wrong with the setup.
 pub(super) fn setup_problems(handles: &Handles, view: &View) -> Vec<Problem> {

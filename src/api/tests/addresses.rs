@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use evenkeel_core::model::{Health, Instance, Observation};
+use evenkeel_core::sys;
+use evenkeel_core::view::{Event, ViewChanges};
 use serde_json::json;
 
 use super::{handles, healthy_handles, json_of};
-use crate::model::{Health, Instance, Observation};
-use crate::sys;
-use crate::view::{Event, ViewChanges};
 
 #[tokio::test]
 async fn a_node_lists_each_address_of_its_host_name() {

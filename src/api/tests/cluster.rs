@@ -1,7 +1,8 @@
 //! Requests to a peer that is in a cluster.
 
+use evenkeel_core::model::{ClusterId, Revision};
+
 use super::*;
-use crate::model::{ClusterId, Revision};
 
 /// A link with a fixed state, which is all that the API reads.
 #[derive(Debug)]
@@ -84,7 +85,7 @@ pub(super) fn in_cluster() -> Handles {
     let cluster = ClusterHandles {
         paths: None,
         name: "prod".parse().unwrap(),
-        preset: crate::model::Preset::Lan,
+        preset: evenkeel_core::model::Preset::Lan,
         advertise: "10.0.0.1:7940".parse().unwrap(),
         api: "127.0.0.1:8080".into(),
         incarnation: 3,
@@ -162,7 +163,7 @@ async fn no_page_leaves_out_a_refusal_by_the_other_side() {
     links.refusals.push(SeenRefusal { by_other: true, ..own_refusal });
     cluster.link = Arc::new(FixedLink(links));
     let (_, first) = json_of(&handles, "/api/v1/peers?limit=1").await;
-    let after = crate::http_client::percent_encode(first["next"].as_str().unwrap());
+    let after = evenkeel_core::http_client::percent_encode(first["next"].as_str().unwrap());
     let (_, second) = json_of(&handles, &format!("/api/v1/peers?limit=1&after={after}")).await;
     let by = [first, second].map(|page| page["items"][0]["refused"]["by"].clone());
     assert_eq!(by, [json!("this"), json!("other")]);
@@ -207,7 +208,7 @@ fn view_after_votes(own_vote: Option<Health>, other_vote: Health) -> Arc<View> {
     let first = view::first_view(&Catalog::new(pools()).unwrap(), Arc::new(Members::new(own, [other_member])), now);
     let key = first.node(&"web-1".parse().unwrap()).unwrap().1.key;
     let observation = Observation { vote: own_vote, reached_before: true, ..Observation::default() };
-    let report = crate::model::NodeHealthReport {
+    let report = evenkeel_core::model::NodeHealthReport {
         vote: Some(other_vote),
         reached_before: true,
         ejected: other_vote == Health::Down,
@@ -342,7 +343,7 @@ async fn a_node_that_only_this_peer_cannot_reach_makes_the_health_degraded() {
 
 #[tokio::test]
 async fn a_former_primary_is_marked_and_makes_the_health_degraded() {
-    use crate::model::{Check, CheckKind, PostgresCheck};
+    use evenkeel_core::model::{Check, CheckKind, PostgresCheck};
     let nodes = [node("web-1", 8_001), node("web-2", 8_002)];
     let mut web = pool("web", nodes.to_vec());
     web.checks = Check::of(CheckKind::Postgres(PostgresCheck::default())).into();

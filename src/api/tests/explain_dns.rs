@@ -1,8 +1,9 @@
 //! `GET /api/v1/explain/dns`.
 
+use evenkeel_control::dns::{DnsHandle, DnsServer, DnsSockets, DnsSources, NameSettings, Settings};
+use evenkeel_core::model::Instance;
+
 use super::*;
-use crate::dns::{DnsHandle, DnsServer, DnsSockets, DnsSources, NameSettings, Settings};
-use crate::model::Instance;
 
 /// Returns the handle to a DNS server without sockets. It answers for `edge.example` with the address of this peer, and
 /// for `nodes.example` with those of the pool `web`.
@@ -19,7 +20,7 @@ pub(super) fn dns_handle(context: &PeerContext) -> DnsHandle {
         rate_limit: "10/s".parse().unwrap(),
         names: vec![name("edge.example", None), name("nodes.example", Some("web"))],
     };
-    let readiness = crate::readiness::Readiness::default();
+    let readiness = evenkeel_cluster::readiness::Readiness::default();
     readiness.set_ready();
     let sources = DnsSources {
         settings: watch::channel(Arc::new(settings)).1,

@@ -19,9 +19,10 @@ fn add_limited_route(handles: &Handles) {
 async fn a_scrape_has_every_metric_exactly_once() {
     let mut handles = in_cluster();
     let address = "192.0.2.10/24".parse().unwrap();
-    let floating = crate::addresses::FloatingAddress { address, interface: None, prefer: false, command: None };
+    let floating =
+        evenkeel_control::addresses::FloatingAddress { address, interface: None, prefer: false, command: None };
     let own = handles.context().own.id.clone();
-    handles.agreed.addresses = crate::addresses::AddressHandle::new(own, &[floating], Default::default());
+    handles.agreed.addresses = evenkeel_control::addresses::AddressHandle::new(own, &[floating], Default::default());
     let front = &handles.listeners.now()[0];
     front.failures.timeouts_head.store(5, Relaxed);
     front.failures.timeouts_connect.store(4, Relaxed);
@@ -32,8 +33,8 @@ async fn a_scrape_has_every_metric_exactly_once() {
     let (_, node) = view.node(&"web-1".parse().unwrap()).unwrap();
     node.live.note_response_time(Duration::from_millis(2));
     let until = std::time::SystemTime::UNIX_EPOCH + Duration::from_secs(7);
-    let period = crate::tls::ValidityPeriod::new(std::time::SystemTime::UNIX_EPOCH, until);
-    handles.agreed.alerts.certificates.set(vec![crate::tls::CertificateUse::without_names("API", period)]);
+    let period = evenkeel_core::tls::ValidityPeriod::new(std::time::SystemTime::UNIX_EPOCH, until);
+    handles.agreed.alerts.certificates.set(vec![evenkeel_core::tls::CertificateUse::without_names("API", period)]);
     add_limited_route(&handles);
     let desired = json!({ "acme": {}, "certificate": [{ "names": ["shop.example"] }] });
     let ordering = catalog::schema::read_catalog(desired.as_object().unwrap(), catalog::schema::UnknownKeys::Refused);
@@ -48,7 +49,7 @@ async fn a_scrape_has_every_metric_exactly_once() {
     assert!(page.ends_with("# EOF\n"));
 
     let samples = page.lines().filter(|line| !line.starts_with('#'));
-    let mut expected: Vec<_> = crate::telemetry::metrics::ALL.iter().map(|metric| metric.name).collect();
+    let mut expected: Vec<_> = evenkeel_core::telemetry::metrics::ALL.iter().map(|metric| metric.name).collect();
     // Those of paths need another process. The tests of private regions have them.
     expected.retain(|name| !name.starts_with("evenkeel_path"));
     let named = samples.map(|line| line.split(['{', ' ']).next().unwrap()).map(|sample| {
@@ -109,7 +110,7 @@ async fn a_scrape_has_every_metric_exactly_once() {
 
 #[test]
 fn every_count_of_a_listener_has_a_metric() {
-    let counted: Vec<_> = crate::proxy::ListenerCounts::default().all().map(|(name, _)| name).collect();
-    let shown: Vec<_> = crate::telemetry::metrics::OF_LISTENER.iter().map(|(name, _)| *name).collect();
+    let counted: Vec<_> = evenkeel_proxy::ListenerCounts::default().all().map(|(name, _)| name).collect();
+    let shown: Vec<_> = evenkeel_core::telemetry::metrics::OF_LISTENER.iter().map(|(name, _)| *name).collect();
     assert_eq!(counted, shown);
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::PeerId;
+use evenkeel_core::model::PeerId;
 
 /// Last known state of each node and peer, as seen by each peer.
 #[derive(Debug, Default)]

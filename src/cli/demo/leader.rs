@@ -1,6 +1,6 @@
 //! Messages about the leader, at the start and after each change.
 
-use crate::model::{PeerId, Term};
+use evenkeel_core::model::{PeerId, Term};
 
 /// Number of consecutive checks without a leader after which the demo reports that there is none. An election takes
 /// fewer.

@@ -11,22 +11,22 @@ mod peer;
 use std::io::{self, Write};
 use std::time::Duration;
 
-use clap::Args;
-use tokio::runtime;
-use tokio::time::MissedTickBehavior;
-
-use super::outcome::CliError;
-use super::signals::StopSignals;
-use crate::gossip::Seed;
-use crate::model::{PeerId, Term, Verdict};
-use crate::sys;
-use crate::telemetry::log;
 use changes::ChangeReporter;
+use clap::Args;
+use evenkeel_cluster::gossip::Seed;
+use evenkeel_core::model::{PeerId, Term, Verdict};
+use evenkeel_core::sys;
+use evenkeel_core::telemetry::log;
 use folder::TemporaryFolder;
 use keys::{KeyAction, KeyPresses};
 use leader::LeaderReporter;
 use node::SampleNode;
 use peer::DemoPeer;
+use tokio::runtime;
+use tokio::time::MissedTickBehavior;
+
+use super::outcome::CliError;
+use super::signals::StopSignals;
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\

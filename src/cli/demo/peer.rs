@@ -7,19 +7,19 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_cluster::catalog::schema::{self, UnknownKeys};
+use evenkeel_cluster::election::Founders;
+use evenkeel_cluster::gossip::Seed;
+use evenkeel_cluster::link::{Protocols, TrustSource};
+use evenkeel_control::{history, speed_test};
+use evenkeel_core::keys::KeyRing;
+use evenkeel_core::model::{Electors, ListenerName, PeerId, PoolName, Preset, RegionName};
+use evenkeel_proxy::{ConnectionPoolSettings, HttpSettings, ListenerSettings, Protocol};
 use serde_json::{Value, json};
 
 use super::node::SampleNode;
 use super::{PEERS, log_settings};
-use crate::catalog::schema::{self, UnknownKeys};
-use crate::election::Founders;
-use crate::gossip::Seed;
-use crate::history;
-use crate::keys::KeyRing;
-use crate::link::{Protocols, TrustSource};
-use crate::model::{Electors, ListenerName, PeerId, PoolName, Preset, RegionName};
-use crate::proxy::{ConnectionPoolSettings, HttpSettings, ListenerSettings, Protocol};
-use crate::{RunningPeer, StartError, api, config, peer, proxy, speed_test};
+use crate::{RunningPeer, StartError, api, config, peer};
 
 /// API port of the first peer, if it is free.
 const API_PORT: u16 = 8080;
@@ -147,7 +147,7 @@ fn settings(number: u16, nodes: &[SampleNode], folder: &Path) -> Result<config::
             speed: speed_test::Settings::default(),
             id,
             region: RegionName::default(),
-            proxy: proxy::Settings {
+            proxy: evenkeel_proxy::Settings {
                 workers: NonZeroUsize::MIN,
                 listeners: vec![web],
                 announce: Duration::ZERO,
@@ -198,8 +198,9 @@ fn free_address(port: u16) -> SocketAddr {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::telemetry::log;
+
     use super::*;
-    use crate::telemetry::log;
 
     #[test]
     fn a_port_in_use_is_replaced_by_any_free_port() {

@@ -3,12 +3,12 @@
 use std::future::pending;
 use std::time::Instant;
 
+use evenkeel_core::view::ViewCell;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{sleep, timeout_at};
 
 use super::successor::REPORT_INTERVAL;
 use crate::peer::{EarlierRequests, ReleasedPeer, count_active_requests};
-use crate::view::ViewCell;
 
 /// The peers from before a restart. This process must not end before they have.
 #[derive(Debug, Default)]

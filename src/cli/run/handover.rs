@@ -20,12 +20,11 @@ use std::os::fd::{BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream as StdUnixStream;
 use std::time::Duration;
 
+use evenkeel_core::model::NodeId;
+use evenkeel_core::sys::{receive_message, send_message};
 use serde::{Deserialize, Serialize};
 use tokio::io::Interest;
 use tokio::net::UnixStream;
-
-use crate::model::NodeId;
-use crate::sys::{receive_message, send_message};
 
 /// Maximum length of the reason for a failure. The log has the whole text.
 const REASON_CHARS_MAX: usize = 4_000;
@@ -118,7 +117,7 @@ impl HandoverStep {
 pub(super) struct HandoverChannel(UnixStream);
 
 impl HandoverChannel {
-    /// Creates it from one end of [`create_message_channel`](crate::sys::create_message_channel), on the current
+    /// Creates it from one end of [`create_message_channel`](evenkeel_core::sys::create_message_channel), on the current
     /// runtime.
     pub(super) fn new(socket: OwnedFd) -> io::Result<Self> {
         UnixStream::from_std(StdUnixStream::from(socket)).map(Self)
@@ -152,9 +151,10 @@ impl HandoverChannel {
 mod tests {
     use std::os::fd::AsFd;
 
-    use super::*;
-    use crate::sys::create_message_channel;
+    use evenkeel_core::sys::create_message_channel;
     use evenkeel_testing::{Sample, check};
+
+    use super::*;
 
     #[test]
     fn messages_stay_compatible_with_released_versions() {

@@ -13,12 +13,12 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 use std::process::{self, ExitCode};
 
+use evenkeel_core::sys::send_message;
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use tokio::process::Command;
 
 use super::handover::HandoverMessage;
 use crate::config::PREDECESSOR_VARIABLE;
-use crate::sys::send_message;
 
 /// Name by which the process in between is called.
 const LAUNCHER: &str = "evenkeel-launcher";

@@ -1,18 +1,17 @@
 //! The process that this one replaces.
 
-use std::io;
-use std::mem;
 use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{io, mem};
 
+use evenkeel_core::model::bounds::NODES_MAX;
+use evenkeel_core::sys::{SharedSockets, is_message_channel};
 use tokio::time::timeout;
 
 use super::handover::{HandoverChannel, HandoverMessage};
 use crate::config::Environment;
-use crate::model::bounds::NODES_MAX;
 use crate::peer::EarlierRequests;
-use crate::sys::{SharedSockets, is_message_channel};
 
 /// Time in which the old process makes this one the main process, once this one is ready to accept connections.
 const CONFIRM_MAX: Duration = Duration::from_secs(5);
@@ -97,12 +96,12 @@ fn unexpected(message: &HandoverMessage) -> io::Error {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::model::{Catalog, Member, Members, Node, NodeId, Pool, RegionName};
+    use evenkeel_core::sys::{self, create_message_channel};
+    use evenkeel_core::view::{ViewCell, first_view};
     use tokio::time::sleep;
 
     use super::*;
-    use crate::model::{Catalog, Member, Members, Node, NodeId, Pool, RegionName};
-    use crate::sys::{self, create_message_channel};
-    use crate::view::{ViewCell, first_view};
 
     #[tokio::test]
     async fn requests_of_the_old_process_count_until_it_has_ended() {

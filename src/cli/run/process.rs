@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::process;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::sys::{self, ServiceManager, SharedSockets};
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
@@ -18,7 +19,6 @@ use crate::cli::signals::{RequestSignals, StopSignals};
 use crate::config::{Environment, Setting, Settings};
 use crate::peer::EarlierRequests;
 use crate::start::BoundSockets;
-use crate::sys::{self, ServiceManager, SharedSockets};
 use crate::{RunningPeer, StartError};
 
 mod restart;

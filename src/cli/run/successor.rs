@@ -1,12 +1,13 @@
 //! The process that replaces this one.
 
-use std::env;
 use std::ffi::{OsStr, OsString};
-use std::io;
 use std::mem::ManuallyDrop;
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::time::{Duration, Instant};
+use std::{env, io};
 
+use evenkeel_core::sys::{self, FILES_PER_MESSAGE_MAX, SharedSockets, create_message_channel};
+use evenkeel_core::view::ViewCell;
 use rustix::io::Errno;
 use rustix::process::{Signal, pidfd_send_signal};
 use tokio::time::{sleep, timeout, timeout_at};
@@ -14,8 +15,6 @@ use tokio::time::{sleep, timeout, timeout_at};
 use super::handover::{HandoverChannel, HandoverMessage, HandoverStep};
 use super::launcher::start_through_launcher;
 use crate::peer::count_active_requests;
-use crate::sys::{self, FILES_PER_MESSAGE_MAX, SharedSockets, create_message_channel};
-use crate::view::ViewCell;
 
 /// Time for a killed process to end.
 const END_MAX: Duration = Duration::from_secs(2);

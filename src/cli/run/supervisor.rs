@@ -1,13 +1,12 @@
 //! What supervises this process: systemd, a container or nothing.
 
-use std::fs;
 use std::os::unix::process::parent_id;
-use std::process;
+use std::{fs, process};
 
+use evenkeel_core::sys::SharedSockets;
 use listenfd::ListenFd;
 
 use crate::config::Environment;
-use crate::sys::SharedSockets;
 
 /// Programs that run as the first process of a container, and end with the process that they have started.
 const CONTAINER_INITS: [&str; 6] = ["tini", "tini-static", "docker-init", "podman-init", "dumb-init", "catatonit"];

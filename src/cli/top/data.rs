@@ -3,12 +3,12 @@
 use std::collections::HashMap;
 use std::time::Instant;
 
+use evenkeel_core::sys;
 use serde_json::{Value, json};
 
 use crate::cli::client::{get, get_all_pages};
 use crate::cli::connection::ApiConnection;
 use crate::cli::outcome::CliError;
-use crate::sys;
 
 /// State of the cluster at one moment, as `evenkeel top` shows it.
 #[derive(Clone, Debug)]

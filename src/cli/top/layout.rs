@@ -219,12 +219,12 @@ impl Screen {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
     use ratatui::Terminal;
     use ratatui::backend::TestBackend;
     use serde_json::json;
 
     use super::*;
-    use crate::sys;
 
     fn snapshot(requests: u64) -> ClusterSnapshot {
         let node = |id: &str, verdict: &str, connections: u32| {

@@ -5,6 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_core::model::ClusterName;
+use evenkeel_core::model::bounds::HANDSHAKES_MAX;
 use quinn::congestion::BbrConfig;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{ClientConfig, Connection, Endpoint, Incoming, ServerConfig, TransportConfig, VarInt};
@@ -12,8 +14,6 @@ use quinn::{ClientConfig, Connection, Endpoint, Incoming, ServerConfig, Transpor
 use super::path::{receive, send};
 use super::stream::WINDOW_MAX;
 use crate::link::{LinkTiming, PeerTlsConfig, Protocols, TrustSource};
-use crate::model::ClusterName;
-use crate::model::bounds::HANDSHAKES_MAX;
 use crate::wire::{PathEnd, PathMessage};
 
 /// Time for the start of a path.

@@ -9,6 +9,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Poll, ready};
 use std::time::Duration;
 
+use evenkeel_core::model::bounds::RELAY_BUFFER_BYTES;
+use evenkeel_core::peer_path::CarryError;
+use evenkeel_core::probe::ProbeError;
+use evenkeel_core::sys::{self, Rng};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -16,10 +20,6 @@ use tokio::time::timeout;
 
 use super::stream::{CONNECTED, StreamReader, StreamWriter};
 use super::targets::{Target, Targets};
-use crate::model::bounds::RELAY_BUFFER_BYTES;
-use crate::peer_path::CarryError;
-use crate::probe::ProbeError;
-use crate::sys::{self, Rng};
 
 /// Time for the first bytes of a stream, which the entry writes when it opens it.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);

@@ -6,6 +6,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::{Member, NodeScope, PeerId};
+use evenkeel_core::peer_path::{PathObstacle, PeerPath};
+use evenkeel_core::sys;
+use evenkeel_core::view::{NodeView, View};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -16,12 +20,8 @@ use super::paths::Paths;
 use super::targets::find_targets;
 use crate::context::PeerContext;
 use crate::link::{Link, LinkState, PeerCall, PeerLink};
-use crate::model::{Member, NodeScope, PeerId};
 use crate::part::{Inbox, Part, Step};
-use crate::peer_path::{PathObstacle, PeerPath};
 use crate::supervise::ChildSpec;
-use crate::sys;
-use crate::view::{NodeView, View};
 use crate::wire::{PathEnd, Query};
 
 /// Interval at which changes of the view and of the links are applied.

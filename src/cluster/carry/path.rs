@@ -12,6 +12,9 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
+use evenkeel_core::model::{NodeKey, PeerId};
+use evenkeel_core::peer_path::{CarriedStream, Carrier, CarryError, PathStatus, PeerPath};
+use evenkeel_core::sys;
 use quinn::{Connection, VarInt};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore, watch};
@@ -21,9 +24,6 @@ use super::node_copy::carry;
 use super::stream::{EntryStream, StreamSignals, register};
 use super::targets::Targets;
 use crate::link::{LinkTiming, SilenceTimer};
-use crate::model::{NodeKey, PeerId};
-use crate::peer_path::{CarriedStream, Carrier, CarryError, PathStatus, PeerPath};
-use crate::sys;
 use crate::wire::{Offer, PathEnd, PathMessage};
 
 /// Maximum number of connections on one path.

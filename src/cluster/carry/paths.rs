@@ -7,6 +7,10 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use evenkeel_core::model::bounds::{HANDSHAKES_MAX, PEERS_MAX};
+use evenkeel_core::model::{ClusterName, PeerId};
+use evenkeel_core::peer_path::{PathObstacle, PathStatus, PeerPath};
+use evenkeel_core::sys;
 use quinn::{Endpoint, Side};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Semaphore, watch};
@@ -17,11 +21,6 @@ use super::path::{Path, lock};
 use super::port::{Port, dialing_endpoint};
 use super::targets::{CarryRule, Targets};
 use crate::link::{Link, LinkState, TrustSource};
-use crate::model::bounds::{HANDSHAKES_MAX, PEERS_MAX};
-use crate::model::{ClusterName, PeerId};
-use crate::peer_path::PeerPath;
-use crate::peer_path::{PathObstacle, PathStatus};
-use crate::sys;
 use crate::wire::{Offer, PathEnd};
 
 /// The unread bytes that all streams together may have sent beyond their smallest windows.

@@ -12,11 +12,10 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 
+use evenkeel_core::sys;
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, Connection, Endpoint, EndpointConfig, Runtime, ServerConfig, TokioRuntime, UdpPoller};
 use socket2::{Socket, Type};
-
-use crate::sys;
 
 /// Size of the socket buffers, which the kernel limits to `net.core.rmem_max` and `net.core.wmem_max`.
 const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;

@@ -15,13 +15,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
+use evenkeel_core::model::NodeKey;
+use evenkeel_core::peer_path::{CarriedStream, Carrier, CarryError};
 use quinn::{ReadError, RecvStream, SendStream, VarInt, WriteError};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::path::Path;
-use crate::model::NodeKey;
-use crate::peer_path::{CarriedStream, Carrier, CarryError};
 use crate::wire::PathMessage;
 
 /// The first and smallest window of a stream. It has room for the head and the body of a request that can be repeated.

@@ -6,11 +6,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Component, PathBuf};
 use std::sync::Arc;
 
-use crate::balance::NodeActivity;
+use evenkeel_core::balance::NodeActivity;
+use evenkeel_core::model::{Cidr, Host, Node, NodeKey, NodeScope};
+use evenkeel_core::settings::{Text, ValueError, quote};
+use evenkeel_core::view::{NodeView, PoolView, View};
+
 use crate::catalog::Discovered;
-use crate::model::{Cidr, Host, Node, NodeKey, NodeScope};
-use crate::settings::{Text, ValueError, quote};
-use crate::view::{NodeView, PoolView, View};
 
 /// Ranges that lead to this machine or to the metadata service of its cloud, each with its prefix length.
 const SPECIAL: [(IpAddr, u8); 6] = [

@@ -7,6 +7,13 @@ use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_core::keys::KeyRing;
+use evenkeel_core::model::{
+    Catalog, CatalogParts, Host, Member, Members, Node, NodeAddress, NodeKey, NodeScope, Pool, Region,
+};
+use evenkeel_core::peer_path::{CarriedStream, Carrier, CarryError, PeerPath};
+use evenkeel_core::sys;
+use evenkeel_core::view::first_view;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::time::{sleep, timeout};
@@ -15,12 +22,7 @@ use super::path::Path;
 use super::targets::{Target, Targets, find_targets};
 use super::*;
 use crate::catalog::Discovered;
-use crate::keys::KeyRing;
 use crate::link::TrustSource;
-use crate::model::{Catalog, CatalogParts, Host, Member, Members, Node, NodeAddress, NodeKey, NodeScope, Pool, Region};
-use crate::peer_path::{CarriedStream, Carrier, CarryError, PeerPath};
-use crate::sys;
-use crate::view::first_view;
 use crate::wire::PathEnd;
 
 const LIMIT: Duration = Duration::from_secs(20);

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
+use evenkeel_core::model::{AlertSubject, Catalog, Revision};
+use evenkeel_core::settings::Warning;
+
 use super::json::{Etag, JsonObject};
 use super::managed::ManagedState;
 use super::replicated_value::CatalogBody;
 use super::schema::ParsedCatalog;
 use super::write::CatalogWriteError;
 use crate::election::{ElectionStatus, Leadership};
-use crate::model::{AlertSubject, Catalog, Revision};
-use crate::settings::Warning;
 
 /// The catalog that a peer currently applies, with its source.
 #[derive(Clone, Debug)]
@@ -141,12 +142,13 @@ impl AppliedCatalog {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::model::Term;
+
     use super::*;
-    use crate::model::Term;
 
     #[test]
     fn a_catalog_is_current_once_it_is_the_newest_that_the_leader_has_announced() {
-        let status = ElectionStatus::new(crate::sys::now());
+        let status = ElectionStatus::new(evenkeel_core::sys::now());
         let unknown = status.clone();
         let desired = Arc::new(JsonObject::new());
         let applied = |number: Option<u64>| AppliedCatalog {

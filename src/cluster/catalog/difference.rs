@@ -4,6 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use evenkeel_core::model::Route;
+use evenkeel_core::settings::NOT_SHOWN;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -11,8 +13,6 @@ use super::json::{JsonObject, encode_canonical};
 use super::managed::ManagedState;
 use super::resource::{ResourceKind, ResourceName, list_resources};
 use super::secret::is_secret;
-use crate::model::Route;
-use crate::settings::NOT_SHOWN;
 
 /// Difference between two catalog documents.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]

@@ -1,8 +1,9 @@
 //! The parts that sources add to the catalog. They are in no revision: each peer derives them from the reports of all
 //! peers.
 
+use evenkeel_core::model::{Catalog, Node, Pool, PoolName, Route, Server};
+
 use super::managed::ManagedState;
-use crate::model::{Catalog, Node, Pool, PoolName, Route, Server};
 
 /// Nodes and servers that sources have found, with the pools and routes of the hosts that containers claim.
 #[derive(Clone, Debug, Default, PartialEq)]

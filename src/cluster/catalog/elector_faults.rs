@@ -1,8 +1,9 @@
 //! Finds faults of the electors, as texts for users.
 
+use evenkeel_core::model::{Electors, PeerId, PeerState};
+
 use crate::election::ElectionStatus;
 use crate::gossip::{PeerRow, leader_known_elsewhere};
-use crate::model::{Electors, PeerId, PeerState};
 use crate::wire::BallotMemory;
 
 /// Number of electors from which on the loss of one does no harm.
@@ -60,10 +61,11 @@ pub fn reason_to_keep_elector(elector: &PeerId, rows: &[PeerRow]) -> Option<Stri
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::model::Revision;
+    use evenkeel_core::sys;
+
     use super::*;
     use crate::gossip::ElectionReport;
-    use crate::model::Revision;
-    use crate::sys;
 
     /// Returns peers with their state, and what they published: nothing, as peers of earlier releases, or their ballot
     /// and leader.

@@ -11,8 +11,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::{Electors, PeerId, PeerState};
+
 use crate::gossip::PeerRow;
-use crate::model::{Electors, PeerId, PeerState};
 use crate::wire::{BallotMemory, ElectorsChange};
 
 /// Time for which a peer must have run before the leader makes it an elector.
@@ -114,9 +115,10 @@ fn remove(peer: &PeerId) -> ElectorStep {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
+
     use super::*;
     use crate::gossip::ElectionReport;
-    use crate::sys;
 
     /// A cluster whose leader is `a` and executes each step at once.
     struct Cluster {

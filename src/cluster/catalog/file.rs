@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_core::model::Revision;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::handle::CatalogHandle;
 use super::json::JsonObject;
 use super::write::{Author, CatalogChange, CatalogWrite, CatalogWriteError, WriteReceipt};
-use crate::model::Revision;
 use crate::supervise::{ChildSpec, next_change};
 
 /// Pause before a peer sends its settings file to the leader again.
@@ -159,12 +159,12 @@ async fn try_apply_file(handle: &CatalogHandle, write: &CatalogWrite) -> Option<
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::model::{Member, RegionName};
     use tokio::sync::mpsc;
 
     use super::*;
     use crate::catalog::{AppliedCatalog, CatalogSetup};
     use crate::context::PeerContext;
-    use crate::model::{Member, RegionName};
 
     #[tokio::test]
     async fn waiting_ends_when_the_latest_file_is_applied_or_rejected() {

@@ -8,6 +8,9 @@ mod versions;
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_core::model::bounds::WRITES_WAITING_MAX;
+use evenkeel_core::model::{PeerId, Revision, Term, ValueHash};
+use evenkeel_core::sys::{self, Rng, spawn_blocking};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
@@ -17,11 +20,8 @@ use super::write::{Author, CatalogChange, CatalogWrite, CatalogWriteError, Keyed
 use crate::context::PeerContext;
 use crate::election::{ElectionRequest, IdempotencyId};
 use crate::link::CallError;
-use crate::model::bounds::WRITES_WAITING_MAX;
-use crate::model::{PeerId, Revision, Term, ValueHash};
 use crate::part::Inbox;
 use crate::supervise::ChildSpec;
-use crate::sys::{self, Rng, spawn_blocking};
 use crate::wire::WireError;
 
 /// Timeout of a write to the catalog, including all retries.

@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
+use evenkeel_core::model::ValueHash;
+use evenkeel_core::model::bounds::VALUE_BODY_BYTES_MAX;
 use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Number, Value};
-
-use crate::model::ValueHash;
-use crate::model::bounds::VALUE_BODY_BYTES_MAX;
 
 /// A JSON object in a catalog document.
 pub type JsonObject = serde_json::Map<String, Value>;

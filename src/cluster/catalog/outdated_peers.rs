@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use evenkeel_core::model::{Electors, PeerId};
+use evenkeel_core::settings::CatalogLevel;
+
 use super::replicated_value::CatalogBody;
 use super::write::CatalogWriteError;
 use crate::gossip::PeerLevels;
-use crate::model::{Electors, PeerId};
-use crate::settings::CatalogLevel;
 use crate::state::State;
 
 /// The peers that have to understand a change.
@@ -51,10 +52,11 @@ impl Readers {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
+
     use super::super::json::parse_object;
     use super::*;
     use crate::gossip::PeerRow;
-    use crate::sys;
 
     const PLAIN: &str = r#""then":{"refuse":403}"#;
     const LOGIN: &str = r#""then":{"login":{"users":"ada"}}"#;

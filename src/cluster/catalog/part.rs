@@ -7,9 +7,10 @@ mod propose;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::sync::{mpsc, oneshot};
-
+use evenkeel_core::model::{EntryHeader, Term};
+use evenkeel_core::sys::spawn_blocking;
 use propose::{ProposalOutcome, ProposedValue, new_receipt, propose_first_catalog, propose_write};
+use tokio::sync::{mpsc, oneshot};
 
 use super::applied::{CatalogSource, RejectedCatalog};
 use super::json::JsonObject;
@@ -22,9 +23,7 @@ use crate::context::PeerContext;
 use crate::election::{
     ClusterValue, CommittedValue, ElectionRequest, ElectionStatus, ElectionStore, EnqueueResult, Leadership, WriteQueue,
 };
-use crate::model::{EntryHeader, Term};
 use crate::part::{Part, Step};
-use crate::sys::spawn_blocking;
 
 /// Delay before the first catalog of a cluster is proposed again after an error.
 const FIRST_CATALOG_DELAY: Duration = Duration::from_millis(200);

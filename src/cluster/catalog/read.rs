@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use evenkeel_core::model::EntryHeader;
+
 use super::applied::{AppliedCatalog, CatalogSource, RejectedCatalog};
 use super::json::{Etag, JsonObject};
 use super::replicated_value::CatalogBody;
 use super::write::CatalogWriteError;
 use crate::election::{ClusterValue, CommittedValue};
-use crate::model::EntryHeader;
 
 /// The newest catalog that the cluster has committed.
 #[derive(Clone)]

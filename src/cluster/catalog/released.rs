@@ -1,11 +1,12 @@
 //! Checks that the catalog and its writes keep the format of released versions.
 
+use evenkeel_core::model::{PeerId, ShiftKind};
+use evenkeel_testing::{Rewrite, Sample, check, rewrite};
+
 use super::{
     Author, CatalogBody, CatalogChange, CatalogWrite, ChangeElectorsError, Etag, ManagedAlerts, ShiftChange,
     WriteOutcome, encode_canonical, parse_object,
 };
-use crate::model::{PeerId, ShiftKind};
-use evenkeel_testing::{Rewrite, Sample, check, rewrite};
 
 #[test]
 fn released_catalogs_and_writes_keep_their_keys() {

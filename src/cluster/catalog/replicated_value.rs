@@ -5,6 +5,9 @@
 
 mod request;
 
+use evenkeel_core::model::bounds::{HISTORY_MAX, VALUE_BODY_BYTES_MAX};
+use evenkeel_core::model::{Catalog, PeerId};
+use evenkeel_core::settings::{DocumentError, ValueOrigin, Warning};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -14,9 +17,6 @@ use super::managed::ManagedState;
 use super::resource::{self, ResourceName};
 use super::schema::{self, ParsedCatalog, UnknownKeys};
 use super::write::{Author, CatalogChange, CatalogWrite, CatalogWriteError};
-use crate::model::bounds::{HISTORY_MAX, VALUE_BODY_BYTES_MAX};
-use crate::model::{Catalog, PeerId};
-use crate::settings::{DocumentError, ValueOrigin, Warning};
 
 /// Size of a catalog from which on users are warned, in bytes. Drains, plans and alerts need the rest.
 const NEARLY_FULL_BYTES: usize = VALUE_BODY_BYTES_MAX / 8 * 7;

@@ -1,10 +1,10 @@
 //! Secrets in a catalog, and how they are hidden from users who may not change it.
 
+use evenkeel_core::settings::NOT_SHOWN;
 use serde_json::Value;
 
 use super::json::JsonObject;
 use super::resource::ResourceKind;
-use crate::settings::NOT_SHOWN;
 
 /// Keys of a pool that may contain a secret, each with the name of its table. The table may also be a list of tables.
 const SECRET: [(&str, &str); 4] =

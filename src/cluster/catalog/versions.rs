@@ -5,12 +5,13 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use evenkeel_core::model::bounds::VALUE_BODY_BYTES_MAX;
+use evenkeel_core::sys::DurableFile;
+
 use super::json::{self, Etag, JsonObject};
 use super::replicated_value::CatalogBody;
 use super::secret::hide_secrets;
 use crate::link::PeerCall;
-use crate::model::bounds::VALUE_BODY_BYTES_MAX;
-use crate::sys::DurableFile;
 use crate::wire::{Query, QueryResponse};
 
 const DESIRED: &str = "desired-";

@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use evenkeel_core::model::bounds::AUTHOR_BYTES_MAX;
+use evenkeel_core::model::{Electors, NodeId, PeerId, ServerId};
+use evenkeel_core::settings::DocumentError;
 use serde::{Deserialize, Serialize};
 
 use super::json::{Etag, JsonObject};
@@ -12,9 +15,6 @@ use super::managed::{
 use super::resource::{PutMode, ResourceKind, ResourceName};
 use crate::election::{IdempotencyId, WriteFingerprint, WriteKey};
 use crate::link::PeerCall;
-use crate::model::bounds::AUTHOR_BYTES_MAX;
-use crate::model::{Electors, NodeId, PeerId, ServerId};
-use crate::settings::DocumentError;
 use crate::wire::{ElectorsChange, Query};
 
 /// A change to the catalog.
@@ -413,7 +413,7 @@ impl CatalogWriteError {
 
     /// Creates the error for an invalid catalog.
     pub fn invalid(faults: DocumentError) -> Self {
-        let to_invalid_setting = |fault: crate::settings::DocumentFault| InvalidSetting {
+        let to_invalid_setting = |fault: evenkeel_core::settings::DocumentFault| InvalidSetting {
             key: fault.key,
             found: fault.found,
             wrong: fault.wrong,

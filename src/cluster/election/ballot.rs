@@ -4,10 +4,10 @@
 //! content, and then the content in bincode. It is replaced atomically. A truncated, damaged or empty file is not a
 //! ballot. A peer without a ballot counts as one that forgot its vote, never as one that has not voted.
 
+use evenkeel_core::model::bounds::BALLOT_BYTES_MAX;
+use evenkeel_core::model::{Electors, EntryHeader, EntryId, MinElectionTimeout, PeerId, Term, ValueHash};
 use serde::{Deserialize, Serialize};
 
-use crate::model::bounds::BALLOT_BYTES_MAX;
-use crate::model::{Electors, EntryHeader, EntryId, MinElectionTimeout, PeerId, Term, ValueHash};
 use crate::wire::{BallotMemory, WireError, read_record, write_record};
 
 /// The persistent state of an elector: its term, its vote, and the values that it accepted.
@@ -171,8 +171,9 @@ fn checksum(body: &[u8]) -> [u8; 8] {
 pub(super) mod samples {
     use std::time::Duration;
 
+    use evenkeel_core::model::{ClusterId, Revision};
+
     use super::*;
-    use crate::model::{ClusterId, Revision};
 
     pub(crate) fn full_ballot() -> Ballot {
         let electors = Electors::new(["a", "b", "c"].map(|id| id.parse().expect("the sample is valid")))
@@ -198,11 +199,11 @@ pub(super) mod samples {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::model::bounds::{ELECTORS_MAX, ID_BYTES_MAX};
+    use evenkeel_core::sys::DurableFile;
     use proptest::prelude::*;
 
     use super::*;
-    use crate::model::bounds::{ELECTORS_MAX, ID_BYTES_MAX};
-    use crate::sys::DurableFile;
 
     #[test]
     fn ballots_of_any_size_survive_a_round_trip() {

@@ -2,9 +2,10 @@
 
 use std::time::Instant;
 
+use evenkeel_core::model::bounds::HELD_ANSWERS_MAX;
+use evenkeel_core::model::{PeerId, ValueHash};
+
 use crate::election::ballot::Ballot;
-use crate::model::bounds::HELD_ANSWERS_MAX;
-use crate::model::{PeerId, ValueHash};
 use crate::wire::ElectionMessage;
 
 /// The ballot in three versions: on disk, being written, and latest. Decisions use the latest version, so that nothing
@@ -96,8 +97,9 @@ impl BallotVersions {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::model::{MinElectionTimeout, Term};
+
     use super::*;
-    use crate::model::{MinElectionTimeout, Term};
     use crate::wire::Message;
 
     fn message(term: u64) -> ElectionMessage {
@@ -136,7 +138,7 @@ mod tests {
         ballots.latest.term = Term::new(1).unwrap();
         assert!(ballots.hold_if_ballot_pending(peer(), message(1)));
         assert_eq!(ballots.start_next_write().unwrap().0, 1);
-        let now = crate::sys::now();
+        let now = evenkeel_core::sys::now();
         assert!(ballots.on_write_failed(1, now) && !ballots.on_write_failed(1, now));
         assert_eq!(ballots.start_next_write(), None, "the retry must wait");
         ballots.retry_at = None;

@@ -4,14 +4,15 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::bounds::ELECTORS_MAX;
+use evenkeel_core::model::{ElectorsHash, EntryId, MinElectionTimeout, PeerId, Term};
+use evenkeel_core::sys::Rng;
+
 use crate::election::ballot::Vote;
 use crate::election::clock::ClockReading;
 use crate::election::machine::{Election, ElectionRole};
 use crate::election::quorum::{self, QuorumSize, VoteOutcome};
 use crate::election::settings::ElectionTiming;
-use crate::model::bounds::ELECTORS_MAX;
-use crate::model::{ElectorsHash, EntryId, MinElectionTimeout, PeerId, Term};
-use crate::sys::Rng;
 use crate::wire::{Message, VotePhase, VoteResult};
 
 /// A candidate, and the responses to its current round.

@@ -8,11 +8,11 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::str::FromStr;
 
+use evenkeel_core::model::bounds::{IDEMPOTENCY_ID_BYTES_MAX, OUTCOMES_MAX, VALUE_BODY_BYTES_MAX, VALUE_BYTES_MAX};
+use evenkeel_core::model::{Revision, ValueHash};
+use evenkeel_core::sys::Rng;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use crate::model::bounds::{IDEMPOTENCY_ID_BYTES_MAX, OUTCOMES_MAX, VALUE_BODY_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::model::{Revision, ValueHash};
-use crate::sys::Rng;
 use crate::wire::{WireError, read_record, write_record};
 
 /// The idempotency id of a write, chosen by the client: 1 to [`IDEMPOTENCY_ID_BYTES_MAX`] printable ASCII characters.

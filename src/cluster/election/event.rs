@@ -1,8 +1,9 @@
 //! The inputs and outputs of the election state machine.
 
+use evenkeel_core::model::bounds::ELECTORS_MAX;
+use evenkeel_core::model::{ClusterId, Electors, EntryHeader, PeerId, Revision, Term, ValueHash};
+
 use crate::election::ballot::Ballot;
-use crate::model::bounds::ELECTORS_MAX;
-use crate::model::{ClusterId, Electors, EntryHeader, PeerId, Revision, Term, ValueHash};
 use crate::wire::ElectionMessage;
 
 pub use crate::wire::ElectorsChange;

@@ -2,12 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::{EntryHeader, MinElectionTimeout, PeerId, Revision, Term};
+use evenkeel_core::sys::Rng;
+
 use crate::election::ballot::{Ballot, Vote};
 use crate::election::clock::ClockReading;
 use crate::election::event::Leadership;
 use crate::election::machine::{Election, ElectionRole};
-use crate::model::{EntryHeader, MinElectionTimeout, PeerId, Revision, Term};
-use crate::sys::Rng;
 use crate::wire::{BallotMemory, Message};
 
 /// A follower, with or without a known leader.

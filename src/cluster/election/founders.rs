@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::num::NonZeroU8;
 
-use crate::model::{Electors, ElectorsError, PeerId};
+use evenkeel_core::model::{Electors, ElectorsError, PeerId};
 
 /// The setting that defines the first electors.
 #[derive(Clone, Debug, Eq, PartialEq)]

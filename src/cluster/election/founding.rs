@@ -4,14 +4,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::PeerState;
+use evenkeel_core::sys::{self, NameResolver};
 use tokio::time::timeout;
 
 use super::founders::Founders;
 use crate::context::PeerContext;
 use crate::gossip::Seed;
-use crate::model::PeerState;
 use crate::supervise::ChildSpec;
-use crate::sys::{self, NameResolver};
 
 /// Interval at which a new cluster looks again for its first electors, among the known peers and the addresses of the
 /// seeds.

@@ -3,15 +3,16 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
 
+use evenkeel_core::model::bounds::PEERS_MAX;
+use evenkeel_core::model::{ClusterId, Electors, EntryHeader, EntryId, PeerId, Revision, Term, ValueHash};
+use evenkeel_core::sys::Rng;
+
 use crate::election::clock::{BootTime, ClockReading};
 use crate::election::event::{Output, ProposalError};
 use crate::election::machine::{Election, ElectionRole};
 use crate::election::quorum::{self, VoteOutcome};
 use crate::election::safety_rules::SafetyRule;
 use crate::election::settings::ANNOUNCED_EVERY;
-use crate::model::bounds::PEERS_MAX;
-use crate::model::{ClusterId, Electors, EntryHeader, EntryId, PeerId, Revision, Term, ValueHash};
-use crate::sys::Rng;
 use crate::wire::{BallotMemory, Message};
 
 /// A leader, and its knowledge of the other peers.

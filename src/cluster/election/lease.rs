@@ -1,8 +1,9 @@
 //! The lease of the leader: its permission to act.
 
+use evenkeel_core::model::{Revision, Term};
+
 use crate::election::clock::{BootTime, ClockReading};
 use crate::election::machine::{Election, ElectionRole};
-use crate::model::{Revision, Term};
 
 /// The permission to act as the leader: until it expires, no other leader can be elected. It is requested again before
 /// every effect, and the effect carries the term.

@@ -3,6 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::bounds::{PAUSES_EXCUSED_MAX, PEERS_MAX};
+use evenkeel_core::model::{ClusterId, Electors, EntryHeader, PeerId, Term, ValueHash};
+use evenkeel_core::sys::Rng;
+
 use crate::election::ballot::{Ballot, Vote};
 use crate::election::ballot_versions::BallotVersions;
 use crate::election::candidate::CandidateState;
@@ -13,9 +17,6 @@ use crate::election::leader::LeaderState;
 use crate::election::recovery::Recovery;
 use crate::election::safety_rules::{SafetyRule, SafetyRules};
 use crate::election::settings::{ElectionTiming, Settings};
-use crate::model::bounds::{PAUSES_EXCUSED_MAX, PEERS_MAX};
-use crate::model::{ClusterId, Electors, EntryHeader, PeerId, Term, ValueHash};
-use crate::sys::Rng;
 use crate::wire::{BallotMemory, ElectionMessage, Message};
 
 /// The state machine of an elector, or of a peer that follows the electors. For its invariants see `election/mod.rs`.

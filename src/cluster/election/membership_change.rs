@@ -1,11 +1,12 @@
 //! Changes of the electors: a leader adds or removes one at a time; without a majority, an operator removes lost
 //! electors.
 
+use evenkeel_core::model::{Electors, EntryHeader, PeerId};
+
 use crate::election::clock::ClockReading;
 use crate::election::event::{ElectorsChange, Output, ProposalError};
 use crate::election::machine::{Election, ElectionRole};
 use crate::election::quorum::{self, QuorumSize};
-use crate::model::{Electors, EntryHeader, PeerId};
 use crate::wire::BallotMemory;
 
 impl Election {

@@ -19,6 +19,8 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::{mpsc, oneshot};
 
+use evenkeel_core::model::{Electors, EntryHeader, PeerId, Term, ValueHash};
+use evenkeel_core::sys::{self, Rng, spawn_blocking};
 pub use request::{ElectionRequest, ElectionRequestError};
 use tasks::ElectionTaskResult;
 use values::ValueFetch;
@@ -32,10 +34,8 @@ use crate::election::status::ElectionStatus;
 use crate::election::store::{ElectionStore, ValuePin};
 use crate::gossip::PeerRow;
 use crate::link::{LinkEvent, LinkEvents, ReceivedMessage};
-use crate::model::{Electors, EntryHeader, PeerId, Term, ValueHash};
 use crate::part::{Inbox, Part, Step};
 use crate::supervise::ChildSpec;
-use crate::sys::{self, Rng, spawn_blocking};
 
 /// Capacity of the queue for requests to the elector.
 const REQUESTS_MAX: usize = 64;

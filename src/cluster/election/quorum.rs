@@ -1,6 +1,6 @@
 //! The arithmetic of quorums. It does not depend on the subject of a vote.
 
-use crate::model::{Electors, PeerId};
+use evenkeel_core::model::{Electors, PeerId};
 
 /// The quorum that a decision needs.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

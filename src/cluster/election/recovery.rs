@@ -15,13 +15,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
+use evenkeel_core::model::bounds::PEERS_MAX;
+use evenkeel_core::model::{ClusterId, Electors, ElectorsHash, EntryHeader, EntryId, MinElectionTimeout, PeerId, Term};
+use evenkeel_core::sys::Rng;
+
 use crate::election::ballot::{Ballot, Vote};
 use crate::election::clock::ClockReading;
 use crate::election::machine::Election;
 use crate::election::safety_rules::SafetyRule;
-use crate::model::bounds::PEERS_MAX;
-use crate::model::{ClusterId, Electors, ElectorsHash, EntryHeader, EntryId, MinElectionTimeout, PeerId, Term};
-use crate::sys::Rng;
 use crate::wire::{BallotMemory, ElectorStatus, Message};
 
 /// The status messages that a peer without a ballot has received since its start.

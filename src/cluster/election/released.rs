@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use super::{Ballot, ClusterValue, Vote, WriteFingerprint, WriteKey, WriteOutcomes};
-use crate::model::{ClusterId, Electors, EntryHeader, MinElectionTimeout, PeerId, Revision, Term, ValueHash};
-use crate::wire::BallotMemory;
+use evenkeel_core::model::{ClusterId, Electors, EntryHeader, MinElectionTimeout, PeerId, Revision, Term, ValueHash};
 use evenkeel_testing::{Sample, check};
+
+use super::{Ballot, ClusterValue, Vote, WriteFingerprint, WriteKey, WriteOutcomes};
+use crate::wire::BallotMemory;
 
 fn electors(ids: [&str; 3]) -> Electors {
     Electors::new(ids.map(|id| id.parse::<PeerId>().unwrap())).unwrap()

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::model::{MinElectionTimeout, PeerId, Preset};
-use crate::sys::Rng;
+use evenkeel_core::model::{MinElectionTimeout, PeerId, Preset};
+use evenkeel_core::sys::Rng;
 
 /// Interval, in heartbeats, of those that are also sent to peers that are not electors. There are many such peers, and
 /// they can wait.

@@ -9,11 +9,11 @@ use std::collections::BTreeSet;
 use std::slice::from_ref;
 use std::time::Duration;
 
+use evenkeel_core::model::{Electors, PeerId, Term};
 use evenkeel_testing::size;
 
 use crate::election::event::{ElectorsChange, Event, Leadership};
 use crate::election::test_cluster::{Faults, TestCluster, id};
-use crate::model::{Electors, PeerId, Term};
 use crate::wire::BallotMemory;
 
 const STEPS: usize = 150;

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::{ClusterId, Electors, EntryHeader, PeerId, Revision, Term};
+
 use crate::election::completed_writes::ClusterValue;
 use crate::election::event::Leadership;
-use crate::model::{ClusterId, Electors, EntryHeader, PeerId, Revision, Term};
 use crate::wire::BallotMemory;
 
 /// The time without a known leader that a single election rarely exceeds.
@@ -106,8 +107,9 @@ pub struct CommittedValue {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
+
     use super::*;
-    use crate::sys;
 
     /// With the preset `wan`, an election with one split vote takes more than 3 s.
     #[test]

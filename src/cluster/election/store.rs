@@ -8,11 +8,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
+use evenkeel_core::model::bounds::VALUE_BYTES_MAX;
+use evenkeel_core::model::{EntryHeader, MinElectionTimeout, ValueHash};
+use evenkeel_core::sys::{DurableError, DurableFile};
+
 use crate::election::ballot::{BALLOT_FILE_BYTES_MAX, Ballot};
 use crate::election::completed_writes::ClusterValue;
-use crate::model::bounds::VALUE_BYTES_MAX;
-use crate::model::{EntryHeader, MinElectionTimeout, ValueHash};
-use crate::sys::{DurableError, DurableFile};
 
 const BALLOT: &str = "ballot";
 /// Name for a ballot that could not be read. Only the last one is kept.

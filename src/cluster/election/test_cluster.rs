@@ -5,13 +5,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::{Electors, EntryHeader, MinElectionTimeout, PeerId, Preset, Revision, ValueHash};
+use evenkeel_core::sys::{self, Rng};
+
 use crate::election::ballot::{Ballot, Vote};
 use crate::election::clock::ClockReading;
 use crate::election::event::{Event, Leadership, Output};
 use crate::election::machine::Election;
 use crate::election::settings::{ElectionTiming, Settings};
-use crate::model::{Electors, EntryHeader, MinElectionTimeout, PeerId, Preset, Revision, ValueHash};
-use crate::sys::{self, Rng};
 use crate::wire::{BallotMemory, ElectionMessage};
 
 pub(super) struct TestCluster {

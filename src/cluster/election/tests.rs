@@ -3,13 +3,16 @@
 
 use std::time::Duration;
 
+use evenkeel_core::model::{
+    ClusterId, Electors, EntryHeader, MinElectionTimeout, PeerId, Preset, Revision, Term, ValueHash,
+};
+use evenkeel_core::sys::{self, Rng};
+
 use crate::election::ballot::{Ballot, samples};
 use crate::election::clock::ClockReading;
 use crate::election::event::{Event, Leadership, Output};
 use crate::election::machine::Election;
 use crate::election::settings::{ElectionTiming, Settings};
-use crate::model::{ClusterId, Electors, EntryHeader, MinElectionTimeout, PeerId, Preset, Revision, Term, ValueHash};
-use crate::sys::{self, Rng};
 use crate::wire::{ElectionMessage, Message, VotePhase, VoteResult};
 
 struct TestPeer {

@@ -7,9 +7,10 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
+use evenkeel_core::model::{Electors, EntryId, PeerId, Revision, Term};
+
 use crate::election::event::{ElectorsChange, Event, Output};
 use crate::election::test_cluster::{TestCluster, id};
-use crate::model::{Electors, EntryId, PeerId, Revision, Term};
 use crate::wire::{ElectionMessage, Message, VotePhase};
 
 fn ids(words: &[&str]) -> Vec<PeerId> {

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use evenkeel_core::model::{Electors, EntryId};
+use evenkeel_core::sys::Rng;
+
 use crate::election::ballot::Vote;
 use crate::election::candidate::VoteRequest;
 use crate::election::clock::ClockReading;
 use crate::election::event::Leadership;
 use crate::election::machine::Election;
-use crate::model::{Electors, EntryId};
-use crate::sys::Rng;
 use crate::wire::{BallotMemory, Message, VotePhase, VoteResult};
 
 impl Election {

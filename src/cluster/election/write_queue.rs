@@ -6,9 +6,10 @@
 
 use std::collections::VecDeque;
 
+use evenkeel_core::model::Revision;
+use evenkeel_core::model::bounds::WRITES_WAITING_MAX;
+
 use crate::election::completed_writes::{CompletedWrite, WriteKey, WriteOutcomes};
-use crate::model::Revision;
-use crate::model::bounds::WRITES_WAITING_MAX;
 
 /// The writes of a leader. `W` is a write, and `R` the means to respond to its sender.
 #[derive(Debug)]

@@ -7,12 +7,13 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::{AdminState, NodeHealthReport, NodeKey, NodeSpeed};
+use evenkeel_core::view::{NodeView, PoolView, View, ViewCell};
+
 use super::publisher::Publisher;
 use super::reported_containers::ContainerReport;
-use crate::model::{AdminState, NodeHealthReport, NodeKey, NodeSpeed};
 use crate::part::follow;
 use crate::state::{OwnReport, State};
-use crate::view::{NodeView, PoolView, View, ViewCell};
 
 /// Interval at which all nodes are compared with the values that gossip published, even if the view has not changed:
 /// this peer's traffic can eject a node without a new view.
@@ -185,10 +186,11 @@ fn active_requests(view: &View) -> Vec<(NodeKey, u32)> {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::model::{Catalog, Health, Member, Members, Node, Observation, Pool, RegionName};
+    use evenkeel_core::sys;
+    use evenkeel_core::view::{self, Event, ViewChanges};
+
     use super::*;
-    use crate::model::{Catalog, Health, Member, Members, Node, Observation, Pool, RegionName};
-    use crate::sys;
-    use crate::view::{self, Event, ViewChanges};
 
     fn catalog() -> Catalog {
         let pools = ["p", "q"].map(|name| {

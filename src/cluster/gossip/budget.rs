@@ -56,8 +56,9 @@ impl Budget {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
+
     use super::*;
-    use crate::sys;
 
     #[test]
     fn exchanges_stay_within_the_bandwidth_limit() {

@@ -4,12 +4,12 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use evenkeel_core::model::NodeKey;
 use serde::{Deserialize, Serialize};
 
 use super::keys::CONNECTION_PAGES;
 use super::value_budget::ByteAllowance;
 use super::value_pages::{PageValue, SentPages};
-use crate::model::NodeKey;
 
 /// The number of active requests and connections at a node.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
@@ -65,10 +65,11 @@ impl OwnConnections {
 mod tests {
     use std::time::Duration;
 
+    use evenkeel_core::sys;
+
     use super::super::value_budget::ValueBudget;
     use super::super::value_pages::ReceivedPages;
     use super::*;
-    use crate::sys;
 
     /// Time between two writes of the gossip state.
     const WRITE_INTERVAL: Duration = Duration::from_millis(100);

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use evenkeel_core::view::Distances;
+
 use crate::link::PeerLink;
-use crate::view::Distances;
 
 /// Returns the distance to the nearest peer of each region, in whole milliseconds. A region without a working link
 /// keeps the one in `known`, because its nodes may outlive its peers.
@@ -22,9 +23,10 @@ pub(super) fn measure_distances(links: &[PeerLink], known: &Distances) -> Distan
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
+
     use super::*;
     use crate::link::LinkState;
-    use crate::sys;
 
     #[test]
     fn the_nearest_peer_of_a_region_counts_and_a_lost_region_keeps_its_distance() {

@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 
+use evenkeel_core::model::{NodeHealthReport, NodeKey, ResourceUsage};
 use serde::{Deserialize, Serialize};
 
 use super::keys::FIGURE_PAGES;
 use super::value_budget::ByteAllowance;
 use super::value_pages::{PageValue, SentPages};
-use crate::model::{NodeHealthReport, NodeKey, ResourceUsage};
 
 /// Maximum relative difference between an exact value and its rounded one. Rounding changes a value by up to 4 %, and
 /// the rounded value is sent again when it is 14 % off.
@@ -144,11 +144,12 @@ impl OwnFigures {
 mod tests {
     use std::time::Instant;
 
+    use evenkeel_core::model::Health;
+    use evenkeel_core::sys;
+
     use super::super::value_budget::ValueBudget;
     use super::super::value_pages::ReceivedPages;
     use super::*;
-    use crate::model::Health;
-    use crate::sys;
 
     fn key(number: u16) -> NodeKey {
         let [high, low] = number.to_be_bytes();

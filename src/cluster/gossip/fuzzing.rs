@@ -4,14 +4,16 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use chitchat::{ChitchatId, ChitchatMessage, Deserializable, Serializable};
+use evenkeel_core::model::bounds::{
+    GOSSIP_BYTES_MAX, GOSSIP_UNPACKED_BYTES_MAX, LOADS_PER_PEER_MAX, NODES_MAX, OBSERVATIONS_PER_PAGE_MAX,
+};
+use evenkeel_core::model::{
+    Health, NodeHealthReport, NodeKey, NodeSpeed, PostgresRole, ReplicationState, ResourceUsage,
+};
+use evenkeel_core::sys;
 
 use super::guard::MessageFilter;
 use super::observation_pages::ObservationPages;
-use crate::model::bounds::{
-    GOSSIP_BYTES_MAX, GOSSIP_UNPACKED_BYTES_MAX, LOADS_PER_PEER_MAX, NODES_MAX, OBSERVATIONS_PER_PAGE_MAX,
-};
-use crate::model::{Health, NodeHealthReport, NodeKey, NodeSpeed, PostgresRole, ReplicationState, ResourceUsage};
-use crate::sys;
 
 pub(crate) fn fuzz_page(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };

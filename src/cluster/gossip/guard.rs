@@ -26,16 +26,16 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use chitchat::{ChitchatId, Serializable};
+use evenkeel_core::model::PeerId;
+use evenkeel_core::model::bounds::{
+    GOSSIP_HELD_BYTES_MAX, GOSSIP_IDS_MAX, GOSSIP_KEY_BYTES_MAX, GOSSIP_KEYS_PER_PEER_MAX, GOSSIP_UNPACKED_BYTES_MAX,
+    GOSSIP_VALUE_BYTES_MAX, PEERS_MAX,
+};
 use zstd::bulk::Decompressor;
 
 use self::message::{
     BLOCK_BYTES_MAX, BLOCK_PLAIN, BLOCKS_END, DeltaOperation, DigestEntry, HEAD_BYTES, IncarnationId, Kind,
     MessageParser, OperationKind,
-};
-use crate::model::PeerId;
-use crate::model::bounds::{
-    GOSSIP_HELD_BYTES_MAX, GOSSIP_IDS_MAX, GOSSIP_KEY_BYTES_MAX, GOSSIP_KEYS_PER_PEER_MAX, GOSSIP_UNPACKED_BYTES_MAX,
-    GOSSIP_VALUE_BYTES_MAX, PEERS_MAX,
 };
 use crate::wire::AdvertisedAddress;
 

@@ -1,7 +1,7 @@
 //! The keys under which a peer publishes its state. All of them are ASCII: any other key ends the task of chitchat 0.11
 //! at every reader.
 
-use crate::model::bounds::{GOSSIP_KEYS_PER_PEER_MAX, HEARD_PAGES_MAX};
+use evenkeel_core::model::bounds::{GOSSIP_KEYS_PER_PEER_MAX, HEARD_PAGES_MAX};
 
 /// Region of the peer.
 pub(super) const REGION: &str = "region";

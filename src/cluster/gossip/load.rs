@@ -6,11 +6,11 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
+use evenkeel_core::model::NodeKey;
+use evenkeel_core::model::bounds::{GOSSIP_VALUE_BYTES_MAX, LOADS_PER_PEER_MAX};
 
 use super::connection_counts::ConnectionCount;
 use super::value_pages::ReceivedPages;
-use crate::model::NodeKey;
-use crate::model::bounds::{GOSSIP_VALUE_BYTES_MAX, LOADS_PER_PEER_MAX};
 
 /// The first byte. Texts that begin with another byte are of a later version.
 const VERSION: u8 = 1;
@@ -88,12 +88,12 @@ fn decode_count(code: u8) -> u32 {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
     use proptest::prelude::*;
 
     use super::super::connection_counts::OwnConnections;
     use super::super::value_budget::ValueBudget;
     use super::*;
-    use crate::sys;
 
     fn key(number: u16) -> NodeKey {
         let [high, low] = number.to_be_bytes();

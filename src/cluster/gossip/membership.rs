@@ -20,9 +20,10 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::bounds::PEERS_MAX;
+use evenkeel_core::model::{PeerId, PeerState, RegionName};
+
 use super::peer_info::ElectionReport;
-use crate::model::bounds::PEERS_MAX;
-use crate::model::{PeerId, PeerState, RegionName};
 
 /// Time for which a dead peer stays in the list.
 const SHOWN_AFTER_DEATH: Duration = Duration::from_secs(600);
@@ -309,8 +310,9 @@ impl KnownPeer {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
+
     use super::*;
-    use crate::sys;
 
     struct Fixture {
         membership: OtherPeerStates,

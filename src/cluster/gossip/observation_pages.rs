@@ -12,9 +12,8 @@ use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
-
-use crate::model::bounds::{GOSSIP_VALUE_BYTES_MAX, HEARD_PAGES_MAX, NODES_MAX, OBSERVATIONS_PER_PAGE_MAX};
-use crate::model::{Health, NodeHealthReport, NodeKey, PostgresRole, ReplicationState, ResourceUsage};
+use evenkeel_core::model::bounds::{GOSSIP_VALUE_BYTES_MAX, HEARD_PAGES_MAX, NODES_MAX, OBSERVATIONS_PER_PAGE_MAX};
+use evenkeel_core::model::{Health, NodeHealthReport, NodeKey, PostgresRole, ReplicationState, ResourceUsage};
 
 /// The first byte of every page. Pages that begin with another byte are of a later version and are ignored.
 const VERSION: u8 = 2;
@@ -365,10 +364,10 @@ fn decode_logarithmic(code: u8, least: f64, step: f64) -> Option<f64> {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
     use proptest::prelude::*;
 
     use super::*;
-    use crate::sys;
 
     fn report(vote: Option<Health>, latency_ms: u64) -> NodeHealthReport {
         NodeHealthReport {

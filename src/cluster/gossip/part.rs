@@ -12,9 +12,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use chitchat::{ChitchatHandle, ChitchatId, ListenerHandle, spawn_chitchat};
-use tokio::sync::{Mutex, Notify, OwnedMutexGuard, mpsc};
-
 use chitchat_settings::chitchat_config;
+use evenkeel_core::model::PeerState;
+use evenkeel_core::sys::{self, Incarnations, NameError, NameResolver, ResolvedName};
+use evenkeel_core::view;
+use tokio::sync::{Mutex, Notify, OwnedMutexGuard, mpsc};
 
 use super::announcer::Announcer;
 use super::distances::measure_distances;
@@ -29,11 +31,8 @@ use super::static_values::static_values;
 use super::transport::LinkTransport;
 use crate::context::PeerContext;
 use crate::link::{Link, LinkEvent, LinkEvents, LinkState, ReceivedMessage};
-use crate::model::PeerState;
 use crate::part::{Inbox, Part, Step};
 use crate::supervise::ChildSpec;
-use crate::sys::{self, Incarnations, NameError, NameResolver, ResolvedName};
-use crate::view;
 
 /// Minimum time between two reads of the gossip state. With many peers, something always changes.
 const READ_PAUSE: Duration = Duration::from_millis(40);

@@ -2,10 +2,11 @@
 
 use std::net::IpAddr;
 
+use evenkeel_core::model::Revision;
+use evenkeel_core::settings::CatalogLevel;
+
 use super::peer_info::PeerSetup;
 use super::{keys, public_addresses};
-use crate::model::Revision;
-use crate::settings::CatalogLevel;
 
 /// Published facts about a peer.
 #[derive(Clone, Debug, Default)]

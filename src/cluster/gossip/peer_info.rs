@@ -5,8 +5,9 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use crate::model::{Electors, PeerId, PeerState, Preset, RegionName, Revision};
-use crate::settings::CatalogLevel;
+use evenkeel_core::model::{Electors, PeerId, PeerState, Preset, RegionName, Revision};
+use evenkeel_core::settings::CatalogLevel;
+
 use crate::wire::BallotMemory;
 
 /// Time for which a peer that shut down or restarted is expected back.
@@ -144,8 +145,9 @@ pub fn lost_peers(rows: &[PeerRow], electors: Option<&Electors>, own: &PeerId, n
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
+
     use super::*;
-    use crate::sys;
 
     #[test]
     fn a_peer_that_does_not_return_from_a_restart_is_lost() {

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use evenkeel_core::model::{Electors, PeerId, PeerState};
+use evenkeel_core::settings::CatalogLevel;
+
 use super::peer_info::PeerRow;
-use crate::model::{Electors, PeerId, PeerState};
-use crate::settings::CatalogLevel;
 
 /// The last news of a peer.
 #[derive(Clone, Copy, Debug)]
@@ -45,8 +46,9 @@ impl PeerLevels {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
+
     use super::*;
-    use crate::sys;
 
     fn row(id: &str, level: Option<CatalogLevel>, state: PeerState, [leaving, restarting]: [bool; 2]) -> PeerRow {
         let row = PeerRow::new(id.parse().unwrap(), "192.0.2.1:7940".parse().unwrap(), sys::now());

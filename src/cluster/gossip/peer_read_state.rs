@@ -4,6 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Instant;
 
 use chitchat::{ChitchatId, NodeState, VersionedValue};
+use evenkeel_core::model::bounds::GOSSIP_KEYS_PER_PEER_MAX;
+use evenkeel_core::model::{NodeHealthReport, NodeKey, PeerId, RequestRates};
+use evenkeel_core::view::Event;
 
 use super::connection_counts::ConnectionCount;
 use super::exact_values::Figures;
@@ -11,9 +14,6 @@ use super::peer_facts::PeerFacts;
 use super::reader::{GossipUpdate, SpeedPage};
 use super::value_pages::ReceivedPages;
 use super::{keys, load, observation_pages, reported_containers, request_rates, speed_test_pages};
-use crate::model::bounds::GOSSIP_KEYS_PER_PEER_MAX;
-use crate::model::{NodeHealthReport, NodeKey, PeerId, RequestRates};
-use crate::view::Event;
 
 /// The published state of one peer, as it was last read.
 #[derive(Debug)]
@@ -191,10 +191,11 @@ fn text_of(value: &VersionedValue) -> &str {
 mod tests {
     use std::time::Duration;
 
+    use evenkeel_core::model::{Health, ResourceUsage};
+    use evenkeel_core::sys;
+
     use super::super::publisher::Publisher;
     use super::*;
-    use crate::model::{Health, ResourceUsage};
-    use crate::sys;
 
     /// A peer that publishes its state, and its state as another peer reads it.
     struct Peers {

@@ -2,8 +2,9 @@
 
 use std::net::IpAddr;
 
+use evenkeel_core::model::bounds::{GOSSIP_VALUE_BYTES_MAX, PUBLIC_ADDRESSES_MAX};
+
 use super::keys;
-use crate::model::bounds::{GOSSIP_VALUE_BYTES_MAX, PUBLIC_ADDRESSES_MAX};
 
 /// Maximum length of an address as text, with its comma.
 const ADDRESS_BYTES_MAX: usize = 46;

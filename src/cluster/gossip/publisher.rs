@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use chitchat::NodeState;
+use evenkeel_core::model::{ClusterId, NodeHealthReport, NodeKey, NodeSpeed, RequestRates, Revision};
 
 use super::connection_counts::OwnConnections;
 use super::exact_values::OwnFigures;
@@ -12,7 +13,6 @@ use super::reported_containers::{ContainerReport, OwnContainerReport};
 use super::speed_test_pages::OwnSpeeds;
 use super::value_budget::ValueBudget;
 use super::{keys, load, request_rates};
-use crate::model::{ClusterId, NodeHealthReport, NodeKey, NodeSpeed, RequestRates, Revision};
 use crate::state::OwnReport;
 
 /// The published state of this peer, and the changes that are not written yet.

@@ -13,6 +13,9 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 use chitchat::{ChitchatId, NodeState};
+use evenkeel_core::model::bounds::PEERS_MAX;
+use evenkeel_core::model::{ClusterId, NodeKey, NodeSpeed, PeerId};
+use evenkeel_core::view::Event;
 
 use super::keys;
 use super::membership::Sighting;
@@ -20,9 +23,6 @@ use super::peer_facts::PeerFacts;
 use super::peer_info::ElectionReport;
 use super::peer_read_state::PeerReadState;
 use crate::link::PeerLink;
-use crate::model::bounds::PEERS_MAX;
-use crate::model::{ClusterId, NodeKey, NodeSpeed, PeerId};
-use crate::view::Event;
 
 /// The state that was read so far.
 #[derive(Debug, Default)]
@@ -177,9 +177,10 @@ impl GossipReader {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
+
     use super::*;
     use crate::link::LinkState;
-    use crate::sys;
 
     const OWN: ClusterId = ClusterId([1; 16]);
     const OTHER: ClusterId = ClusterId([2; 16]);

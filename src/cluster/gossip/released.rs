@@ -6,6 +6,14 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use chitchat::{ChitchatId, ChitchatMessage, Deserializable, NodeState, Serializable};
+use evenkeel_core::model::{
+    ClusterId, Health, NodeHealthReport, NodeKey, NodeSpeed, PeerId, PostgresRole, Preset, RegionName,
+    ReplicationState, RequestRates, ResourceUsage, Revision,
+};
+use evenkeel_core::settings::CatalogLevel;
+use evenkeel_core::sys;
+use evenkeel_core::view::Event;
+use evenkeel_testing::{Sample, check};
 
 use super::exact_values::Figures;
 use super::peer_info::ElectionReport;
@@ -15,16 +23,8 @@ use super::reported_containers::ContainerReport;
 use super::settings::{GossipTiming, Settings};
 use super::static_values::static_values;
 use super::value_pages::ReceivedPages;
-use crate::model::{
-    ClusterId, Health, NodeHealthReport, NodeKey, NodeSpeed, PeerId, PostgresRole, Preset, RegionName,
-    ReplicationState, RequestRates, ResourceUsage, Revision,
-};
-use crate::settings::CatalogLevel;
 use crate::state::OwnReport;
-use crate::sys;
-use crate::view::Event;
 use crate::wire::BallotMemory;
-use evenkeel_testing::{Sample, check};
 
 const OBSERVER: &str = "fra-2";
 const PUBLIC_ADDRESSES: [IpAddr; 1] = [IpAddr::V4(Ipv4Addr::new(203, 0, 113, 10))];

@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
 use chitchat::NodeState;
+use evenkeel_core::model::bounds::{GOSSIP_VALUE_BYTES_MAX, LOCATED_CONTAINERS_MAX};
+use evenkeel_core::model::{NodeKey, PeerId};
 
 use super::keys;
-use crate::model::bounds::{GOSSIP_VALUE_BYTES_MAX, LOCATED_CONTAINERS_MAX};
-use crate::model::{NodeKey, PeerId};
 
 /// The first byte. Texts that begin with another byte are of a later version.
 const VERSION: u8 = 1;

@@ -1,8 +1,8 @@
 //! The request rates of a peer as text, in requests per second: `eu=230,us=7.4,*=40`. The names are its busiest
 //! regions, by the first choice of the requests. `*` is the rate of requests that need to go to another region.
 
-use crate::model::bounds::{DEMANDS_PER_PEER_MAX, GOSSIP_VALUE_BYTES_MAX, ID_BYTES_MAX};
-use crate::model::{RegionName, RequestRates};
+use evenkeel_core::model::bounds::{DEMANDS_PER_PEER_MAX, GOSSIP_VALUE_BYTES_MAX, ID_BYTES_MAX};
+use evenkeel_core::model::{RegionName, RequestRates};
 
 /// Maximum length of a rate as text: rates are rounded to three significant digits, up to a billion.
 const RATE_BYTES_MAX: usize = 12;

@@ -45,8 +45,9 @@ impl RoundLimiter {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
+
     use super::*;
-    use crate::sys;
 
     fn decisions(living: usize, times: usize) -> Vec<bool> {
         let start = sys::now();

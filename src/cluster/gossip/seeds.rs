@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::sys::{NameError, ResolvedName};
+
 use super::settings::Seed;
-use crate::sys::{NameError, ResolvedName};
 
 /// Time until a failed lookup is repeated, and the minimum time between two lookups of a name.
 const RESOLVE_AGAIN: Duration = Duration::from_secs(1);
@@ -80,8 +81,9 @@ impl HostNameSeeds {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
+
     use super::*;
-    use crate::sys;
 
     #[test]
     fn seed_names_are_resolved_again_after_errors_and_expiry() {

@@ -3,9 +3,10 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use evenkeel_core::model::bounds::GOSSIP_BYTES_PER_SECOND_MAX;
+use evenkeel_core::model::{ClusterName, PeerId, Preset, RegionName};
+
 use super::peer_info::PeerSetup;
-use crate::model::bounds::GOSSIP_BYTES_PER_SECOND_MAX;
-use crate::model::{ClusterName, PeerId, Preset, RegionName};
 
 /// Gossip settings of a peer.
 #[derive(Clone, Debug)]

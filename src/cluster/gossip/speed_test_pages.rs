@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
+use evenkeel_core::model::bounds::{GOSSIP_KEYS_PER_PEER_MAX, GOSSIP_VALUE_BYTES_MAX, HEARD_PAGES_MAX, NODES_MAX};
+use evenkeel_core::model::{NodeKey, NodeSpeed, PeerId};
 
 use super::keys::SPEED_PAGES;
-use crate::model::bounds::{GOSSIP_KEYS_PER_PEER_MAX, GOSSIP_VALUE_BYTES_MAX, HEARD_PAGES_MAX, NODES_MAX};
-use crate::model::{NodeKey, NodeSpeed, PeerId};
 
 /// The first byte of every page. Pages that begin with another byte are of a later version and are ignored.
 const VERSION: u8 = 1;

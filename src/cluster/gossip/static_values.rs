@@ -1,8 +1,9 @@
 //! What a peer publishes about itself from its start.
 
+use evenkeel_core::settings::CatalogLevel;
+
 use super::settings::Settings;
 use super::{keys, public_addresses};
-use crate::settings::CatalogLevel;
 
 /// Returns the keys and values that are published from the start and never change.
 pub(super) fn static_values(settings: &Settings) -> Vec<(String, String)> {

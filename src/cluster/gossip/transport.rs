@@ -12,6 +12,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use chitchat::transport::{Socket, Transport};
 use chitchat::{ChitchatId, ChitchatMessage, Deserializable, Serializable};
+use evenkeel_core::model::ClusterName;
+use evenkeel_core::sys;
 use tokio::sync::{OwnedMutexGuard, mpsc};
 
 use super::budget::Budget;
@@ -20,8 +22,6 @@ use super::metrics::GossipCounters;
 use super::rounds::RoundLimiter;
 use super::settings::GossipTiming;
 use crate::link::{Channel, Link, MessageTarget, ReceivedMessage};
-use crate::model::ClusterName;
-use crate::sys;
 
 /// The transport from which chitchat opens its socket.
 pub(super) struct LinkTransport {

@@ -79,8 +79,9 @@ impl ByteAllowance {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
+
     use super::*;
-    use crate::sys;
 
     /// Returns the bytes per second that a peer sends if all its values change all the time.
     fn bytes_per_second(readers: usize, has_connections: bool) -> usize {

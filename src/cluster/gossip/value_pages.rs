@@ -9,11 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
+use evenkeel_core::model::NodeKey;
+use evenkeel_core::model::bounds::GOSSIP_VALUE_BYTES_MAX;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::model::NodeKey;
-use crate::model::bounds::GOSSIP_VALUE_BYTES_MAX;
 use crate::wire::{read_record, write_record};
 
 /// The first byte of every page. Pages that begin with another byte are of a later version and are ignored.

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use evenkeel_core::model::PeerId;
+use evenkeel_core::sys::spawn_blocking;
+use evenkeel_core::view::RebalanceScope;
 use serde::de::DeserializeOwned;
 
 use super::{Link, PeerRequestError};
-use crate::model::PeerId;
-use crate::sys::spawn_blocking;
-use crate::view::RebalanceScope;
 use crate::wire::{Kind, Query, QueryResponse, WireError};
 
 /// The longest response, in bytes, that is decoded on the thread of the caller. A longer one would delay its timers.

@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
+use evenkeel_core::model::bounds::LINK_EVENTS_MAX;
+use evenkeel_core::model::{PeerId, RegionName};
 use tokio::sync::Notify;
 
-use crate::model::bounds::LINK_EVENTS_MAX;
-use crate::model::{PeerId, RegionName};
 use crate::wire::RejectReason;
 
 /// An event of a link.

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::model::PeerId;
-use crate::model::bounds::PEERS_MAX;
+use evenkeel_core::model::PeerId;
+use evenkeel_core::model::bounds::PEERS_MAX;
 
 /// Maximum number of lines about one peer in one [`SPAN`].
 const LINES_MAX: u32 = 6;
@@ -46,8 +46,9 @@ impl LogLimiter {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
+
     use super::*;
-    use crate::sys;
 
     #[test]
     fn log_lines_per_peer_are_limited_and_suppressed_ones_counted() {

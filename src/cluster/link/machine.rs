@@ -13,20 +13,20 @@
 //! passes the hello of the other peer; [`Output::Accept`] or [`Output::Reject`] is the decision;
 //! [`LinkMachine::on_connection_closed`] reports the end, whatever its cause.
 
-use crate::model::{ClusterId, PeerId};
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use evenkeel_core::model::bounds::PEERS_MAX;
+use evenkeel_core::model::{ClusterId, PeerId};
+use evenkeel_core::sys::Rng;
 
 use self::dialing::{BACKOFF_FIRST, DialTarget};
 use super::outbox::Outbox;
 use super::rejections::Refusals;
 use super::tie_break::{ConnectionChoice, ConnectionInfo, ConnectionSide, choose_connection};
 use super::{Channel, LinkCounts, LinkEvent, LinkState, LinksSnapshot, MessageTarget, PeerLink};
-use crate::model::bounds::PEERS_MAX;
-use crate::sys::Rng;
 use crate::wire::{Hello, RejectReason};
 
 mod dialing;

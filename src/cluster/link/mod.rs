@@ -32,13 +32,13 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::{mpsc, oneshot};
-
-use crate::model::bounds::{
+use evenkeel_core::model::bounds::{
     CATALOG_BYTES_MAX, ELECTION_BYTES_MAX, GOSSIP_BYTES_MAX, HINT_BYTES_MAX, INBOX_MESSAGES_MAX, QUERY_BYTES_MAX,
     SPEED_BYTES_MAX,
 };
-use crate::model::{ClusterId, ClusterName, PeerId, RegionName};
+use evenkeel_core::model::{ClusterId, ClusterName, PeerId, RegionName};
+use tokio::sync::{mpsc, oneshot};
+
 use crate::wire::{AdvertisedAddress, Hello, SoftwareVersion};
 
 pub use call::{CallError, Forwarded, PeerCall, Relayed};

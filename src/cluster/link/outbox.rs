@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use evenkeel_core::model::bounds::OUTBOX_MESSAGES_MAX;
 
 use super::Channel;
-use crate::model::bounds::OUTBOX_MESSAGES_MAX;
 
 #[derive(Debug, Default)]
 pub(super) struct Outbox([VecDeque<Bytes>; Channel::ALL.len()]);

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use crate::model::bounds::REFUSALS_MAX;
+use evenkeel_core::model::bounds::REFUSALS_MAX;
+
 use crate::wire::RejectReason;
 
 /// Minimum time between two reports of the same rejection.
@@ -90,8 +91,9 @@ impl Refusals {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
+
     use super::*;
-    use crate::sys;
 
     #[test]
     fn a_repeated_rejection_is_logged_once_per_minute() {

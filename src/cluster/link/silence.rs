@@ -2,8 +2,9 @@
 
 use std::time::Instant;
 
+use evenkeel_core::model::bounds::PAUSES_EXCUSED_MAX;
+
 use super::LinkTiming;
-use crate::model::bounds::PAUSES_EXCUSED_MAX;
 
 /// Watches the number of packets that one link has received.
 #[derive(Clone, Copy, Debug)]
@@ -46,7 +47,7 @@ mod tests {
     #[test]
     fn a_silent_link_is_lost_one_timeout_after_each_of_three_pauses() {
         for (pauses, lost_after_ms) in [(0, 1_000), (1, 3_000), (3, 7_000), (9, 8_000)] {
-            let start = crate::sys::now();
+            let start = evenkeel_core::sys::now();
             let (mut timer, mut now, mut looks) = (SilenceTimer::new(LinkTiming::LAN, start), start, 0);
             while let Some(next) = timer.look(1, now) {
                 now = if looks < pauses { now + Duration::from_secs(2) } else { next };

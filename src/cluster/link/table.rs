@@ -3,8 +3,9 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::{ClusterId, PeerId, RegionName};
+
 use super::{Channel, SeenRefusal};
-use crate::model::{ClusterId, PeerId, RegionName};
 use crate::wire::RejectReason;
 
 /// A snapshot of all links of a peer.

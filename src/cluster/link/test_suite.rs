@@ -1,19 +1,19 @@
 //! Tests that every implementation of a link must pass. Each one provides a [`TestNetwork`] that starts and kills
 //! peers.
 
-use crate::model::{ClusterId, PeerId};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use evenkeel_core::model::bounds::{PATIENT_QUESTIONS_PER_PEER_MAX, QUESTIONS_PER_PEER_MAX};
+use evenkeel_core::model::{ClusterId, PeerId};
+use evenkeel_core::sys;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::{Channel, Inboxes, Link, LinkEvent, LinkEvents, LinkState, MessageTarget, PeerRequestError};
-use crate::model::bounds::{PATIENT_QUESTIONS_PER_PEER_MAX, QUESTIONS_PER_PEER_MAX};
-use crate::sys;
 use crate::wire::RejectReason;
 
 /// Timeout for every step, which only a failure reaches.

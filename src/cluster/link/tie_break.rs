@@ -1,6 +1,7 @@
 //! The choice between two connections to the same peer. Both peers must make the same decision without communication.
 
-use crate::model::PeerId;
+use evenkeel_core::model::PeerId;
+
 use crate::wire::RejectReason;
 
 /// The side that dialed a connection.

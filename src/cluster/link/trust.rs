@@ -13,6 +13,9 @@
 use std::fmt;
 use std::sync::Arc;
 
+use evenkeel_core::keys::{ClusterKey, KeyRing, ResetSecret};
+use evenkeel_core::model::{ClusterName, PeerId};
+use evenkeel_core::tls::{self, ValidityPeriod};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     KeyPair, KeyUsagePurpose, SerialNumber,
@@ -27,9 +30,6 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use zeroize::Zeroizing;
 
 use super::protocols::Protocols;
-use crate::keys::{ClusterKey, KeyRing, ResetSecret};
-use crate::model::{ClusterName, PeerId};
-use crate::tls::{self, ValidityPeriod};
 
 /// Suffix of the cluster's name in a certificate.
 const CLUSTER_SUFFIX: &str = ".cluster.evenkeel";

@@ -6,16 +6,16 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::Term;
+use evenkeel_core::sys;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::sleep_until;
 
 use super::{Effect, Inbox, Part, Step};
 use crate::context::PeerContext;
-use crate::model::Term;
 use crate::state::{State, StateCell};
 use crate::supervise::{ChildMeter, ChildSpec};
-use crate::sys;
 
 /// Time for which a part may handle events before the other parts and the timers get their turn.
 pub(super) const TIME_SLICE: Duration = Duration::from_millis(5);

@@ -1,9 +1,12 @@
 //! Tries to break each guarantee of the runner, with a part that does whatever a test sends to it.
 
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
+use evenkeel_core::model::{Member, RegionName, Term};
+use evenkeel_core::sys::{self, Rng};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
@@ -11,9 +14,7 @@ use super::run::TIME_SLICE;
 use super::*;
 use crate::catalog::AppliedCatalog;
 use crate::election::Leadership;
-use crate::model::{Member, RegionName, Term};
 use crate::supervise::{ChildSpec, ChildStatus, ChildStatusBoard, Supervisor};
-use crate::sys::{self, Rng};
 
 /// The longest wait for a condition. Only a failure reaches it.
 const TIMEOUT: Duration = Duration::from_secs(30);

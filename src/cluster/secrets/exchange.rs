@@ -4,6 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use evenkeel_core::model::{PeerId, ValueHash};
+use evenkeel_core::sys;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tokio::time::timeout_at;
@@ -12,9 +14,7 @@ use super::secret::{Secret, SecretChange, SecretScope};
 use super::table::{Reader, SecretRank};
 use super::{Secrets, read_clocks};
 use crate::link::PeerCall;
-use crate::model::{PeerId, ValueHash};
 use crate::supervise::next_change;
-use crate::sys;
 use crate::wire::Query;
 
 /// Time that a peer has to respond.
@@ -248,10 +248,11 @@ impl Secrets {
 mod tests {
     use std::sync::Arc;
 
+    use evenkeel_core::model::{Member, RegionName};
+
     use super::*;
     use crate::catalog::AppliedCatalog;
     use crate::context::PeerContext;
-    use crate::model::{Member, RegionName};
     use crate::secrets::SavedSecrets;
 
     #[tokio::test]

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_core::sys::{DataFolder, DurableError, DurableFile, WRITE_AGAIN_AFTER, write_in_turn};
 use tokio::time::sleep;
 use zeroize::Zeroizing;
 
@@ -13,7 +14,6 @@ use super::secret::{Secret, SecretScope, VALUE_BYTES_MAX};
 use super::table::SecretTable;
 use super::{Secrets, read_clocks};
 use crate::supervise::next_change;
-use crate::sys::{DataFolder, DurableError, DurableFile, WRITE_AGAIN_AFTER, write_in_turn};
 
 /// Name of the folder, inside the peer's data folder.
 const FOLDER: &str = "secrets";

@@ -27,10 +27,11 @@ pub use secret::{Secret, SecretChange, SecretOrigin, SecretScope};
 use table::{Clocks, Reader};
 pub use table::{DEREGISTERED_PREFIX, SecretTable, USER_PREFIX};
 
+use evenkeel_core::model::PeerId;
+use evenkeel_core::sys::{self, DataFolder, Rng};
+
 use crate::context::PeerContext;
-use crate::model::PeerId;
 use crate::supervise::ChildSpec;
-use crate::sys::{self, DataFolder, Rng};
 
 /// Access to the shared secrets. All clones share them.
 #[derive(Clone)]

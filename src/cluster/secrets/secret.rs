@@ -7,10 +7,9 @@ use std::cmp::{Reverse, max_by_key};
 use std::fmt;
 use std::sync::Arc;
 
+use evenkeel_core::model::{PeerId, ValueHash};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
-
-use crate::model::{PeerId, ValueHash};
 
 /// Maximum size of a value, in bytes, and of the values of an entry and its losers together.
 pub(super) const VALUE_BYTES_MAX: usize = 64 * 1024;

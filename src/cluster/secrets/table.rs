@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::ValueHash;
+use evenkeel_core::model::bounds::{DISCOVERED_MAX, ORDERED_CERTIFICATES_MAX, USERS_MAX};
 use zeroize::Zeroizing;
 
 use super::secret::{Secret, SecretScope, VALUE_BYTES_MAX};
-use crate::model::ValueHash;
-use crate::model::bounds::{DISCOVERED_MAX, ORDERED_CERTIFICATES_MAX, USERS_MAX};
 
 /// The beginning of the names of users. A witness keeps these entries without their values.
 pub const USER_PREFIX: &str = "user.";
@@ -164,8 +164,9 @@ fn is_valid_name(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
+
     use super::*;
-    use crate::sys;
 
     /// Returns an entry of an earlier release.
     fn entry(name: &str, version: u64, expires_ms: u64, value: &str) -> (String, Secret, Duration) {

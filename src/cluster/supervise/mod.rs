@@ -20,11 +20,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_core::sys::{self, Rng};
 use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, ActorStatus, SpawnErr, SupervisionEvent};
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
-
-use crate::sys::{self, Rng};
 
 pub(crate) use board::ChildMeter;
 pub use board::{ChildState, ChildStatus, ChildStatusBoard};

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use crate::sys::Rng;
+use evenkeel_core::sys::Rng;
 
 /// Pause before a child is restarted after its first failure.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -68,7 +68,7 @@ mod tests {
 
     /// Reports a failure right after every start until the child is given up. Returns the pauses and the total time.
     fn fail_at_every_start(rng: &mut Rng) -> (Vec<Duration>, Duration) {
-        let begin = crate::sys::now();
+        let begin = evenkeel_core::sys::now();
         let (mut now, mut restarts, mut pauses) = (begin, RestartPolicy::default(), Vec::new());
         loop {
             match restarts.on_child_failed(now, rng) {
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn a_child_that_fails_ten_times_a_minute_is_never_given_up() {
-        let (mut now, mut restarts, mut rng) = (crate::sys::now(), RestartPolicy::default(), Rng::from_seed(3));
+        let (mut now, mut restarts, mut rng) = (evenkeel_core::sys::now(), RestartPolicy::default(), Rng::from_seed(3));
         for _ in 0..1_000 {
             assert!(matches!(restarts.on_child_failed(now, &mut rng), RestartDecision::StartAfter(_)));
             restarts.on_child_started(now);
@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn a_minute_without_failures_resets_the_restart_pause() {
-        let (mut now, mut restarts, mut rng) = (crate::sys::now(), RestartPolicy::default(), Rng::from_seed(4));
+        let (mut now, mut restarts, mut rng) = (evenkeel_core::sys::now(), RestartPolicy::default(), Rng::from_seed(4));
         for _ in 0..5 {
             restarts.on_child_failed(now, &mut rng);
         }
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn time_without_a_successful_start_does_not_reset_the_pause() {
-        let (mut now, mut restarts, mut rng) = (crate::sys::now(), RestartPolicy::default(), Rng::from_seed(5));
+        let (mut now, mut restarts, mut rng) = (evenkeel_core::sys::now(), RestartPolicy::default(), Rng::from_seed(5));
         restarts.on_child_failed(now, &mut rng);
         now += 10 * CALM;
         let RestartDecision::StartAfter(pause) = restarts.on_child_failed(now, &mut rng) else { panic!("given up") };

@@ -4,12 +4,12 @@ use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 
+use evenkeel_core::sys;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinHandle};
 
 use super::{ChildMeter, ChildSpec};
-use crate::sys;
 
 type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
@@ -130,11 +130,11 @@ impl Actor for TaskActor {
 mod tests {
     use std::time::Duration;
 
+    use evenkeel_core::sys::Rng;
     use tokio::sync::{Mutex, mpsc};
 
     use super::super::{ChildStatusBoard, Supervisor};
     use super::*;
-    use crate::sys::Rng;
 
     #[tokio::test]
     async fn a_restarted_task_continues_with_the_remaining_messages() {

@@ -1,11 +1,11 @@
 //! Messages of the leader election, which also replicate the value that the cluster agrees on.
 
+use evenkeel_core::model::bounds::ELECTION_BYTES_MAX;
+use evenkeel_core::model::{ClusterId, ElectorsHash, EntryHeader, EntryId, MinElectionTimeout, Term};
 use serde::{Deserialize, Serialize};
 
 use super::codec::{WireError, decode, encode};
 use super::frame::Kind;
-use crate::model::bounds::ELECTION_BYTES_MAX;
-use crate::model::{ClusterId, ElectorsHash, EntryHeader, EntryId, MinElectionTimeout, Term};
 
 /// A message of the leader election. The fields that all messages have come first.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
@@ -152,9 +152,10 @@ impl ElectionMessage {
 pub(super) mod samples {
     use std::time::Duration;
 
+    use evenkeel_core::model::bounds::{ELECTORS_MAX, ID_BYTES_MAX};
+    use evenkeel_core::model::{Electors, Revision, ValueHash};
+
     use super::*;
-    use crate::model::bounds::{ELECTORS_MAX, ID_BYTES_MAX};
-    use crate::model::{Electors, Revision, ValueHash};
 
     fn entry_header() -> EntryHeader {
         let ids = (0..ELECTORS_MAX)

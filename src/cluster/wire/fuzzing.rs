@@ -1,11 +1,12 @@
 //! Fuzzing targets and sample messages for the decoders of this folder, which `crate::fuzzing` uses.
 
+use evenkeel_core::model::ClusterId;
+
 use super::election::{ElectionMessage, samples};
 use super::{
     AdvertisedAddress, FailureHint, Hello, HelloResponse, Query, QueryResponse, RejectReason, SilenceHint,
     SoftwareVersion, SpeedMessage, query, speed as parts,
 };
-use crate::model::ClusterId;
 
 pub(crate) fn fuzz_hello(bytes: &[u8]) {
     if let Ok(hello) = Hello::decode(bytes) {

@@ -4,12 +4,12 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::str::FromStr;
 
+use evenkeel_core::model::bounds::{HELLO_BYTES_MAX, SOFTWARE_BYTES_MAX};
+use evenkeel_core::model::{ClusterId, ClusterName, PeerId, RegionName};
 use serde::{Deserialize, Deserializer, Serialize, de};
 
 use super::codec::{WireError, decode, encode};
 use super::frame::Kind;
-use crate::model::bounds::{HELLO_BYTES_MAX, SOFTWARE_BYTES_MAX};
-use crate::model::{ClusterId, ClusterName, PeerId, RegionName};
 
 /// The identity of a peer. The id and the cluster are accepted only if the peer's certificate confirms them.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]

@@ -1,12 +1,12 @@
 //! Hints about nodes that have just failed. A hint makes other peers check a node at once, and never decides about its
 //! health.
 
+use evenkeel_core::model::NodeId;
+use evenkeel_core::model::bounds::{HINT_BYTES_MAX, HINT_NODES_MAX};
 use serde::{Deserialize, Deserializer, Serialize, de};
 
 use super::codec::{WireError, decode, encode};
 use super::frame::Kind;
-use crate::model::NodeId;
-use crate::model::bounds::{HINT_BYTES_MAX, HINT_NODES_MAX};
 
 /// A message about nodes that the sender itself saw failing, at least one and at most [`HINT_NODES_MAX`].
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]

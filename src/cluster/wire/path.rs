@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use evenkeel_core::model::bounds::NODES_MAX;
+use evenkeel_core::model::{NodeKey, PeerId};
 use serde::{Deserialize, Serialize};
 
 use super::codec::{WireError, decode, encode};
-use crate::model::bounds::NODES_MAX;
-use crate::model::{NodeKey, PeerId};
 
 /// The nodes to which a carrier connects, each with whether its own checks reach it.
 pub type Offer = BTreeMap<NodeKey, bool>;

@@ -1,11 +1,11 @@
 //! Queries from one peer to another, and the responses.
 
+use evenkeel_core::model::bounds::QUERY_BYTES_MAX;
+use evenkeel_core::model::{DrainStatus, NodeId, PeerId, ValueHash};
 use serde::{Deserialize, Serialize};
 
 use super::codec::{WireError, decode, encode};
 use super::frame::Kind;
-use crate::model::bounds::QUERY_BYTES_MAX;
-use crate::model::{DrainStatus, NodeId, PeerId, ValueHash};
 
 /// The maximum length of a query's body, in bytes. The limit of the link includes the kind of the message.
 const BODY_BYTES_MAX: usize = QUERY_BYTES_MAX - 2;
@@ -124,8 +124,9 @@ impl QueryResponse {
 
 #[cfg(any(test, fuzzing))]
 pub(super) mod samples {
+    use evenkeel_core::model::{DrainProgress, Revision};
+
     use super::*;
-    use crate::model::{DrainProgress, Revision};
 
     pub(crate) fn queries() -> Vec<Query> {
         let hash = ValueHash::of(b"value");
@@ -175,10 +176,10 @@ pub(super) mod samples {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::model::bounds::VALUE_BYTES_MAX;
     use proptest::prelude::*;
 
     use super::*;
-    use crate::model::bounds::VALUE_BYTES_MAX;
 
     #[test]
     fn requests_and_responses_survive_a_round_trip() {

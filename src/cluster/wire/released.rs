@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
-use crate::model::{
+use evenkeel_core::model::{
     ClusterId, DrainProgress, DrainStatus, Electors, ElectorsHash, EntryHeader, EntryId, MinElectionTimeout, NodeId,
     PeerId, Revision, Term, ValueHash,
 };
+use evenkeel_testing::{Sample, check};
+
 use crate::wire::{
     AdvertisedAddress, BallotMemory, ElectionMessage, ElectorStatus, ElectorsChange, FailureHint, Hello, HelloResponse,
     Message, Query, QueryResponse, RejectReason, SilenceHint, SpeedMessage, VotePhase, VoteResult,
 };
-use evenkeel_testing::{Sample, check};
 
 fn peer(id: &str) -> PeerId {
     id.parse().unwrap()

@@ -1,10 +1,10 @@
 //! Messages that measure the network speed between two peers.
 
+use evenkeel_core::model::bounds::SPEED_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
 use super::codec::{WireError, decode, encode};
 use super::frame::Kind;
-use crate::model::bounds::SPEED_BYTES_MAX;
 
 /// The maximum length of a speed test message's body, in bytes. The limit of the link includes the kind of the message.
 const BODY_BYTES_MAX: usize = SPEED_BYTES_MAX - 2;

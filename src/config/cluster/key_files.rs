@@ -2,12 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::keys::{KeyFileError, KeyRing};
-use crate::link::{AuthorityFiles, TrustError, TrustSource};
-use crate::model::{ClusterName, PeerId};
-use crate::proxy::certificate_files::warn_of_expiry;
-use crate::settings::{FILE, SectionReader, SettingType, ValueError, section};
-use crate::sys::NamedFile;
+use evenkeel_cluster::link::{AuthorityFiles, TrustError, TrustSource};
+use evenkeel_core::keys::{KeyFileError, KeyRing};
+use evenkeel_core::model::{ClusterName, PeerId};
+use evenkeel_core::settings::{FILE, SectionReader, SettingType, ValueError, section};
+use evenkeel_core::sys::NamedFile;
+use evenkeel_proxy::certificate_files::warn_of_expiry;
 
 /// Hint for a key file that has no key. `evenkeel keygen` does not overwrite files.
 const COPY: &str = "copy the key file of another peer; for a new cluster, delete this file and create it with \

@@ -2,9 +2,9 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use crate::gossip::Seed;
-use crate::settings::{Text, ValueError, quote, shorten};
-use crate::wire::AdvertisedAddress;
+use evenkeel_cluster::gossip::Seed;
+use evenkeel_cluster::wire::AdvertisedAddress;
+use evenkeel_core::settings::{Text, ValueError, quote, shorten};
 
 /// Default port for connections between peers.
 pub(super) const PORT: u16 = 7_940;

@@ -3,10 +3,11 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use evenkeel_cluster::link::TrustSource;
+use evenkeel_core::keys::{ClusterKey, KeyRing};
+
 use super::*;
 use crate::config::{LoadedSettings, SettingsError, SettingsFlags, SettingsSources, read_text};
-use crate::keys::{ClusterKey, KeyRing};
-use crate::link::TrustSource;
 
 /// A valid pool, which settings need besides the cluster.
 const POOL: &str = "[[pool]]\nname = \"web\"\nnode = [{ id = \"web-1\", address = \"127.0.0.1:3000\" }]\n";

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use evenkeel_cluster::catalog::schema::build_catalog;
+use evenkeel_core::settings::DocumentReader;
 use serde_json::{Map, Value};
 
 use super::super::settings::Settings;
 use super::FileSections;
-use crate::catalog::schema::build_catalog;
-use crate::settings::DocumentReader;
-use crate::{peer, proxy};
+use crate::peer;
 
 impl FileSections {
     /// Builds the settings, unless the document has errors. `desired` is its catalog as JSON.
@@ -19,7 +19,7 @@ impl FileSections {
         for source in self.discover.iter().map(|of| of.source(&peer.id)).filter(|of| !seen.insert(of.clone())) {
             reader.error("discover", format!("two sections read {source}"), "join them into one");
         }
-        let proxy = proxy::Settings {
+        let proxy = evenkeel_proxy::Settings {
             workers: peer.workers,
             listeners: traffic.listeners,
             announce: peer.announce,

@@ -1,8 +1,9 @@
 //! Invalid values for every key. Each error must name the key and say what it allows.
 
+use evenkeel_core::settings::KeyDescription;
+
 use super::*;
 use crate::config::descriptions::descriptions;
-use crate::settings::KeyDescription;
 
 /// Returns the values just outside the range that `allowed` describes as `from A to B`, or nothing without a range.
 fn values_outside(allowed: &str) -> Vec<String> {

@@ -1,11 +1,11 @@
 //! The catalog document that is made from the settings file.
 
+use evenkeel_cluster::catalog::schema::{self, UnknownKeys};
 use proptest::prelude::*;
 use proptest::strategy::Strategy;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::catalog::schema::{self, UnknownKeys};
 
 /// Returns the catalog document of these settings, after a check that it gives the same catalog.
 fn desired(loaded: &LoadedSettings) -> Value {

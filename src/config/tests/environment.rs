@@ -1,7 +1,8 @@
 //! Settings from the environment and from flags.
 
+use evenkeel_core::model::RegionStrategy;
+
 use super::*;
-use crate::model::RegionStrategy;
 
 #[test]
 fn the_environment_overrides_the_file_and_flags_override_both() {

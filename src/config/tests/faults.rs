@@ -117,7 +117,7 @@ fn warnings_are_shown_with_errors_unless_an_error_causes_them() {
 
     let many_pools: String = (0..2_000).map(|n| format!("[[pool]]\nname = \"p{n}\"\n")).collect();
     let warnings = of_text(&many_pools).unwrap_err().warnings;
-    assert_eq!(warnings.len(), crate::settings::FAULTS_MAX + 1);
+    assert_eq!(warnings.len(), evenkeel_core::settings::FAULTS_MAX + 1);
     assert!(warnings.last().unwrap().message.ends_with(" more warnings are not listed"));
 }
 

@@ -40,7 +40,7 @@ impl Files {
     }
 }
 
-fn listener(text: &str) -> crate::proxy::ListenerSettings {
+fn listener(text: &str) -> evenkeel_proxy::ListenerSettings {
     let loaded = of_text(&format!("{FRONT}{text}")).unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(loaded.warnings, []);
     loaded.settings.peer.proxy.listeners[0].clone()
@@ -166,7 +166,7 @@ fn certificates_joined_without_newlines_are_all_read() {
     let all =
         listener(&format!("[listener.tls]\ncertificates = {{ certificate_file = {joined:?} }}")).tls.expect("TLS");
     let names: Vec<String> =
-        all.server.certificates().flat_map(crate::tls::Certificate::names).map(ToString::to_string).collect();
+        all.server.certificates().flat_map(evenkeel_core::tls::Certificate::names).map(ToString::to_string).collect();
     assert_eq!(names, ["shop.test", "blog.test"]);
 
     // The second certificate is not used without its key.
@@ -326,7 +326,10 @@ fn a_pool_refers_to_a_tls_profile_of_the_file() {
     let profile = format!("[[tls]]\nname = \"inner\"\nca_file = {ca:?}\nserver_name = \"db.test\"\n");
     let loaded = of_text(&format!("{front}{profile}")).unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(loaded.settings.peer.tls.len(), 1);
-    assert_eq!(loaded.settings.peer.catalog.pools()[0].tls.as_ref().map(crate::model::TlsName::as_str), Some("inner"));
+    assert_eq!(
+        loaded.settings.peer.catalog.pools()[0].tls.as_ref().map(evenkeel_core::model::TlsName::as_str),
+        Some("inner")
+    );
 
     let found = faults(of_text(&front));
     assert_eq!((found.count(), found.faults[0].key.as_str()), (1, "pool \"web\" tls"), "{found}");

@@ -206,7 +206,7 @@ fn a_cluster_with_limits_of_each_peer_gets_one_suggestion() {
     };
     let folder = tempfile::tempdir().unwrap();
     let key = folder.path().join("cluster.key");
-    std::fs::write(&key, format!("{}\n", *crate::keys::ClusterKey::generate().unwrap().to_text())).unwrap();
+    std::fs::write(&key, format!("{}\n", *evenkeel_core::keys::ClusterKey::generate().unwrap().to_text())).unwrap();
     let cluster = format!("[cluster]\nlisten = \"127.0.0.1:7946\"\nkey_file = {key:?}\n");
     for (cluster, count, expected) in
         [("", "", 0), (&cluster, "", 1), (&cluster, ", count = \"peer\"", 0), (&cluster, ", count = \"cluster\"", 0)]

@@ -1,7 +1,8 @@
 //! `[[webhook]]`: message formats and secrets.
 
+use evenkeel_control::alert::MessageFormat;
+
 use super::*;
-use crate::alert::MessageFormat;
 
 fn webhook(lines: &str) -> Result<LoadedSettings, SettingsError> {
     of_text(&format!("{GOOD}\n[[webhook]]\nname = \"hook\"\n{lines}\n"))

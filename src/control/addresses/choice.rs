@@ -4,9 +4,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use evenkeel_core::model::PeerId;
+
 use super::claim::{AddressReport, Claim, MoveCause};
 use super::obstacle::MoveError;
-use crate::model::PeerId;
 
 /// The reports of this peer and of the other living ones.
 pub(super) struct LivingPeers<'a> {

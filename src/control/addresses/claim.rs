@@ -3,10 +3,9 @@
 use std::fmt;
 use std::net::IpAddr;
 
+use evenkeel_core::model::PeerId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-
-use crate::model::PeerId;
 
 /// The state of all floating addresses of a peer.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]

@@ -6,8 +6,9 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use evenkeel_core::sys::PacketWord;
+
 use super::claim::{HardwareAddress, Priority};
-use crate::sys::PacketWord;
 
 const ARP: u16 = 0x0806;
 const IPV6: u16 = 0x86dd;

@@ -4,6 +4,15 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use evenkeel_cluster::context::{PeerContext, Responses};
+use evenkeel_cluster::link::PeerCall;
+use evenkeel_cluster::part::Inbox;
+use evenkeel_cluster::supervise::ChildSpec;
+use evenkeel_cluster::wire::Query;
+use evenkeel_core::model::PeerId;
+use evenkeel_core::model::bounds::PEERS_MAX;
+use evenkeel_core::sys::command::Commands;
+use evenkeel_core::sys::spawn_blocking;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
@@ -13,16 +22,7 @@ use super::kernel::{Kernel, KernelOperation};
 use super::obstacle::MoveError;
 use super::part::{AddressPart, Event, ListenerAccess};
 use super::settings::FloatingAddress;
-use crate::context::{PeerContext, Responses};
-use crate::link::PeerCall;
-use crate::model::PeerId;
-use crate::model::bounds::PEERS_MAX;
-use crate::part::Inbox;
 use crate::problems::Problem;
-use crate::supervise::ChildSpec;
-use crate::sys::command::Commands;
-use crate::sys::spawn_blocking;
-use crate::wire::Query;
 
 /// Time for the response of another peer to a request of an operator.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);

@@ -7,6 +7,8 @@ use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_core::sys;
+use evenkeel_core::sys::simulation::simulated;
 use nix::ifaddrs::getifaddrs;
 use nix::libc::ARPHRD_ETHER;
 use nix::net::if_::InterfaceFlags;
@@ -20,7 +22,6 @@ use super::netlink::{self, InterfaceAddress};
 use super::obstacle::HoldError;
 use super::settings::FloatingAddress;
 use super::simulation::SimulatedInterface;
-use crate::sys::{self, simulation::simulated};
 
 /// Time after which the kernel removes an address that is not renewed.
 pub(super) const LIFETIME: Duration = Duration::from_secs(2);

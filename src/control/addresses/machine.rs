@@ -10,15 +10,16 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use address::{AddressMachine, Surroundings};
+use evenkeel_core::model::bounds::PEERS_MAX;
+use evenkeel_core::model::{CommandName, PeerId};
+
 use super::choice::LivingPeers;
 use super::claim::AddressReport;
 use super::kernel::{KernelObservation, KernelOperation};
 use super::obstacle::MoveError;
 use super::settings::FloatingAddress;
-use crate::model::bounds::PEERS_MAX;
-use crate::model::{CommandName, PeerId};
 use crate::problems::{Now, Problem};
-use address::{AddressMachine, Surroundings};
 
 /// Interval at which a peer sends its report to those that have one of its addresses.
 pub(super) const REPORT_INTERVAL: Duration = Duration::from_millis(200);

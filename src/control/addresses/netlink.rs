@@ -5,10 +5,9 @@ use std::io::{self, Read};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use evenkeel_core::model::Cidr;
 use nix::libc;
 use socket2::{Domain, Socket, Type};
-
-use crate::model::Cidr;
 
 /// Length of the header of a message.
 const HEADER_BYTES: usize = 16;

@@ -2,10 +2,10 @@
 
 use std::net::IpAddr;
 
+use evenkeel_core::model::PeerId;
 use serde::{Deserialize, Serialize};
 
 use super::claim::HardwareAddress;
-use crate::model::PeerId;
 use crate::problems::{Problem, ProblemCode};
 
 /// A fault that concerns a floating address at this peer.

@@ -6,6 +6,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use evenkeel_cluster::context::{PeerContext, living_peers};
+use evenkeel_cluster::part::{Part, Step};
+use evenkeel_cluster::readiness::NotReadyError;
+use evenkeel_core::model::{self, CommandName, EventKind, PeerId};
+use evenkeel_core::sys::command::Commands;
 use serde_json::json;
 use tokio::sync::oneshot;
 
@@ -14,12 +19,7 @@ use super::handle::{AddressHandle, AddressRequest, AddressResponse, Status};
 use super::kernel::{KernelObservation, KernelOperation};
 use super::machine::{Effects, PeerMachine, PeerPhase, REPORT_INTERVAL, Service, Vacating};
 use super::obstacle::MoveError;
-use crate::context::{PeerContext, living_peers};
-use crate::model::{self, CommandName, EventKind, PeerId};
-use crate::part::{Part, Step};
 use crate::problems::{Now, Problem};
-use crate::readiness::NotReadyError;
-use crate::sys::command::Commands;
 
 /// Interval at which the machine gets the frames that have arrived, and decides.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -77,7 +77,7 @@ impl Part for AddressPart {
     type Event = Event;
 
     async fn start(context: PeerContext, (handle, traffic): Self::Setup) -> Result<Self, String> {
-        let now = crate::sys::now();
+        let now = evenkeel_core::sys::now();
         let machine = PeerMachine::new(context.own.id.clone(), &handle.settings, context.link.is_none(), now);
         let (vacating, sent) = Default::default();
         Ok(Self { context, handle, traffic, machine, vacating, polls_at: Some(now), inspects_at: now, sent })

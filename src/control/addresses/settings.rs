@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use crate::model::{Cidr, CommandName};
-use crate::settings::{Bool, SettingType, Text, ValueError, check_length, quote, section};
+use evenkeel_core::model::{Cidr, CommandName};
+use evenkeel_core::settings::{Bool, SettingType, Text, ValueError, check_length, quote, section};
 
 const ADDRESS: Text<Cidr> =
     Text::new("an IP address with the prefix length of its network, \"192.0.2.10/24\"", parse_address, quote);

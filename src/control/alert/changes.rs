@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use evenkeel_cluster::catalog::{AlertChange, ManagedAlert};
+use evenkeel_core::model::bounds::{ALERT_NAMES_MAX, ALERTS_MAX};
+use evenkeel_core::model::{Alert, AlertLevel, AlertSubject, Remedy};
+
 use super::conditions::{AlertInputs, ObservedCondition, build_alert, evaluate_conditions};
 use super::current::refresh_active_alerts;
 use super::machine::{AlertMachine, AlertTransition};
 use super::summary::summarize_end;
-use crate::catalog::{AlertChange, ManagedAlert};
-use crate::model::bounds::{ALERT_NAMES_MAX, ALERTS_MAX};
-use crate::model::{Alert, AlertLevel, AlertSubject, Remedy};
 use crate::problems::address_name::includes;
 
 /// The results of one evaluation of all conditions.
@@ -126,14 +127,14 @@ fn needs_new_notification(notified: &ManagedAlert, current: &Alert) -> bool {
 mod tests {
     use std::sync::Arc;
 
+    use evenkeel_cluster::catalog::{ManagedState, StrategySwitch};
+    use evenkeel_core::model::{AlertPolicy, Catalog, CatalogParts, Pool, ReceiverName};
+    use evenkeel_core::sys;
     use serde_json::json;
 
     use super::*;
     use crate::alert::conditions::tests::{first_view_of, with_inputs};
     use crate::alert::traffic::ClusterReport;
-    use crate::catalog::{ManagedState, StrategySwitch};
-    use crate::model::{AlertPolicy, Catalog, CatalogParts, Pool, ReceiverName};
-    use crate::sys;
 
     #[test]
     fn an_alert_that_returned_lasts_longer_until_its_remedy_is_removed() {

@@ -3,19 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::summary::{Affected, measured_limit, round_value, summarize};
-use super::traffic::{ClusterReport, PoolTraffic};
-use crate::balance::response_times::percentile_ms;
-use crate::catalog::{ManagedAlert, ManagedState};
-use crate::model::bounds::ALERT_NAMES_MAX;
-use crate::model::{
+use evenkeel_cluster::catalog::{ManagedAlert, ManagedState};
+use evenkeel_core::balance::response_times::percentile_ms;
+use evenkeel_core::model::bounds::ALERT_NAMES_MAX;
+use evenkeel_core::model::{
     Alert, AlertCondition, AlertPolicy, AlertSubject, Catalog, Node, NodeSpeed, PeerId, PlanStep, Pool, RegionName,
     RunState, Verdict,
 };
+use evenkeel_core::report::Traffic;
+use evenkeel_core::view::{NodeView, PoolView, View};
+
+use super::summary::{Affected, measured_limit, round_value, summarize};
+use super::traffic::{ClusterReport, PoolTraffic};
 use crate::problems::address_name::format_address_name;
 use crate::problems::{Now, is_enabled};
-use crate::report::Traffic;
-use crate::view::{NodeView, PoolView, View};
 
 /// Minimum number of errors within a minute for an alert about errors, whatever their share of the responses.
 const ERRORS_MIN: u64 = 5;

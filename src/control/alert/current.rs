@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use arc_swap::ArcSwap;
+use evenkeel_cluster::catalog::{ManagedAlert, ManagedAlerts};
+use evenkeel_core::model::{Alert, AlertCondition};
 
 use super::conditions::{AlertInputs, ObservedCondition, build_alert};
 use super::summary::{Affected, summarize_end};
-use crate::catalog::{ManagedAlert, ManagedAlerts};
-use crate::model::{Alert, AlertCondition};
 
 /// The beginning of the summary of an alert whose condition has ended, or nearly so.
 pub(super) const RECOVERING: &str = "recovering: ";
@@ -91,14 +91,14 @@ fn refresh_alert(alert: &Alert, observed: &[ObservedCondition], inputs: &AlertIn
 mod tests {
     use std::time::Duration;
 
+    use evenkeel_cluster::catalog::ManagedState;
+    use evenkeel_core::model::{Catalog, Node, Pool};
+    use evenkeel_core::sys;
     use serde_json::json;
 
     use super::*;
     use crate::alert::conditions::tests::{view_of_outage, with_inputs};
     use crate::alert::traffic::ClusterReport;
-    use crate::catalog::ManagedState;
-    use crate::model::{Catalog, Node, Pool};
-    use crate::sys;
 
     fn catalog(nodes: usize) -> Catalog {
         let node = |at: usize| Node::new(format!("web-{at}").parse().unwrap(), "192.0.2.1:80".parse().unwrap());

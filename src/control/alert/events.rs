@@ -1,9 +1,10 @@
 //! Events about the changes of alerts between two catalogs. All peers read the same catalogs, so each can record them,
 //! whoever leads.
 
+use evenkeel_cluster::catalog::{ManagedAlert, ManagedAlerts};
+use evenkeel_core::model::{Alert, Event, EventKind, PeerId};
+
 use super::summary::summarize_end;
-use crate::catalog::{ManagedAlert, ManagedAlerts};
-use crate::model::{Alert, Event, EventKind, PeerId};
 
 /// Returns the event for the end of an alert. Its summary begins with "resolved", because programs may show the summary
 /// alone.

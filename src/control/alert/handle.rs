@@ -4,6 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_cluster::catalog::{ManagedAlert, ManagedAlerts, ManagedSilence};
+use evenkeel_cluster::context::PeerContext;
+use evenkeel_cluster::link::PeerCall;
+use evenkeel_cluster::wire::Query;
+use evenkeel_core::model::{Alert, AlertLevel, PeerId, PoolName, ReceiverName};
+use evenkeel_core::sys;
+use evenkeel_core::tls::CertificateList;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -12,16 +19,9 @@ use super::notification::Notice;
 use super::receiver::Notifier;
 use super::reply::ReceiverReply;
 use super::traffic::PeerStatusReport;
-use crate::catalog::{ManagedAlert, ManagedAlerts, ManagedSilence};
-use crate::context::PeerContext;
 use crate::failover::FailoverHandle;
 use crate::history::{self, History};
-use crate::link::PeerCall;
-use crate::model::{Alert, AlertLevel, PeerId, PoolName, ReceiverName};
 use crate::problems::{Problem, ProblemCode, RaisedAlert, Severity};
-use crate::sys;
-use crate::tls::CertificateList;
-use crate::wire::Query;
 
 /// The timeout of a request for the report of another peer.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);

@@ -4,9 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use evenkeel_cluster::catalog::ManagedAlerts;
+use evenkeel_core::model::{Alert, AlertSubject};
+
 use super::conditions::ObservedCondition;
-use crate::catalog::ManagedAlerts;
-use crate::model::{Alert, AlertSubject};
 use crate::problems::address_name::{includes, is_address_of, split_address_name};
 
 /// A change of an alert that is to be committed.
@@ -128,10 +129,11 @@ fn affects_more_nodes(alert: &Alert, conditions: &[&&ObservedCondition]) -> bool
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_cluster::catalog::ManagedAlert;
+    use evenkeel_core::model::AlertCondition;
+    use evenkeel_core::sys;
+
     use super::*;
-    use crate::catalog::ManagedAlert;
-    use crate::model::AlertCondition;
-    use crate::sys;
 
     fn down(node: &str, is_over: bool) -> ObservedCondition {
         let subject = AlertSubject {

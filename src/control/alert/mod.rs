@@ -5,7 +5,7 @@
 //! them (`traffic.rs`).
 //!
 //! Only the leader acts (`notifier.rs`). It commits an alert to the catalog before it notifies anybody
-//! ([`crate::catalog::ManagedAlert`]), and commits which receivers were notified. So the next leader continues there.
+//! ([`evenkeel_cluster::catalog::ManagedAlert`]), and commits which receivers were notified. So the next leader continues there.
 //! If a leader is lost after it has sent a notification and before it has committed that, the next one sends it again.
 //! All peers read the same catalog, so each shows the same alerts and records the same events. Only the measured values
 //! are newer than the catalog (`current.rs`). A missing leader is an alert too: one of the remaining peers sends it by
@@ -42,10 +42,10 @@ mod webhook;
 
 use std::time::Duration;
 
-use crate::part::Inbox;
-use crate::saved::SavedFile;
-use crate::supervise::ChildSpec;
-use crate::sys::DataFolder;
+use evenkeel_cluster::part::Inbox;
+use evenkeel_cluster::saved::SavedFile;
+use evenkeel_cluster::supervise::ChildSpec;
+use evenkeel_core::sys::DataFolder;
 
 pub use format::{BodyTemplate, BodyTemplateError, MessageFormat};
 pub use handle::{ActiveAlert, AlertHandle};

@@ -1,9 +1,9 @@
 //! The content of a notification about an alert.
 
+use evenkeel_core::model::{Alert, AlertCondition, AlertSubject, PeerId};
 use serde::{Deserialize, Serialize};
 
 use super::summary::summarize_end;
-use crate::model::{Alert, AlertCondition, AlertSubject, PeerId};
 use crate::problems::format_time;
 
 /// The state of an alert in a notification.

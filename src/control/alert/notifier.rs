@@ -11,22 +11,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use delivery::{ContactedReceiver, DueNotification, RetryState};
+use evenkeel_cluster::catalog::{AppliedCatalog, CatalogBody, CatalogSource, CatalogWriteError, ManagedAlerts};
+use evenkeel_cluster::context::PeerContext;
+use evenkeel_cluster::election::ElectionStatus;
+use evenkeel_cluster::part::{Part, Step, follow};
+use evenkeel_core::model::{Alert, PeerId, ReceiverName, Term};
+use evenkeel_core::sys;
+use leader_tasks::LeaderTasks;
+use senders::DeliveryError;
+
 use super::changes::{AlertEvaluation, evaluate};
 use super::conditions::AlertInputs;
 use super::events::events_between;
 use super::handle::AlertHandle;
 use super::machine::AlertMachine;
 use super::traffic::PeerStatusReport;
-use crate::catalog::{AppliedCatalog, CatalogBody, CatalogSource, CatalogWriteError, ManagedAlerts};
-use crate::context::PeerContext;
-use crate::election::ElectionStatus;
-use crate::model::{Alert, PeerId, ReceiverName, Term};
-use crate::part::{Part, Step, follow};
 use crate::problems::Now;
-use crate::sys;
-use delivery::{ContactedReceiver, DueNotification, RetryState};
-use leader_tasks::LeaderTasks;
-use senders::DeliveryError;
 
 /// Interval at which a peer that does not lead requests the current values of active alerts.
 const LEADER_ALERTS_INTERVAL: Duration = Duration::from_secs(5);

@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use evenkeel_core::model::{CommandName, ReceiverName};
+use evenkeel_core::sys::command::{Commands, Program};
+use evenkeel_core::sys::{self, NameResolver};
+use evenkeel_core::tls::NodeTlsCell;
 
 use super::format::MessageContext;
 use super::notification::Notice;
 use super::reply::ReceiverReply;
 use super::webhook::Webhook;
-use crate::model::{CommandName, ReceiverName};
-use crate::sys::command::{Commands, Program};
-use crate::sys::{self, NameResolver};
-use crate::tls::NodeTlsCell;
 
 /// The notification receivers in a peer's file.
 #[derive(Clone, Debug, Default, PartialEq)]

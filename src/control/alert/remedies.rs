@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use evenkeel_cluster::catalog::{Intent, ManagedState};
+use evenkeel_core::model::{Alert, PlanKind, RegionName, Remedy};
+use evenkeel_core::view::View;
 use tokio::time::sleep;
 
-use crate::catalog::{Intent, ManagedState};
 use crate::failover::{FailoverHandle, Operation, OperationAction, OperationResponse};
-use crate::model::{Alert, PlanKind, RegionName, Remedy};
-use crate::view::View;
 
 /// Interval at which a remedy is requested again while another plan is in progress in its region.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);

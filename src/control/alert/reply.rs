@@ -1,8 +1,7 @@
 //! Responses of notification receivers.
 
+use evenkeel_core::model::sanitize_line;
 use serde::{Deserialize, Serialize};
-
-use crate::model::sanitize_line;
 
 /// The response of a receiver to a message, without secrets.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]

@@ -10,13 +10,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use evenkeel_cluster::catalog::{AppliedCatalog, ManagedAlert, ManagedAlerts};
+use evenkeel_core::model::{Alert, AlertCondition, Members, ReceiverName};
+use evenkeel_core::sys;
 use tokio::time::sleep_until;
 
 use super::handle::AlertHandle;
 use super::notification::Notice;
-use crate::catalog::{AppliedCatalog, ManagedAlert, ManagedAlerts};
-use crate::model::{Alert, AlertCondition, Members, ReceiverName};
-use crate::sys;
 
 /// The interval between two messages about an active alert.
 const REPEAT_EVERY: Duration = Duration::from_secs(60);
@@ -161,11 +161,11 @@ fn adopt_alert(
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_cluster::catalog::CatalogSource;
+    use evenkeel_core::model::{AlertPolicy, Catalog, CatalogParts, Pool};
     use serde_json::json;
 
     use super::*;
-    use crate::catalog::CatalogSource;
-    use crate::model::{AlertPolicy, Catalog, CatalogParts, Pool};
 
     fn alerts(cleared_ms: Option<u64>, notified: &[&str]) -> ManagedAlerts {
         let alert = json!({ "condition": "node_down", "pool": "web", "level": "warning", "summary": "down" });

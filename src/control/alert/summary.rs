@@ -3,13 +3,14 @@
 
 use std::collections::BTreeSet;
 
+use evenkeel_core::model::{Alert, AlertCondition, AlertSubject, PeerId, PlanStep, Pool, RegionName};
+use evenkeel_core::report::format_count;
+use evenkeel_core::view::{NodeView, PoolView};
+
 use super::conditions::{AlertInputs, counts_all_peers, error_shares};
 use super::traffic::RejectionCauses;
-use crate::model::{Alert, AlertCondition, AlertSubject, PeerId, PlanStep, Pool, RegionName};
 use crate::problems::address_name::format_address_name;
 use crate::problems::{self, Problem, format_time, is_enabled, join_names};
-use crate::report::format_count;
-use crate::view::{NodeView, PoolView};
 
 /// An affected node or peer with its measured value. The name is empty if the alert is about a pool as a whole.
 pub(super) type Affected = (String, Option<f64>);

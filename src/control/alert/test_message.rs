@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_core::model::{PeerId, ReceiverName};
+use evenkeel_core::sys;
 use tokio::time::timeout;
 
 use super::handle::{AlertHandle, NoticeOutcome, NoticeRequest};
 use super::notification::Notice;
 use super::receiver::Notifier;
 use super::reply::ReceiverReply;
-use crate::model::{PeerId, ReceiverName};
-use crate::sys;
 
 /// The timeout for the response of a receiver. It is short because an operator is waiting.
 const RECEIVER_TIMEOUT: Duration = Duration::from_secs(7);

@@ -5,12 +5,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::balance::PoolActivity;
+use evenkeel_core::model::{Alert, PeerId, PoolName, RegionName};
+use evenkeel_core::report::{Counters, Traffic};
+use evenkeel_core::view::{TrafficSums, View};
 use serde::{Deserialize, Serialize};
-
-use crate::balance::PoolActivity;
-use crate::model::{Alert, PeerId, PoolName, RegionName};
-use crate::report::{Counters, Traffic};
-use crate::view::{TrafficSums, View};
 
 /// The period over which traffic is added up.
 const WINDOW: Duration = Duration::from_secs(60);
@@ -53,7 +52,7 @@ pub struct PoolTraffic {
     /// The traffic by region of the nodes.
     #[serde(default)]
     pub regions: BTreeMap<RegionName, Traffic>,
-    /// A histogram of response times, as [`crate::balance::response_times`] counts them.
+    /// A histogram of response times, as [`evenkeel_core::balance::response_times`] counts them.
     #[serde(default)]
     pub times: Vec<u64>,
     /// Requests and connections that no node could take.
@@ -228,8 +227,9 @@ impl TrafficWindow {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
+
     use super::*;
-    use crate::sys;
 
     fn report(tries: u64, errors: u64) -> PeerStatusReport {
         let traffic = PoolTraffic {

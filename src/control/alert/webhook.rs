@@ -4,6 +4,10 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
+use evenkeel_core::http_client::{self, BoxedStream, ResponseBody, SecretUrl};
+use evenkeel_core::model::{TlsName, Transport, sanitize_line};
+use evenkeel_core::sys::NameResolver;
+use evenkeel_core::tls::{ClientHandshakeError, InnerProtocol, NodeTls};
 use http_body_util::Full;
 use hyper::header::{CONTENT_TYPE, HOST, HeaderName, HeaderValue, USER_AGENT};
 use hyper::{Request, Response};
@@ -13,10 +17,6 @@ use tokio_rustls::TlsConnector;
 use super::format::MessageFormat;
 use super::reply::ReceiverReply;
 use super::secret::Redactor;
-use crate::http_client::{self, BoxedStream, ResponseBody, SecretUrl};
-use crate::model::{TlsName, Transport, sanitize_line};
-use crate::sys::NameResolver;
-use crate::tls::{ClientHandshakeError, InnerProtocol, NodeTls};
 
 /// The header that identifies repeated requests (a draft of the IETF HTTP working group).
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
@@ -172,11 +172,11 @@ async fn read_response_text(mut body: ResponseBody) -> String {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::tls::ClientConfigs;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::tls::ClientConfigs;
 
     #[test]
     fn the_path_of_a_url_is_parsed_and_never_displayed() {

@@ -2,10 +2,16 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
+use evenkeel_cluster::secrets::{SecretScope, Secrets};
+use evenkeel_core::http_client::{self, BoxError};
+use evenkeel_core::model::{AcmeAuthority, NodeAddress, Transport};
+use evenkeel_core::sys::{self, NameResolver};
+use evenkeel_core::tls::{InnerProtocol, NodeTls};
 use http_body_util::{BodyExt, Full};
 use hyper::header::{HOST, RETRY_AFTER, USER_AGENT};
 use hyper::{Request, Response};
@@ -19,11 +25,6 @@ use tokio_rustls::TlsConnector;
 use super::handle::CertificateHandle;
 use super::simulation::SimulatedAuthority;
 use super::store::{self, AccountBinding};
-use crate::http_client::{self, BoxError};
-use crate::model::{AcmeAuthority, NodeAddress, Transport};
-use crate::secrets::{SecretScope, Secrets};
-use crate::sys::{self, NameResolver};
-use crate::tls::{InnerProtocol, NodeTls};
 
 /// Time that the authority has for each response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);

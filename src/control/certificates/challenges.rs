@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
+use evenkeel_cluster::secrets::SecretScope;
+use evenkeel_core::model::{ChallengeKind, CommandName};
+use evenkeel_core::sys;
+use evenkeel_core::tls::Challenge;
 use serde_json::json;
 use tokio::time::sleep;
 
 use super::failure::OrderError;
 use super::handle::CertificateHandle;
 use super::store::{self, CHALLENGES_PREFIX};
-use crate::model::{ChallengeKind, CommandName};
-use crate::secrets::SecretScope;
-use crate::sys;
-use crate::tls::Challenge;
 
 /// Time after which peers forget answers that were not withdrawn, because the peer that ordered has stopped.
 const ANSWERED_FOR_MS: u64 = 15 * 60 * 1_000;

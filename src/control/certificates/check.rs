@@ -4,6 +4,10 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use evenkeel_core::http_client::{self, BoxError};
+use evenkeel_core::model::{AcmeAuthority, ChallengeKind, SiteName};
+use evenkeel_core::sys::{NameResolver, Rng};
+use evenkeel_core::tls::{CHALLENGE_PATH, Challenge};
 use http_body_util::Full;
 use hyper::Request;
 use hyper::header::{HOST, USER_AGENT};
@@ -16,10 +20,6 @@ use tokio::time::timeout;
 use super::authority::AuthorityClient;
 use super::challenges::PublishedAnswers;
 use super::handle::CertificateHandle;
-use crate::http_client::{self, BoxError};
-use crate::model::{AcmeAuthority, ChallengeKind, SiteName};
-use crate::sys::{NameResolver, Rng};
-use crate::tls::{CHALLENGE_PATH, Challenge};
 
 /// Time for each request. The whole check has to fit into a request to the API.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);

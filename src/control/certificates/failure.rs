@@ -1,8 +1,7 @@
 //! The errors of an order, each with its likely cause. Pure.
 
+use evenkeel_core::model::{ChallengeKind, CommandName, PeerId, sanitize_line};
 use instant_acme::Error;
-
-use crate::model::{ChallengeKind, CommandName, PeerId, sanitize_line};
 
 /// The reason why an order has failed.
 #[derive(Debug, thiserror::Error)]

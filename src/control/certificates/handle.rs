@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
+use evenkeel_cluster::secrets::{Delivery, SecretScope, Secrets};
+use evenkeel_core::model::WantedCertificate;
+use evenkeel_core::sys;
+use evenkeel_core::sys::command::Commands;
+use evenkeel_core::tls::{Certificate, NodeTlsCell};
+
 use super::install::Installer;
 use super::schedule::{CertificateStatus, NextStep, OrderFailure};
 use super::store::{self, AccountBinding};
-use crate::model::WantedCertificate;
 use crate::problems::{HealthStatus, Problem, ProblemCode, Severity};
-use crate::secrets::{Delivery, SecretScope, Secrets};
-use crate::sys;
-use crate::sys::command::Commands;
-use crate::tls::{Certificate, NodeTlsCell};
 
 /// The properties of a peer's listeners that matter for orders.
 #[derive(Debug, Default)]

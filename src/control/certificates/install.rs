@@ -5,14 +5,15 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use evenkeel_cluster::part::follow;
+use evenkeel_cluster::secrets::{Secret, SecretTable, Secrets};
+use evenkeel_cluster::supervise::next_change;
+use evenkeel_core::model::{Catalog, SiteName};
+use evenkeel_core::sys::spawn_blocking;
+use evenkeel_core::tls::{Certificate, Challenge, ChallengeAnswers};
+
 use super::handle::CertificateHandle;
 use super::store::{self, CERTIFICATE_PREFIX, CHALLENGES_PREFIX};
-use crate::model::{Catalog, SiteName};
-use crate::part::follow;
-use crate::secrets::{Secret, SecretTable, Secrets};
-use crate::supervise::next_change;
-use crate::sys::spawn_blocking;
-use crate::tls::{Certificate, Challenge, ChallengeAnswers};
 
 /// The parsed certificates by the names of their secrets.
 type ParsedCertificates = BTreeMap<String, (Secret, Certificate)>;

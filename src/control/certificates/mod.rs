@@ -34,8 +34,8 @@ pub use schedule::{CertificateStatus, IssuedCertificate, NextStep, OrderFailure}
 pub use simulation::SimulatedAuthority;
 pub use store::AccountBinding;
 
-use crate::part::Inbox;
-use crate::supervise::ChildSpec;
+use evenkeel_cluster::part::Inbox;
+use evenkeel_cluster::supervise::ChildSpec;
 
 /// Returns the children that order certificates, and give them to the listeners.
 pub fn certificate_children(handle: &CertificateHandle) -> [ChildSpec; 3] {

@@ -3,6 +3,10 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use evenkeel_cluster::secrets::{SecretTable, Secrets};
+use evenkeel_core::model::{AcmeAuthority, ChallengeKind, WantedCertificate};
+use evenkeel_core::sys::{self, Rng};
+use evenkeel_core::tls::{Certificate, Challenge};
 use instant_acme::{
     Account, AuthorizationState, AuthorizationStatus, CertificateIdentifier, ChallengeType, Error, Identifier,
     NewOrder, Order, OrderStatus, RetryPolicy,
@@ -17,10 +21,6 @@ use super::handle::CertificateHandle;
 use super::install::parse_certificate;
 use super::schedule::{CertificateStatus, IssuedCertificate, NextStep, OrderFailure, choose_challenge};
 use super::store;
-use crate::model::{AcmeAuthority, ChallengeKind, WantedCertificate};
-use crate::secrets::{SecretTable, Secrets};
-use crate::sys::{self, Rng};
-use crate::tls::{Certificate, Challenge};
 
 /// Maximum time for a whole order, including commands for DNS records.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(10 * 60);

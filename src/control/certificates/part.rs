@@ -3,18 +3,18 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use evenkeel_cluster::context::PeerContext;
+use evenkeel_cluster::gossip::leader_known_elsewhere;
+use evenkeel_cluster::part::{Part, Step, follow};
+use evenkeel_cluster::secrets::SecretTable;
+use evenkeel_core::model::{Catalog, WantedCertificate};
+use evenkeel_core::sys;
 use tokio::time::sleep;
 
 use super::handle::CertificateHandle;
 use super::order::{adopt_file, find_file, perform_step};
 use super::schedule::choose_orderer;
 use super::store;
-use crate::context::PeerContext;
-use crate::gossip::leader_known_elsewhere;
-use crate::model::{Catalog, WantedCertificate};
-use crate::part::{Part, Step, follow};
-use crate::secrets::SecretTable;
-use crate::sys;
 
 /// Time without a leader after which another peer orders. An election takes far less.
 const ORDER_WITHOUT_LEADER_AFTER: Duration = Duration::from_secs(10);

@@ -1,9 +1,9 @@
 //! Compares the shared secrets of certificates with those of released versions.
 
+use evenkeel_core::tls::Challenge;
 use evenkeel_testing::{Rewrite, check, rewrite};
 
 use super::{AccountBinding, CertificateStatus};
-use crate::tls::Challenge;
 
 #[test]
 fn released_entries_of_certificates_keep_their_keys() {

@@ -3,10 +3,9 @@
 
 use std::ops::Range;
 
+use evenkeel_core::model::{ChallengeKind, PeerId};
+use evenkeel_core::sys::Rng;
 use serde::{Deserialize, Serialize};
-
-use crate::model::{ChallengeKind, PeerId};
-use crate::sys::Rng;
 
 const SECOND_MS: u64 = 1_000;
 const HOUR_MS: u64 = 3_600 * SECOND_MS;

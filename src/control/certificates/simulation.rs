@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use evenkeel_core::http_client::BoxError;
 use hyper::{Request, Response};
 use tokio::time::sleep;
-
-use crate::http_client::BoxError;
 
 const RESPONSE_TIME: Duration = Duration::from_millis(20);
 

@@ -1,13 +1,13 @@
 //! The entries of the shared secrets that belong to certificates, with their names and formats.
 
+use evenkeel_cluster::secrets::{Delivery, Secret, SecretChange, SecretScope, SecretTable, Secrets};
+use evenkeel_core::model::{SiteName, ValueHash, WantedCertificate};
+use evenkeel_core::sys;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use super::schedule::CertificateStatus;
-use crate::model::{SiteName, ValueHash, WantedCertificate};
-use crate::secrets::{Delivery, Secret, SecretChange, SecretScope, SecretTable, Secrets};
-use crate::sys;
 
 /// The beginning of the names of certificates: the chain and the key, in PEM.
 pub(super) const CERTIFICATE_PREFIX: &str = "certificate-";
@@ -120,12 +120,13 @@ mod tests {
     use std::sync::Arc;
     use std::task::{Context, Waker};
 
+    use evenkeel_cluster::catalog::AppliedCatalog;
+    use evenkeel_cluster::context::PeerContext;
+    use evenkeel_cluster::secrets::load_secrets;
+    use evenkeel_core::model::{Member, RegionName};
+
     use super::super::schedule::IssuedCertificate;
     use super::*;
-    use crate::catalog::AppliedCatalog;
-    use crate::context::PeerContext;
-    use crate::model::{Member, RegionName};
-    use crate::secrets::load_secrets;
 
     #[tokio::test]
     async fn a_new_certificate_is_never_without_its_status() {

@@ -6,13 +6,12 @@ use std::sync::Arc;
 use aws_lc_rs::rand;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use evenkeel_cluster::secrets::{SecretChange, SecretScope, Secrets};
+use evenkeel_cluster::supervise::next_change;
+use evenkeel_core::sys;
+use evenkeel_core::tls::{TICKET_KEY_LIFETIME, TicketKey};
 use tokio::time::sleep;
 use zeroize::Zeroizing;
-
-use crate::secrets::{SecretChange, SecretScope, Secrets};
-use crate::supervise::next_change;
-use crate::sys;
-use crate::tls::{TICKET_KEY_LIFETIME, TicketKey};
 
 const PREFIX: &str = "tickets-";
 

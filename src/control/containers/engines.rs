@@ -6,16 +6,18 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use evenkeel_cluster::context::{PeerContext, living_peers};
+use evenkeel_core::model::{CheckKind, DriverName, NodeId, PeerId};
+use evenkeel_core::sys;
+use evenkeel_driver::{
+    DriverStatus, Executor, ExecutorRequest, ExecutorResponse, MeasurementRequest, MeasurementResult,
+};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::context::{PeerContext, living_peers};
-use crate::driver::{DriverStatus, Executor, ExecutorRequest, ExecutorResponse, MeasurementRequest, MeasurementResult};
 use crate::failover::{OrderRequest, ReportRequest};
 use crate::health::{ContainerMonitor, ContainerUsageResult};
-use crate::model::{CheckKind, DriverName, NodeId, PeerId};
-use crate::sys;
 
 /// Time that another peer has to report the state of its drivers, slightly longer than they may take.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(3_500);
@@ -176,15 +178,15 @@ mod tests {
     use std::collections::BTreeMap;
     use std::path::Path;
 
+    use evenkeel_cluster::catalog::{AppliedCatalog, CatalogBody, CatalogSource, NodeContainer};
+    use evenkeel_core::model::{Member, RegionName, Revision};
+    use evenkeel_core::sys::Rng;
+    use evenkeel_core::sys::command::Program;
+    use evenkeel_driver::{Driver, Exec, ExecSettings};
     use serde_json::json;
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::catalog::{AppliedCatalog, CatalogBody, CatalogSource, NodeContainer};
-    use crate::driver::{Driver, Exec, ExecSettings};
-    use crate::model::{Member, RegionName, Revision};
-    use crate::sys::Rng;
-    use crate::sys::command::Program;
 
     /// Returns the container engines for peer `ams-1`, whose driver has no nodes. According to the catalog, node `fr`
     /// runs in this container.

@@ -11,18 +11,16 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use evaluation::{AddressFindings, KnownContainers, merge_reports};
+use evenkeel_cluster::catalog::NodeContainer;
+use evenkeel_cluster::context::PeerContext;
+use evenkeel_cluster::gossip::ContainerReport;
+use evenkeel_cluster::supervise::{ChildSpec, next_change};
+use evenkeel_core::model::{NodeId, NodeKey, PeerId};
+use evenkeel_core::sys;
+use evenkeel_driver::{AddressProblem, ContainerLocations, Executor, LocatedContainers, RestartWatch};
 use tokio::sync::watch;
 use tokio::time::sleep;
-
-use evaluation::{AddressFindings, KnownContainers, merge_reports};
-
-use crate::catalog::NodeContainer;
-use crate::context::PeerContext;
-use crate::driver::{AddressProblem, ContainerLocations, Executor, LocatedContainers, RestartWatch};
-use crate::gossip::ContainerReport;
-use crate::model::{NodeId, NodeKey, PeerId};
-use crate::supervise::{ChildSpec, next_change};
-use crate::sys;
 
 /// Time for which the reports of a peer that a container is gone stay valid after the peer is gone: it may be
 /// restarting, as for an upgrade. For containers that the catalog has recorded, there is no limit.

@@ -5,17 +5,17 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
+use evenkeel_cluster::part::follow;
+use evenkeel_core::model::{HostPattern, PoolName, Weight};
+use evenkeel_core::route::matches_pattern;
+use evenkeel_core::settings::{Bool, ListOf, SectionReader, SettingType, Text, section, shorten};
+use evenkeel_core::sys;
+use evenkeel_driver::{EngineAddress, LabeledContainer, watch_labeled};
 use tokio::sync::watch;
 
 use super::handle::DiscoveryHandle;
 use super::instance::{ListedInstance, Listing, OwnPeer, Place, Site, Source, to_name};
 use super::reachable::AddressChooser;
-use crate::driver::{EngineAddress, LabeledContainer, watch_labeled};
-use crate::model::{HostPattern, PoolName, Weight};
-use crate::part::follow;
-use crate::route::matches_pattern;
-use crate::settings::{Bool, ListOf, SectionReader, SettingType, Text, section, shorten};
-use crate::sys;
 
 const HOST: &str = "evenkeel.host";
 const POOL: &str = "evenkeel.pool";
@@ -226,8 +226,9 @@ fn repository(image: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_driver::ContainerPort;
+
     use super::*;
-    use crate::driver::ContainerPort;
 
     #[test]
     fn labels_give_a_place_or_a_reason() {

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
+use evenkeel_core::model::{CommandName, NodeId, PoolName, RegionName};
+use evenkeel_core::settings::{Bool, SectionReader, SettingType, duration, section};
+use evenkeel_core::sys;
+use evenkeel_core::sys::command::Commands;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::handle::DiscoveryHandle;
 use super::instance::{ListedInstance, Listing, Place, Source, read_parts, to_name};
-use crate::model::{CommandName, NodeId, PoolName, RegionName};
-use crate::settings::{Bool, SectionReader, SettingType, duration, section};
-use crate::sys;
-use crate::sys::command::Commands;
 
 /// The keys that a node in the output may have.
 const NODE_KEYS: [&str; 4] = ["id", "address", "weight", "region"];

@@ -5,6 +5,16 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use evenkeel_cluster::context::PeerContext;
+use evenkeel_cluster::link::PeerCall;
+use evenkeel_cluster::part::Inbox;
+use evenkeel_cluster::saved::SavedFile;
+use evenkeel_cluster::secrets::Secrets;
+use evenkeel_cluster::supervise::ChildSpec;
+use evenkeel_cluster::wire::Query;
+use evenkeel_core::model::{NodeId, NodeOrigin, PeerId, RegionName};
+use evenkeel_core::sys::command::Commands;
+use evenkeel_core::sys::{self, DataFolder};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
 
@@ -13,17 +23,7 @@ use super::lease::{LeaseTable, TableFullError, read_ended};
 use super::merge::{InstanceStatus, list_instances, merge};
 use super::part::{DiscoveryPart, Event};
 use super::settings::SourceSettings;
-use crate::context::PeerContext;
-use crate::link::PeerCall;
-use crate::model::{NodeId, NodeOrigin, PeerId, RegionName};
-use crate::part::Inbox;
 use crate::problems::{Problem, ProblemCode};
-use crate::saved::SavedFile;
-use crate::secrets::Secrets;
-use crate::supervise::ChildSpec;
-use crate::sys::command::Commands;
-use crate::sys::{self, DataFolder};
-use crate::wire::Query;
 
 /// The file with the listings of all peers.
 pub const DISCOVERED: SavedFile = SavedFile {
@@ -187,7 +187,7 @@ impl DiscoveryHandle {
 
     /// Returns the addresses in the current listing of a source.
     #[cfg(feature = "docker")]
-    pub(super) fn listed_addresses(&self, source: &Source) -> Vec<crate::model::NodeAddress> {
+    pub(super) fn listed_addresses(&self, source: &Source) -> Vec<evenkeel_core::model::NodeAddress> {
         let instances = list_instances(&self.own.peer, &self.lock_table().leases(sys::now()));
         instances.into_iter().filter(|of| of.source == *source).filter_map(|of| of.address).collect()
     }

@@ -5,19 +5,18 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
+use evenkeel_cluster::catalog::schema::{UnknownKeys, read_catalog};
+use evenkeel_core::balance::hash::hash_bytes;
+use evenkeel_core::model::bounds::ID_BYTES_MAX;
+use evenkeel_core::model::{Catalog, CommandName, IdError, NodeAddress, NodeId, PeerId, PoolName, RegionName};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-
-use crate::balance::hash::hash_bytes;
-use crate::catalog::schema::{UnknownKeys, read_catalog};
-use crate::model::bounds::ID_BYTES_MAX;
-use crate::model::{Catalog, CommandName, IdError, NodeAddress, NodeId, PeerId, PoolName, RegionName};
 
 /// Priority of the routes of hosts. It leaves one place for a route that handles all other requests.
 const ROUTE_PRIORITY: u16 = u16::MAX - 1;
 
 /// Returns true if a route is that of a host in the label of a container.
-pub fn is_route_of_label(route: &crate::model::Route) -> bool {
+pub fn is_route_of_label(route: &evenkeel_core::model::Route) -> bool {
     route.priority == ROUTE_PRIORITY && route.name.as_str().starts_with("docker.")
 }
 

@@ -6,10 +6,11 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use evenkeel_cluster::secrets::{DEREGISTERED_PREFIX, Secret, SecretChange, SecretScope, SecretTable};
+use evenkeel_core::model::bounds::{DISCOVERED_MAX, NODES_MAX, PEERS_MAX};
+use evenkeel_core::model::{NodeId, PeerId};
+
 use super::instance::{Listing, Reports, Source};
-use crate::model::bounds::{DISCOVERED_MAX, NODES_MAX, PEERS_MAX};
-use crate::model::{NodeId, PeerId};
-use crate::secrets::{DEREGISTERED_PREFIX, Secret, SecretChange, SecretScope, SecretTable};
 
 /// Interval at which a peer repeats its report.
 pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(2);
@@ -272,7 +273,7 @@ mod tests {
 
     #[test]
     fn an_ended_registration_returns_only_with_a_later_renewal() {
-        let (now, other) = (crate::sys::now(), "other".parse::<PeerId>().unwrap());
+        let (now, other) = (evenkeel_core::sys::now(), "other".parse::<PeerId>().unwrap());
         let mut table = LeaseTable::new("own".parse().unwrap(), [(other.clone(), vec![registration(5)])].into(), now);
         table.set_ended([(registration(0).source, 5)].into());
         assert_eq!(table.leases(now).len(), 0);
@@ -284,7 +285,7 @@ mod tests {
 
     #[test]
     fn a_returning_peer_revives_no_expired_registration_unless_it_was_renewed() {
-        let (start, other) = (crate::sys::now(), "other".parse::<PeerId>().unwrap());
+        let (start, other) = (evenkeel_core::sys::now(), "other".parse::<PeerId>().unwrap());
         for (renewed_ms, leases, revived) in [(3, 0, vec![("web-1".parse().unwrap(), 5)]), (6, 1, Vec::new())] {
             let mut table = LeaseTable::new("own".parse().unwrap(), Reports::new(), start);
             table.receive_report(other.clone(), vec![registration(5)], start);
@@ -297,7 +298,7 @@ mod tests {
 
     #[test]
     fn a_peer_adopts_instances_only_while_their_own_peer_is_silent() {
-        let (now, other) = (crate::sys::now() + SILENCE_MAX, "other".parse::<PeerId>().unwrap());
+        let (now, other) = (evenkeel_core::sys::now() + SILENCE_MAX, "other".parse::<PeerId>().unwrap());
         let mut table = LeaseTable::new("own".parse().unwrap(), Reports::new(), now);
         table.adopt(other.clone(), vec![registration(5)], now);
         assert_eq!(table.orphans(|_| true, now), [(other.clone(), vec![registration(5)])].into());
@@ -323,7 +324,7 @@ mod tests {
             ("other", None, 0, false, 600, false),
             ("other", None, 0, true, 9_000, true),
         ] {
-            let start = crate::sys::now();
+            let start = evenkeel_core::sys::now();
             let listing = Listing { ttl_ms: ttl_s.map(|seconds: u64| seconds * 1_000), ..registration(1) };
             let mut table = LeaseTable::new("own".parse().unwrap(), Reports::new(), start);
             for seconds in [0, reported_s] {

@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
+use evenkeel_cluster::catalog::Discovered;
+use evenkeel_core::model::{
+    AdminState, Node, NodeAddress, NodeId, NodeOrigin, NodeScope, PeerId, PoolName, Revision, Weight,
+};
 use serde_json::json;
 
 use super::instance::{ListedInstance, Place, Site, Source, read_parts};
 use super::lease::Lease;
-use crate::catalog::Discovered;
-use crate::model::{AdminState, Node, NodeAddress, NodeId, NodeOrigin, NodeScope, PeerId, PoolName, Revision, Weight};
 
 /// An instance, as this peer sees it.
 #[derive(Clone, Debug, Eq, PartialEq)]

@@ -4,14 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use evenkeel_cluster::catalog::Discovered;
+use evenkeel_cluster::context::{PeerContext, living_peers};
+use evenkeel_cluster::part::{Part, Step, follow};
+use evenkeel_cluster::secrets::SecretTable;
+use evenkeel_core::model::{NodeId, PeerId, PeerState};
+
 use super::handle::{DiscoveryHandle, DiscoveryRequest};
 use super::lease::{REPORT_INTERVAL, end_of, read_ended};
 use super::merge::merge;
-use crate::catalog::Discovered;
-use crate::context::{PeerContext, living_peers};
-use crate::model::{NodeId, PeerId, PeerState};
-use crate::part::{Part, Step, follow};
-use crate::secrets::SecretTable;
 
 /// Interval at which leases are checked.
 const TICK: Duration = Duration::from_millis(250);
@@ -55,7 +56,7 @@ impl Part for DiscoveryPart {
     type Event = Event;
 
     async fn start(_: PeerContext, handle: DiscoveryHandle) -> Result<Self, String> {
-        let now = crate::sys::now();
+        let now = evenkeel_core::sys::now();
         Ok(Self {
             handle,
             merged: (None, now),
@@ -81,7 +82,7 @@ impl Part for DiscoveryPart {
         let (handle, now) = (self.handle.clone(), step.now);
         let mut table = handle.lock_table();
         if !table.revived.is_empty() {
-            let now_ms = crate::sys::wall_now_ms();
+            let now_ms = evenkeel_core::sys::wall_now_ms();
             let ends = table.revived.drain(..).map(|(id, renewed_ms)| end_of(&id, renewed_ms, now_ms)).collect();
             let secrets = handle.secrets.clone();
             step.perform(async move { drop(secrets.share(ends).await) });

@@ -5,13 +5,12 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use evenkeel_core::model::NodeAddress;
+use evenkeel_core::sys::{self, spawn_blocking};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
-
-use crate::model::NodeAddress;
-use crate::sys::{self, spawn_blocking};
 
 /// Time for a connection to a container on the same machine.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);

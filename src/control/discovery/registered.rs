@@ -3,12 +3,13 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use evenkeel_cluster::secrets::{DEREGISTERED_PREFIX, Delivery};
+use evenkeel_core::model::{NodeId, PoolName, RegionName, Weight};
+use evenkeel_core::sys;
+
 use super::handle::{DiscoveryHandle, DiscoveryRequest};
 use super::instance::{ListedInstance, Listing, Place, Source, to_name};
 use super::lease::{TableFullError, end_of};
-use crate::model::{NodeId, PoolName, RegionName, Weight};
-use crate::secrets::{DEREGISTERED_PREFIX, Delivery};
-use crate::sys;
 
 /// Time for the response of another peer to the end of a registration.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);

@@ -2,12 +2,13 @@
 
 #[cfg(feature = "docker")]
 use super::docker::DockerSource;
+use evenkeel_core::model::{PeerId, PoolName};
+use evenkeel_core::settings::{OneOf, SectionReader, SettingType, inline, is_one_of, section};
+use evenkeel_core::sys::command::Commands;
+
 use super::exec::ExecSource;
 use super::handle::DiscoveryHandle;
 use super::instance::Source;
-use crate::model::{PeerId, PoolName};
-use crate::settings::{OneOf, SectionReader, SettingType, inline, is_one_of, section};
-use crate::sys::command::Commands;
 
 const FROM: OneOf = OneOf(if cfg!(feature = "docker") { &["docker", "exec"] } else { &["exec"] });
 
@@ -35,7 +36,7 @@ section! {
 
 impl SourceSettings {
     /// Maximum number of sources.
-    pub const COUNT_MAX: usize = crate::model::bounds::SOURCES_MAX;
+    pub const COUNT_MAX: usize = evenkeel_core::model::bounds::SOURCES_MAX;
 
     /// Reads a `[[discover]]`.
     pub fn read(s: &mut SectionReader<'_>) -> Option<Self> {

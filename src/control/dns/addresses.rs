@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::model::RegionName;
-use crate::sys::Rng;
-use crate::view::NodeRank;
+use evenkeel_core::model::RegionName;
+use evenkeel_core::sys::Rng;
+use evenkeel_core::view::NodeRank;
 
 /// Number of draws for each address that an answer still lacks. With very different weights, most draws repeat an
 /// address.

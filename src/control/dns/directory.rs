@@ -13,15 +13,16 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::{GeoLocation, PanicMode, PoolName, Rate, RegionName, RegionStrategy};
+use evenkeel_core::sys::Rng;
+use evenkeel_core::view::{NodeRank, NodeView, RegionLoad, View};
+
 use super::addresses::{AddressTable, WeightedTarget};
 use super::name::{DnsName, name_and_parents, remove_first_labels};
 use super::peers::{DnsCandidate, dead_or_silent_regions, silent_regions};
 use super::region_choice::{RegionConditions, RegionOutcome, choose_region, region_order};
 use super::region_distances::RegionDistances;
 use super::settings::{NameSettings, Settings};
-use crate::model::{GeoLocation, PanicMode, PoolName, Rate, RegionName, RegionStrategy};
-use crate::sys::Rng;
-use crate::view::{NodeRank, NodeView, RegionLoad, View};
 
 /// The family of the addresses in an answer.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -316,12 +317,13 @@ impl ListedName {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::model::{RetainedShare, Shift, Weight};
+    use evenkeel_core::sys;
+
     use super::super::peers::PeerAvailability;
     use super::super::region_distances::tests::distances;
     use super::super::samples::{SampleNode, ip, listed, peer, region, regions, settings, view};
     use super::*;
-    use crate::model::{RetainedShare, Shift, Weight};
-    use crate::sys;
 
     const EU_CLIENT: &str = "203.0.113.7";
     const US_CLIENT: &str = "198.51.100.7";
@@ -341,7 +343,7 @@ mod tests {
         )
     }
 
-    fn of_nodes(nodes: &[SampleNode<'_>], change: impl Fn(&mut crate::model::Pool)) -> Directory {
+    fn of_nodes(nodes: &[SampleNode<'_>], change: impl Fn(&mut evenkeel_core::model::Pool)) -> Directory {
         let view = view(nodes, regions(), Vec::new(), change);
         Directory::new(&settings(vec![listed("edge.example", Some("web"))]), view, Vec::new(), sys::now())
     }
@@ -444,7 +446,7 @@ mod tests {
         assert_eq!(v4(&nodes('x', 'U'), EU_CLIENT), ["192.0.2.2"], "a draining node gets no new clients");
         assert_eq!(v4(&nodes('D', 'D'), EU_CLIENT), ["192.0.2.1"], "no better node is left");
         assert_eq!(v4(&nodes('x', 'x'), EU_CLIENT), [""; 0]);
-        let closed = |pool: &mut crate::model::Pool| pool.panic = PanicMode::Closed;
+        let closed = |pool: &mut evenkeel_core::model::Pool| pool.panic = PanicMode::Closed;
         assert_eq!(v4(&of_nodes(&[("a", "eu", "192.0.2.1:80", 'D')], closed), EU_CLIENT), [""; 0]);
     }
 

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_cluster::context::{PeerContext, living_peers};
+use evenkeel_cluster::gossip::PeerRow;
+use evenkeel_cluster::supervise::ChildSpec;
+use evenkeel_core::model::{Member, PeerId, RegionName};
+use evenkeel_core::sys::spawn_blocking;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::region_distances::RegionDistances;
-use crate::context::{PeerContext, living_peers};
-use crate::gossip::PeerRow;
-use crate::model::{Member, PeerId, RegionName};
 use crate::speed_test::SpeedHandle;
-use crate::supervise::ChildSpec;
-use crate::sys::spawn_blocking;
 
 /// Time after the start until the first results are read: the peer has to connect to the others first.
 const START_DELAY: Duration = Duration::from_secs(30);
@@ -69,9 +69,10 @@ fn select_peers(own: &Member, rows: &[PeerRow]) -> Vec<PeerId> {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::model::PeerState;
+    use evenkeel_core::sys;
+
     use super::*;
-    use crate::model::PeerState;
-    use crate::sys;
 
     #[test]
     fn one_living_peer_of_each_region_is_asked() {

@@ -4,15 +4,15 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use evenkeel_core::geo::GeoCell;
+use evenkeel_core::model::{PoolName, RegionName};
+use evenkeel_core::sys::Rng;
 
 use super::counters::DnsCounters;
 use super::directory::{AddressFamily, Directory, FoundName};
 use super::name::DnsName;
 use super::region_choice::RegionOutcome;
 use super::settings::NameSettings;
-use crate::geo::GeoCell;
-use crate::model::{PoolName, RegionName};
-use crate::sys::Rng;
 
 /// Handle to the DNS server of a peer.
 #[derive(Clone, Debug)]
@@ -85,10 +85,12 @@ impl DnsHandle {
 
 #[cfg(test)]
 mod tests {
-    use super::super::peers::PeerAvailability::{self, Alive, Dead, Leaving, Silent};
+    use evenkeel_core::sys;
+
+    use super::super::peers::PeerAvailability;
+    use super::super::peers::PeerAvailability::{Alive, Dead, Leaving, Silent};
     use super::super::samples::{ip, listed, peer, region, regions, settings, view};
     use super::*;
-    use crate::sys;
 
     /// Returns the result for the region `eu`, in which the client is. It has a peer with this status, and a node with
     /// this state (see [`view`]).

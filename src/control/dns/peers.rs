@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use crate::gossip::PeerRow;
-use crate::link::{LinkState, PeerLink};
-use crate::model::{PeerId, PeerState, RegionName};
-use crate::view::NodeRank;
+use evenkeel_cluster::gossip::PeerRow;
+use evenkeel_cluster::link::{LinkState, PeerLink};
+use evenkeel_core::model::{PeerId, PeerState, RegionName};
+use evenkeel_core::view::NodeRank;
 
 /// Time without any data on the link to a peer after which answers avoid the peer. With a round-trip time of 250 ms and
 /// 100 ms of jitter, it must be
@@ -158,9 +158,10 @@ fn regions_without_living_peers(peers: &[DnsCandidate], states: &[PeerAvailabili
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
+
     use super::super::samples::{peer, region, row};
     use super::*;
-    use crate::sys;
 
     fn link(id: &str, datagrams_received: u64, now: Instant) -> PeerLink {
         PeerLink {

@@ -5,9 +5,11 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::model::bounds::DNS_CONNECTIONS_OF_ONE_MAX;
-use crate::model::{ConnectionLimit, Ipv6Prefix, LIMITED_STATUS_DEFAULT, LimitKeySource, LimitPolicy, Rate, RateLimit};
-use crate::rate_limit::{ConcurrencyPermit, CounterScope, LimitKey, Limiter};
+use evenkeel_core::model::bounds::DNS_CONNECTIONS_OF_ONE_MAX;
+use evenkeel_core::model::{
+    ConnectionLimit, Ipv6Prefix, LIMITED_STATUS_DEFAULT, LimitKeySource, LimitPolicy, Rate, RateLimit,
+};
+use evenkeel_core::rate_limit::{ConcurrencyPermit, CounterScope, LimitKey, Limiter};
 
 /// Name of the limits in the table of counters. The table has no other limits.
 const SCOPE: CounterScope<'static> = CounterScope::Listener("dns");

@@ -3,11 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use evenkeel_core::model::{RegionName, RegionStrategy};
+use evenkeel_core::sys::Rng;
+use evenkeel_core::view::{RegionLoad, Regions};
+
 use super::addresses::{AddressTable, RegionAddresses};
 use super::region_distances::RegionDistances;
-use crate::model::{RegionName, RegionStrategy};
-use crate::sys::Rng;
-use crate::view::{RegionLoad, Regions};
 
 /// The state of the regions that matters to answers.
 #[derive(Clone, Copy)]
@@ -30,7 +31,7 @@ pub enum RegionOutcome {
     Shifted,
     /// Nothing is received from the peers of the region any more.
     Lost,
-    /// The nodes or peers there have a worse [rank](crate::view::NodeRank) than those of another region, or may not be
+    /// The nodes or peers there have a worse [rank](evenkeel_core::view::NodeRank) than those of another region, or may not be
     /// used at all.
     LowerRank,
     /// The name has no address there.
@@ -150,11 +151,12 @@ pub(super) fn choose_region<'r>(
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::model::{Region, RegionWeight, RetainedShare, Shift};
+    use evenkeel_core::view::NodeRank;
+
     use super::super::addresses::WeightedTarget;
     use super::super::samples::{ip, region, regions, view};
     use super::*;
-    use crate::model::{Region, RegionWeight, RetainedShare, Shift};
-    use crate::view::NodeRank;
 
     /// Returns a table with one address in each of these regions.
     fn table(names: &[&str]) -> AddressTable {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::{RegionName, SpeedTestPath, SpeedTestResult};
+use evenkeel_core::model::{RegionName, SpeedTestPath, SpeedTestResult};
 
 /// The last measured round-trip times between regions, in milliseconds: by the region of the tested peer, then by that
 /// of the peer that ran the test.
@@ -34,9 +34,10 @@ impl RegionDistances {
 
 #[cfg(test)]
 pub(super) mod tests {
+    use evenkeel_core::model::{SpeedTestSize, SpeedTestSubject};
+
     use super::super::samples::region;
     use super::*;
-    use crate::model::{SpeedTestSize, SpeedTestSubject};
 
     /// Returns the distances after these results: the region of the peer that ran the test, that of the tested peer,
     /// and the round-trip time in milliseconds.

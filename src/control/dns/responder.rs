@@ -9,6 +9,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use evenkeel_core::geo::GeoCell;
+use evenkeel_core::sys::Rng;
+use evenkeel_core::tls::SharedTls;
 
 use super::counters::{DnsCounters, QueryResult};
 use super::directory::{AddressFamily, Directory, FoundName, ListedName};
@@ -17,9 +20,6 @@ use super::rate_limit::DnsClientLimits;
 use super::response::{
     ANY, CLASS_IN, DnsAnswer, DnsTransport, DnsZone, SOA, TXT, addresses_max, requested_family, write_response,
 };
-use crate::geo::GeoCell;
-use crate::sys::Rng;
-use crate::tls::SharedTls;
 
 /// Time for which resolvers may remember the answer to a challenge, or that there is none.
 const CHALLENGE_TTL: Duration = Duration::from_secs(1);
@@ -164,6 +164,7 @@ fn challenge_answer(query: &DnsQuery<'_>, mut texts: Vec<String>) -> DnsAnswer {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
     use hickory_proto::op::{Message, ResponseCode};
     use hickory_proto::rr::rdata::opt::{EdnsCode, EdnsOption};
     use hickory_proto::rr::{Name, RData, RecordType};
@@ -171,7 +172,6 @@ mod tests {
     use super::super::samples::{EDNS, ip, listed, peer, query_bytes, regions, settings, view, with_edns};
     use super::super::settings::NameSettings;
     use super::*;
-    use crate::sys;
 
     /// The client subnet 203.0.113.0/24, which is in `eu`.
     const EU_SUBNET: &[u8] = &[0, 1, 24, 0, 203, 0, 113];

@@ -3,20 +3,20 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use evenkeel_cluster::catalog::AppliedCatalog;
+use evenkeel_cluster::context::PeerContext;
+use evenkeel_cluster::gossip::PeerRow;
+use evenkeel_core::model::{
+    AdminState, Catalog, CatalogParts, Check, Health, Member, Members, Node, NodeKey, Observation, PeerState, Pool,
+    Region, RegionName, Shift,
+};
+use evenkeel_core::sys;
+use evenkeel_core::view::{Event, View, ViewCell, ViewChanges, first_view};
 use hickory_proto::op::{Message, Query};
 use hickory_proto::rr::{Name, RecordType};
 
 use super::peers::{DnsCandidate, PeerAvailability};
 use super::settings::{NameSettings, Settings};
-use crate::catalog::AppliedCatalog;
-use crate::context::PeerContext;
-use crate::gossip::PeerRow;
-use crate::model::{
-    AdminState, Catalog, CatalogParts, Check, Health, Member, Members, Node, NodeKey, Observation, PeerState, Pool,
-    Region, RegionName, Shift,
-};
-use crate::sys;
-use crate::view::{Event, View, ViewCell, ViewChanges, first_view};
 
 /// An EDNS record without options: the sender accepts 1,232 bytes.
 pub(super) const EDNS: &[u8] = &[0, 0, 41, 0x04, 0xd0, 0, 0, 0, 0, 0, 0];
@@ -106,7 +106,7 @@ pub(super) fn view(
         let mut node = Node::new(id.parse().unwrap(), address.parse().unwrap());
         node.region = Some(region(of));
         if *state == 'x' {
-            node.admin = AdminState::Draining { begun: crate::model::Revision::ZERO, timeout: None };
+            node.admin = AdminState::Draining { begun: evenkeel_core::model::Revision::ZERO, timeout: None };
         }
         pool.nodes.push(node);
     }

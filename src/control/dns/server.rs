@@ -8,6 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use evenkeel_core::geo::GeoCell;
+use evenkeel_core::model::bounds::DNS_CONNECTIONS_MAX;
+use evenkeel_core::sys::{self, Rng};
 use quinn_udp::{RecvMeta, Transmit, UdpSocketState};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -24,9 +27,6 @@ use super::responder::{ReceivedQuery, Responder};
 use super::response::DnsTransport;
 use super::sockets::DnsSockets;
 use super::updater::{DirectoryUpdater, DnsSources};
-use crate::geo::GeoCell;
-use crate::model::bounds::DNS_CONNECTIONS_MAX;
-use crate::sys::{self, Rng};
 
 /// Interval at which the server looks for changes of nodes and peers.
 pub(super) const UPDATE_INTERVAL: Duration = Duration::from_millis(100);

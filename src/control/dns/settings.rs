@@ -4,10 +4,13 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
+use evenkeel_core::model::bounds::{DNS_ADDRESSES_PER_ANSWER_MAX, DNS_NAMES_MAX, PUBLIC_ADDRESSES_MAX};
+use evenkeel_core::model::{LISTEN_ADDRESS, PoolName, Rate};
+use evenkeel_core::settings::{
+    ListOf, SettingType, Text, ValueContent, ValueError, duration, integer, list, quote, section,
+};
+
 use super::name::DnsName;
-use crate::model::bounds::{DNS_ADDRESSES_PER_ANSWER_MAX, DNS_NAMES_MAX, PUBLIC_ADDRESSES_MAX};
-use crate::model::{LISTEN_ADDRESS, PoolName, Rate};
-use crate::settings::{ListOf, SettingType, Text, ValueContent, ValueError, duration, integer, list, quote, section};
 
 /// Port for DNS queries. Resolvers use no other.
 const PORT: u16 = 53;

@@ -3,9 +3,8 @@
 use std::io;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 
+use evenkeel_core::sys::{self, SharedSockets};
 use socket2::{Socket, Type};
-
-use crate::sys::{self, SharedSockets};
 
 /// Maximum number of TCP connections that wait in the kernel to be accepted.
 const BACKLOG: i32 = 256;

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use evenkeel_cluster::context::PeerContext;
+use evenkeel_cluster::readiness::NotReadyError;
 use tokio::sync::watch;
 
 use super::directory::Directory;
 use super::peers::{DnsCandidate, PeerAvailability, SilenceDetector, collect_dns_candidates};
 use super::region_distances::RegionDistances;
 use super::settings::Settings;
-use crate::context::PeerContext;
-use crate::readiness::NotReadyError;
 
 /// Maximum age of a directory. The load of regions and the times to other peers change without an event.
 const AGE_MAX: Duration = Duration::from_secs(1);
@@ -99,16 +99,15 @@ fn comparable_fields(peer: &DnsCandidate) -> impl PartialEq {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use evenkeel_cluster::link::memory::{MemoryLink, NetworkPath, SimulatedNetwork};
+    use evenkeel_cluster::link::{Channel, Inboxes, Link, LinkEvent, LinkTiming, MessageTarget, PeerIdentity};
+    use evenkeel_core::model::PeerState;
+    use evenkeel_core::sys;
     use tokio::time::sleep;
 
     use super::super::samples::{listed, peer_context, region, row, settings};
     use super::super::server::UPDATE_INTERVAL;
     use super::*;
-    use crate::link::Link;
-    use crate::link::memory::{MemoryLink, NetworkPath, SimulatedNetwork};
-    use crate::link::{Channel, Inboxes, LinkEvent, LinkTiming, MessageTarget, PeerIdentity};
-    use crate::model::PeerState;
-    use crate::sys;
 
     /// Time that a packet takes from one peer to the other: half of the round-trip time of 250 ms.
     const DELAY: Duration = Duration::from_millis(125);

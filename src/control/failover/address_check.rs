@@ -5,14 +5,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_cluster::link::PeerCall;
+use evenkeel_cluster::wire::Query;
+use evenkeel_core::model::{Check, CheckTarget, Host, Node, NodeAddress, PeerId, Pool, PoolName, RegionName};
+use evenkeel_core::probe;
+use evenkeel_core::sys::NameResolver;
 use serde::{Deserialize, Serialize};
 
 use super::handle::FailoverHandle;
-use crate::link::PeerCall;
-use crate::model::{Check, CheckTarget, Host, Node, NodeAddress, PeerId, Pool, PoolName, RegionName};
-use crate::probe;
-use crate::sys::NameResolver;
-use crate::wire::Query;
 
 /// Timeout for the checks at another peer.
 const CHECK_LIMIT: Duration = Duration::from_secs(15);

@@ -7,10 +7,11 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
+use evenkeel_core::model::{Node, NodeId, Pool};
+
 use super::facts::Facts;
 use super::machine::Machine;
 use super::trigger::{PlanReason, SERVER_REGION};
-use crate::model::{Node, NodeId, Pool};
 
 impl Machine {
     /// Updates the timers of nodes, pools and regions on a peer that is not the leader.

@@ -1,14 +1,15 @@
 //! Checks plans against constraints. Each constraint is a row of one table.
 
-use super::facts::{ExecutorFacts, Facts, scaled_regions};
-use super::lost_nodes::LostNodes;
-use super::trigger::{FORCED, REMEDY, VERDICT_DOWN};
-use crate::catalog::{FailedMove, Intent, NodeContainer};
-use crate::model::{
+use evenkeel_cluster::catalog::{FailedMove, Intent, NodeContainer};
+use evenkeel_core::model::{
     AdminState, AlertCondition, DriverName, FailoverPolicy, NodeId, PeerId, PlanKind, PlanOutcome, Pool, RegionName,
     Verdict,
 };
-use crate::report::format_count;
+use evenkeel_core::report::format_count;
+
+use super::facts::{ExecutorFacts, Facts, scaled_regions};
+use super::lost_nodes::LostNodes;
+use super::trigger::{FORCED, REMEDY, VERDICT_DOWN};
 
 /// A plan that was requested, as it is checked against the constraints.
 #[derive(Clone, Copy, Debug)]

@@ -10,13 +10,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use evenkeel_cluster::catalog::{ContainerAddressChange, ManagedState, NodeContainer, PlanAttempt};
+use evenkeel_core::model::bounds::{ATTEMPTS_MAX, LOCATED_CONTAINERS_MAX};
+use evenkeel_core::model::{Host, Node, NodeId, PeerId, PlanId};
+
 use super::copies::find_former_peers;
 use super::facts::Facts;
 use super::machine::Machine;
 use super::output::{FailoverWrite, Output};
-use crate::catalog::{ContainerAddressChange, ManagedState, NodeContainer, PlanAttempt};
-use crate::model::bounds::{ATTEMPTS_MAX, LOCATED_CONTAINERS_MAX};
-use crate::model::{Host, Node, NodeId, PeerId, PlanId};
 
 /// Minimum time between two writes about containers, so that a rejected write is not repeated at once.
 const WRITE_AGAIN_AFTER: Duration = Duration::from_secs(2);
@@ -208,13 +209,13 @@ fn find_new_address(node: &Node, facts: &Facts<'_>) -> Option<ContainerAddressCh
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::model::{Catalog, Pool, RegionName, Term};
+    use evenkeel_core::sys;
+    use evenkeel_driver::ContainerAddresses;
     use serde_json::json;
 
     use super::*;
-    use crate::driver::ContainerAddresses;
     use crate::failover::facts::ExecutorFacts;
-    use crate::model::{Catalog, Pool, RegionName, Term};
-    use crate::sys;
 
     struct Cluster {
         catalog: Catalog,

@@ -4,12 +4,13 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::{DriverName, NodeId, PeerId, PlanId};
+use evenkeel_driver::{ContainerAddresses, DriverAction, Effect, EffectNode};
+
 use super::container_addresses::had_recent_plan;
 use super::facts::Facts;
 use super::machine::Machine;
 use super::output::Output;
-use crate::driver::{ContainerAddresses, DriverAction, Effect, EffectNode};
-use crate::model::{DriverName, NodeId, PeerId, PlanId};
 
 /// Time for which a peer must have run a copy before it gets the order to stop it. Until then, it may be the only
 /// container of the node, whose new address is not in the catalog yet.

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::{AdminState, Node, NodeId, PlanKind, Pool, RegionName, Server, ServerId, Verdict};
+
 use super::constraint::{PlanProposal, find_violation};
 use super::facts::{Facts, counts_for_scaling};
 use super::lost_nodes::LostNodes;
 use super::started_nodes::is_stoppable;
 use super::trigger::LOAD_HIGH;
-use crate::model::{AdminState, Node, NodeId, PlanKind, Pool, RegionName, Server, ServerId, Verdict};
 
 /// Minimum time for which a node must be down before it is replaced, even if failover would move it earlier. A node
 /// that restarts keeps its place.

@@ -3,10 +3,13 @@
 
 use std::time::Duration;
 
+use evenkeel_cluster::catalog::{DrillChange, ManagedShift};
+use evenkeel_core::model::{
+    Drill, DrillCounts, DrillOutcome, PlanKind, Region, RegionFailoverPolicy, RegionName, ShiftKind,
+};
+
 use super::facts::Facts;
 use super::shift::{ANSWERS_LEAST, ShiftTracker, can_shift, has_failed, has_more_errors, is_healthy};
-use crate::catalog::{DrillChange, ManagedShift};
-use crate::model::{Drill, DrillCounts, DrillOutcome, PlanKind, Region, RegionFailoverPolicy, RegionName, ShiftKind};
 
 /// Time for which a failover drill waits for a healthy cluster. After that it is skipped.
 const LATE_MAX: Duration = Duration::from_secs(900);

@@ -3,6 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_cluster::catalog::{CatalogChange, CatalogWriteError, ContainerAddressChange};
+use evenkeel_core::model::{DriverName, PeerId, ServerId, Term};
+use evenkeel_driver::{Effect, ExecutorRequest, ExecutorResponse};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -10,9 +13,6 @@ use tokio::time::{sleep, timeout};
 use super::address_check::AddressCheck;
 use super::handle::{FailoverHandle, OrderRequest};
 use super::output::{FailoverWrite, FailoverWriteError, Input, Output, ProbeMethod, ServerProbe};
-use crate::catalog::{CatalogChange, CatalogWriteError, ContainerAddressChange};
-use crate::driver::{Effect, ExecutorRequest, ExecutorResponse};
-use crate::model::{DriverName, PeerId, ServerId, Term};
 
 /// Timeout for the response of an executor to an order. Executors respond before their work is done.
 const ORDER_LIMIT: Duration = Duration::from_secs(3);

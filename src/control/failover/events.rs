@@ -1,8 +1,8 @@
 //! Derives events from the difference between two catalogs. Every peer has the same catalogs, so each can record the
 //! events, whoever the leader was.
 
-use crate::catalog::{Intent, ManagedShift, ManagedState};
-use crate::model::{DrillEvent, Event, EventKind, PeerId, PlanEvent, PlanId, PlanStep, RegionName, ShiftEvent};
+use evenkeel_cluster::catalog::{Intent, ManagedShift, ManagedState};
+use evenkeel_core::model::{DrillEvent, Event, EventKind, PeerId, PlanEvent, PlanId, PlanStep, RegionName, ShiftEvent};
 
 /// Returns the events that led from one state of the catalog to the next, ordered by time.
 pub fn events_between(before: &ManagedState, after: &ManagedState, own: &PeerId, now_ms: u64) -> Vec<Event> {

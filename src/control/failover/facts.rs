@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Instant;
 
-use crate::catalog::ManagedState;
-use crate::driver::ContainerAddresses;
-use crate::model::{
+use evenkeel_cluster::catalog::ManagedState;
+use evenkeel_core::model::{
     AdminState, Catalog, DriverName, Node, NodeAddress, NodeId, PeerId, PlanKind, Pool, PoolName, RegionName, RunState,
     Scaling, Term, Verdict,
 };
-use crate::report::Traffic;
+use evenkeel_core::report::Traffic;
+use evenkeel_driver::ContainerAddresses;
 
 /// Numbers of requests and new connections by pool and region of the nodes.
 pub type RequestCounts = BTreeMap<PoolName, BTreeMap<RegionName, u64>>;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::model::ServerId;
+use evenkeel_core::model::ServerId;
 
 /// Time for which a server that failed a probe is the last choice.
 const LAST_CHOICE_FOR: Duration = Duration::from_secs(300);

@@ -3,20 +3,20 @@
 
 use std::time::Duration;
 
+use evenkeel_cluster::catalog::CatalogHandle;
+use evenkeel_cluster::context::PeerContext;
+use evenkeel_cluster::link::{CallError, PeerCall};
+use evenkeel_cluster::wire::Query;
+use evenkeel_core::model::{Event, EventKind, PeerId, PoolName};
+use evenkeel_core::sys;
+use evenkeel_core::tls::NodeTlsCell;
+use evenkeel_driver::{DriverList, Executor, ExecutorRequest, ExecutorResponse};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 use super::facts::RequestCounts;
 use super::operation::{Operation, OperationError, OperationResponse};
 use super::report::{PeerReport, ReportRequest, own_region_healthy_for};
-use crate::catalog::CatalogHandle;
-use crate::context::PeerContext;
-use crate::driver::{DriverList, Executor, ExecutorRequest, ExecutorResponse};
-use crate::link::{CallError, PeerCall};
-use crate::model::{Event, EventKind, PeerId, PoolName};
-use crate::sys;
-use crate::tls::NodeTlsCell;
-use crate::wire::Query;
 
 /// Timeout of an operator's request to the leader, which probes servers first and commits the plan.
 const OPERATE_LIMIT: Duration = Duration::from_secs(8);

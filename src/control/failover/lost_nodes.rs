@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use evenkeel_cluster::catalog::Intent;
+use evenkeel_core::model::{Node, NodeId, PlanKind, Pool, RegionName};
+
 use super::down_nodes::DownNodes;
 use super::facts::{Facts, counts_for_scaling};
 use super::started_nodes::is_stoppable;
-use crate::catalog::Intent;
-use crate::model::{Node, NodeId, PlanKind, Pool, RegionName};
 
 /// Time for which the peer of a node must not respond until the node is lost. A new leader may not have heard from all
 /// peers yet.

@@ -9,6 +9,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::{NodeId, PlanId, PlanKind, PlanStep, PoolName, RegionName};
+
 use super::facts::Facts;
 use super::failed_probes::FailedProbes;
 use super::operation::{OperationError, OperationResponse};
@@ -16,7 +18,6 @@ use super::output::{FailoverWriteError, Input, Output};
 use super::pending_plan::{PendingPlan, PlanRequest, plan_key};
 use super::plan_steps::PlanExecution;
 use super::trigger::TriggerTimers;
-use crate::model::{NodeId, PlanId, PlanKind, PlanStep, PoolName, RegionName};
 
 /// Time until a plan is tried again for which no server was found.
 const PREPARATION_RETRY_DELAY: Duration = Duration::from_secs(15);

@@ -3,7 +3,7 @@
 //! Only the leader decides, with one [`Machine`] that does no IO: it gets facts, the time and results, and returns
 //! [`Output`]s. A plan is committed to the catalog before anything is done for it, and each step is committed before
 //! the next one begins, so that the next leader can continue where the last one stopped. Executors act outside of the
-//! cluster (see [`crate::driver`]). They reject orders of earlier terms, and do nothing twice. `part.rs` runs the
+//! cluster (see [`evenkeel_driver`]). They reject orders of earlier terms, and do nothing twice. `part.rs` runs the
 //! machine and carries out its outputs.
 //!
 //! `trigger.rs` has the reasons to move a node, and `constraint.rs` the constraints for plans, each as a row of a
@@ -52,12 +52,12 @@ mod tests;
 mod trigger;
 mod wake;
 
-use crate::catalog::CatalogHandle;
-use crate::driver::Executor;
-use crate::model::bounds::OPERATIONS_WAITING_MAX;
-use crate::part::Inbox;
-use crate::supervise::ChildSpec;
-use crate::tls::NodeTlsCell;
+use evenkeel_cluster::catalog::CatalogHandle;
+use evenkeel_cluster::part::Inbox;
+use evenkeel_cluster::supervise::ChildSpec;
+use evenkeel_core::model::bounds::OPERATIONS_WAITING_MAX;
+use evenkeel_core::tls::NodeTlsCell;
+use evenkeel_driver::Executor;
 
 pub use address_check::AddressCheck;
 pub use events::events_between;

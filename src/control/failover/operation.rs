@@ -1,11 +1,11 @@
 //! Operations that operators request from the leader, and the responses. Peers exchange them as JSON.
 
+use evenkeel_cluster::link::PeerCall;
+use evenkeel_cluster::wire::Query;
+use evenkeel_core::model::{FailoverMode, NodeId, PlanId, PoolName, RegionName, ServerCandidate, ServerId};
 use serde::{Deserialize, Serialize};
 
 use super::constraint::ONE_PLAN_IN_A_REGION;
-use crate::link::PeerCall;
-use crate::model::{FailoverMode, NodeId, PlanId, PoolName, RegionName, ServerCandidate, ServerId};
-use crate::wire::Query;
 
 /// A request of an operator, or of an alert with a remedy, for a failover action.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]

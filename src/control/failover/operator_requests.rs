@@ -2,6 +2,9 @@
 
 use std::time::Instant;
 
+use evenkeel_cluster::catalog::{PlanAttempt, PlanChange};
+use evenkeel_core::model::{FailoverMode, PlanKind, PlanOutcome, PlanStep};
+
 use super::constraint::{HOUR_MS, ONE_PLAN_IN_A_REGION, is_only_usable_node};
 use super::facts::{Facts, scaled_regions};
 use super::machine::Machine;
@@ -10,8 +13,6 @@ use super::output::{FailoverWrite, Output};
 use super::pending_plan::{PlanRequest, sanitize_text};
 use super::scale::scaling_request;
 use super::trigger::{FORCED, PlanReason, REMEDY};
-use crate::catalog::{PlanAttempt, PlanChange};
-use crate::model::{FailoverMode, PlanKind, PlanOutcome, PlanStep};
 
 impl Machine {
     pub(super) fn on_operation(

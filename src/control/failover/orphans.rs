@@ -4,6 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use evenkeel_cluster::catalog::{PlanChange, StartedNode};
+use evenkeel_core::model::{FailoverMode, NodeId, PeerId, PlanKind, PlanStep, Pool, RegionName, Verdict};
+
 use super::constraint::{ONE_PLAN_IN_A_REGION, find_owner, find_unavailable_owner};
 use super::down_nodes::has_failed_to_stop;
 use super::facts::{ExecutorFacts, Facts, scaled_regions};
@@ -13,8 +16,6 @@ use super::output::{FailoverWrite, Output};
 use super::pending_plan::PendingPlan;
 use super::server_ranking::ServerRanking;
 use super::trigger::{FORGOTTEN, PlanReason};
-use crate::catalog::{PlanChange, StartedNode};
-use crate::model::{FailoverMode, NodeId, PeerId, PlanKind, PlanStep, Pool, RegionName, Verdict};
 
 /// A plan that stops a started node.
 struct StopPlan<'a> {

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::catalog::{ContainerAddressChange, DrillChange, NodeContainer, PlanChange, ShiftChange};
-use crate::driver::{DriverAction, Effect, ExecutorResponse};
-use crate::model::{
+use evenkeel_cluster::catalog::{ContainerAddressChange, DrillChange, NodeContainer, PlanChange, ShiftChange};
+use evenkeel_core::model::{
     DrainProgress, DriverName, EventKind, NodeAddress, NodeId, PeerId, PlanId, PoolName, RegionName, Server, ServerId,
 };
+use evenkeel_driver::{DriverAction, Effect, ExecutorResponse};
 
 use super::operation::{Operation, OperationResponse};
 

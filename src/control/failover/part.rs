@@ -15,6 +15,14 @@ use tokio::sync::oneshot;
 use peer_reports::{PeerReports, ReportResponse};
 pub use wake_requests::wake_child;
 
+use evenkeel_cluster::catalog::{AppliedCatalog, ManagedState};
+use evenkeel_cluster::context::PeerContext;
+use evenkeel_cluster::part::{Part, Step, follow};
+use evenkeel_cluster::state::State;
+use evenkeel_core::model::{Event, Node, Term};
+use evenkeel_core::sys;
+use evenkeel_core::view::View;
+
 use super::effect_runner::EffectRunner;
 use super::events::events_between;
 use super::facts::Facts;
@@ -22,13 +30,6 @@ use super::machine::Machine;
 use super::operation::{Operation, OperationError, OperationResponse};
 use super::output::{Input, Output};
 use super::report::{container_locations, executor_facts, node_facts, region_facts};
-use crate::catalog::{AppliedCatalog, ManagedState};
-use crate::context::PeerContext;
-use crate::model::{Event, Node, Term};
-use crate::part::{Part, Step, follow};
-use crate::state::State;
-use crate::sys;
-use crate::view::View;
 
 /// Interval at which the leader evaluates the cluster.
 const EVALUATION_INTERVAL: Duration = Duration::from_millis(250);

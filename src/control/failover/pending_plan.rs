@@ -2,19 +2,20 @@
 
 use std::time::{Duration, Instant};
 
+use evenkeel_cluster::catalog::{Intent, JsonObject, ServerSnapshot};
+use evenkeel_core::model::bounds::REASON_BYTES_MAX;
+use evenkeel_core::model::{
+    DriverName, FailoverMode, Node, NodeId, PeerId, PlanId, PlanKind, PlanStep, Pool, PoolName, RegionName,
+    ServerCandidate, ServerId,
+};
+use evenkeel_driver::DriverAction;
+
 use super::constraint::find_owner;
 use super::facts::Facts;
 use super::output::{ProbeMethod, ServerProbe};
 use super::plan_steps::{drain_timeout_ms, effect_server, make_effect};
 use super::server_ranking::{ServerRanking, address_on_server};
 use super::trigger::PlanReason;
-use crate::catalog::{Intent, JsonObject, ServerSnapshot};
-use crate::driver::DriverAction;
-use crate::model::bounds::REASON_BYTES_MAX;
-use crate::model::{
-    DriverName, FailoverMode, Node, NodeId, PeerId, PlanId, PlanKind, PlanStep, Pool, PoolName, RegionName,
-    ServerCandidate, ServerId,
-};
 
 /// A plan that is being prepared: its servers are probed, or it is being written.
 #[derive(Clone, Debug)]
@@ -177,7 +178,7 @@ pub(super) fn make_probe(
                 // A probe belongs to no plan. Its id is higher than those of all existing plans, and lower than the
                 // next one.
                 let effect = make_effect(PlanId::of_revision(facts.revision), &intent, DriverAction::Probe, facts);
-                crate::driver::Effect { to: Some(effect_server(server)), ..effect }
+                evenkeel_driver::Effect { to: Some(effect_server(server)), ..effect }
             });
             ProbeMethod::Driver { executor: executor.clone(), driver: driver.clone(), effects: effects.collect() }
         }

@@ -2,6 +2,10 @@
 
 use std::time::Instant;
 
+use evenkeel_cluster::catalog::PlanChange;
+use evenkeel_core::model::bounds::CANDIDATES_TOLD_MAX;
+use evenkeel_core::model::{FailoverDriver, FailoverPolicy, Node, PlanKind, Pool, ServerCandidate};
+
 use super::constraint::{
     ConstraintViolation, ONE_PLAN_IN_A_REGION, PlanProposal, find_owner, find_unavailable_owner, find_violation,
 };
@@ -11,9 +15,6 @@ use super::output::{FailoverWrite, Output, ProbeResults};
 use super::pending_plan::{PendingPlan, PlanRequest, make_probe, plan_key, sanitize_text, select_executor};
 use super::server_ranking::{PlacementRequest, ServerRanking, exclusion_reason, rank_servers};
 use super::started_nodes::find_stop_driver;
-use crate::catalog::PlanChange;
-use crate::model::bounds::CANDIDATES_TOLD_MAX;
-use crate::model::{FailoverDriver, FailoverPolicy, Node, PlanKind, Pool, ServerCandidate};
 
 impl Machine {
     /// Checks a requested plan against the constraints. If it violates none, starts to probe servers for it, or writes

@@ -2,6 +2,9 @@
 
 use std::time::Instant;
 
+use evenkeel_cluster::catalog::{Intent, PlanChange};
+use evenkeel_core::model::{EventKind, PlanId, PlanKind, PlanOutcome, ServerCandidate};
+
 use super::constraint::ONE_PLAN_IN_A_REGION;
 use super::facts::Facts;
 use super::machine::Machine;
@@ -9,8 +12,6 @@ use super::operation::{OperationError, OperationResponse};
 use super::output::{FailoverWrite, FailoverWriteError, Output};
 use super::pending_plan::{PendingPlan, PlanRequest, plan_key};
 use super::trigger::{LOAD_HIGH, REMEDY};
-use crate::catalog::{Intent, PlanChange};
-use crate::model::{EventKind, PlanId, PlanKind, PlanOutcome, ServerCandidate};
 
 impl Machine {
     /// Handles the result of writing a new plan to the catalog.

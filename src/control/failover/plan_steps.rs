@@ -4,15 +4,16 @@
 
 use std::time::{Duration, Instant};
 
-use super::facts::{Facts, NodeFacts};
-use super::output::{FailoverWrite, Output};
-use super::trigger::{FORGOTTEN, VERDICT_DOWN};
-use crate::catalog::{Intent, PlanChange, ServerSnapshot};
-use crate::driver::{DriverAction, Effect, EffectNode, EffectServer, ExecutorResponse};
-use crate::model::{
+use evenkeel_cluster::catalog::{Intent, PlanChange, ServerSnapshot};
+use evenkeel_core::model::{
     AdminState, DrainProgress, DriverName, FailoverMode, FailoverPolicy, NodeAddress, PeerId, PlanId, PlanKind,
     PlanOutcome, PlanStep, Server, ServerId, Verdict,
 };
+use evenkeel_driver::{DriverAction, Effect, EffectNode, EffectServer, ExecutorResponse};
+
+use super::facts::{Facts, NodeFacts};
+use super::output::{FailoverWrite, Output};
+use super::trigger::{FORGOTTEN, VERDICT_DOWN};
 
 /// Interval of requests to an executor that is still working on a plan.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(300);

@@ -5,9 +5,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
+use evenkeel_cluster::catalog::NodeLoad;
+use evenkeel_core::model::{NodeId, Pool, PoolName, RegionName};
+
 use super::facts::{Facts, counts_for_scaling};
-use crate::catalog::NodeLoad;
-use crate::model::{NodeId, Pool, PoolName, RegionName};
 
 /// Shortest and longest period over which the load is averaged. Peers report their requests every few seconds.
 const PERIOD: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));

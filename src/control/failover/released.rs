@@ -1,8 +1,9 @@
 //! Compares operators' requests to the leader and peers' reports to it with those of released versions.
 
-use super::{Operation, OperationAction, OperationResponse, PeerReport};
-use crate::model::FailoverMode;
+use evenkeel_core::model::FailoverMode;
 use evenkeel_testing::{Rewrite, Sample, check, rewrite};
+
+use super::{Operation, OperationAction, OperationResponse, PeerReport};
 
 #[test]
 fn released_operations_and_reports_keep_their_keys() {

@@ -3,6 +3,8 @@
 
 use std::time::Instant;
 
+use evenkeel_core::model::{FailoverMode, NodeId, PlanKind, Pool, RegionName};
+
 use super::down_nodes::has_failed_to_stop;
 use super::facts::Facts;
 use super::machine::Machine;
@@ -10,7 +12,6 @@ use super::output::Output;
 use super::pending_plan::PlanRequest;
 use super::scale::scaling_request;
 use super::trigger::{LOAD_HIGH, PlanReason, VERDICT_DOWN};
-use crate::model::{FailoverMode, NodeId, PlanKind, Pool, RegionName};
 
 impl Machine {
     /// Starts a node of a pool. If a node that is down for good takes the last place, stops that one first.

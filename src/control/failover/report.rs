@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use evenkeel_cluster::catalog::ManagedState;
+use evenkeel_cluster::link::PeerCall;
+use evenkeel_cluster::wire::Query;
+use evenkeel_core::model::{AdminState, Members, Node, NodeId, PeerId, Pool, RegionName, ResourceUsage, Verdict};
+use evenkeel_core::report::{Counters, Traffic};
+use evenkeel_core::view::View;
+use evenkeel_driver::{ContainerAddresses, DriverList, DriverStatus, NodeUsage};
 use serde::{Deserialize, Serialize};
 
 use super::facts::{ExecutorFacts, NodeFacts, RegionFacts, RequestCounts};
-use crate::catalog::ManagedState;
-use crate::driver::{ContainerAddresses, DriverList, DriverStatus, NodeUsage};
-use crate::link::PeerCall;
-use crate::model::{AdminState, Members, Node, NodeId, PeerId, Pool, RegionName, ResourceUsage, Verdict};
-use crate::report::{Counters, Traffic};
-use crate::view::View;
-use crate::wire::Query;
 
 /// Failover report of a peer: its drivers, and its traffic.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]

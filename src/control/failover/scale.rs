@@ -4,6 +4,12 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use evenkeel_cluster::catalog::ScalingResults;
+use evenkeel_core::model::{
+    FailoverMode, LoadMetric, LoadThresholds, Node, PlanKind, Pool, PoolName, RegionName, Scaling,
+};
+use evenkeel_core::report::format_count;
+
 use super::down_nodes::DownNodes;
 use super::facts::{Facts, scaled_regions};
 use super::lost_nodes::LostNodes;
@@ -16,9 +22,6 @@ use super::server_ranking::DAY_MS;
 use super::started_nodes::select_node_to_stop;
 use super::stop_forecast::{StopForecast, has_scaling_alert};
 use super::trigger::{MISSING_MAX, PlanReason, VERDICT_DOWN};
-use crate::catalog::ScalingResults;
-use crate::model::{FailoverMode, LoadMetric, LoadThresholds, Node, PlanKind, Pool, PoolName, RegionName, Scaling};
-use crate::report::format_count;
 
 /// Deviation of the load from a target that causes no scaling, as a fraction of the target.
 const TOLERANCE: f64 = 0.1;

@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::facts::Facts;
-use super::failed_probes::FailedProbes;
-use super::trigger::{PlanReason, may_follow_node};
-use crate::catalog::{PlanAttempt, ServerFailures};
-use crate::model::bounds::CANDIDATES_TOLD_MAX;
-use crate::model::{
+use evenkeel_cluster::catalog::{PlanAttempt, ServerFailures};
+use evenkeel_core::model::bounds::CANDIDATES_TOLD_MAX;
+use evenkeel_core::model::{
     FailoverDriver, Node, NodeAddress, PlanKind, PlanOutcome, Pool, RegionName, Server, ServerAddress, ServerCandidate,
     ServerId,
 };
+
+use super::facts::Facts;
+use super::failed_probes::FailedProbes;
+use super::trigger::{PlanReason, may_follow_node};
 
 pub(super) const DAY_MS: u64 = 24 * 3_600_000;
 

@@ -9,12 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::{Duration, Instant};
 
+use evenkeel_cluster::catalog::{ManagedShift, ShiftChange};
+use evenkeel_core::model::{Node, Pool, RegionFailoverPolicy, RegionName, RetainedShare, ShiftKind};
+use evenkeel_core::report::{Counters, Traffic};
+
 use super::facts::{Facts, RegionFacts};
 use super::machine::Machine;
 use super::output::{FailoverWrite, Output};
-use crate::catalog::{ManagedShift, ShiftChange};
-use crate::model::{Node, Pool, RegionFailoverPolicy, RegionName, RetainedShare, ShiftKind};
-use crate::report::{Counters, Traffic};
 
 /// Time until a failed write of a traffic shift is repeated.
 const WRITE_AGAIN_AFTER: Duration = Duration::from_secs(1);

@@ -1,9 +1,10 @@
 //! The nodes that scaling started: which one has to stop first, and whether it can be stopped now.
 
+use evenkeel_core::model::{AdminState, DriverName, Node, NodeId, PlanId, Pool, RegionName};
+
 use super::constraint::{find_owner, find_unavailable_owner};
 use super::down_nodes::has_failed_to_stop;
 use super::facts::Facts;
-use crate::model::{AdminState, DriverName, Node, NodeId, PlanId, Pool, RegionName};
 
 /// Returns the node to stop when a pool needs fewer: the one that scaling started last, without those that an operator
 /// has taken out. Nodes whose peer responds come first, because no other peer can stop them, and then unusable ones.

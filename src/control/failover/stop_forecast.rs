@@ -1,7 +1,8 @@
 //! Predicts the load of the nodes that remain in a region after one of them was stopped.
 
+use evenkeel_core::model::{AlertCondition, LoadMetric, NodeId, Pool, RegionName, Remedy};
+
 use super::facts::{Facts, NodeFacts, counts_for_scaling};
-use crate::model::{AlertCondition, LoadMetric, NodeId, Pool, RegionName, Remedy};
 
 /// Part of a limit that a predicted load may reach. The load varies, and should not exceed the limit soon after.
 const REACHED_MAX: f64 = 0.9;

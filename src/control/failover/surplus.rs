@@ -2,6 +2,8 @@
 
 use std::time::Instant;
 
+use evenkeel_core::model::{FailoverMode, PlanKind, Verdict};
+
 use super::facts::Facts;
 use super::machine::Machine;
 use super::output::Output;
@@ -9,7 +11,6 @@ use super::pending_plan::PlanRequest;
 use super::scale::{ScaledPool, is_cooldown_over, scaling_request};
 use super::started_nodes::{is_stoppable, is_usable, started_nodes};
 use super::trigger::{PlanReason, SURPLUS, VERDICT_DOWN};
-use crate::model::{FailoverMode, PlanKind, Verdict};
 
 impl Machine {
     /// Stops one of the started nodes if a pool has more than `max_nodes` in a region. A node that is down stops at

@@ -2,10 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use evenkeel_cluster::catalog::Intent;
+use evenkeel_core::balance::score::HealthRating;
+use evenkeel_core::model::{FailoverPolicy, ServerId, Verdict};
+
 use super::facts::NodeFacts;
-use crate::balance::score::HealthRating;
-use crate::catalog::Intent;
-use crate::model::{FailoverPolicy, ServerId, Verdict};
 
 /// Time for which a missing measurement of a node counts as unchanged: a busy container engine responds late.
 pub(super) const MISSING_MAX: Duration = Duration::from_secs(10);
@@ -198,8 +199,9 @@ impl TriggerTimers {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
+
     use super::*;
-    use crate::sys;
 
     fn node() -> NodeFacts {
         NodeFacts { verdict: Verdict::Up, ..NodeFacts::from_address("192.0.2.1:80".parse().unwrap()) }

@@ -3,6 +3,8 @@
 
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::{PlanKind, Pool, RegionName};
+
 use super::facts::Facts;
 use super::machine::Machine;
 use super::operation::{OperationError, OperationResponse};
@@ -10,7 +12,6 @@ use super::output::Output;
 use super::pending_plan::PlanRequest;
 use super::scale::{is_cooldown_over, scaling_request};
 use super::trigger::PlanReason;
-use crate::model::{PlanKind, Pool, RegionName};
 
 impl Machine {
     /// Starts the first node of a pool, in the `preferred` region if it is scaled there and not shifted.

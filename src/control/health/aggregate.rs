@@ -3,7 +3,7 @@
 //! Each check has a state of its own, with its own `rise` and `fall`. The worst result decides. A check that is not
 //! critical can make the node degraded at worst. A check without a result delays the vote only if it is critical.
 
-use crate::model::{Check, CheckKind, Health, Observation, ResourceUsage};
+use evenkeel_core::model::{Check, CheckKind, Health, Observation, ResourceUsage};
 
 /// One check of a node, with its observation.
 pub(super) struct CheckObservation<'c> {

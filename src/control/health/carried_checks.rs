@@ -3,13 +3,14 @@
 
 use std::time::Duration;
 
+use evenkeel_cluster::context::PeerContext;
+use evenkeel_core::model::{Check, Health, Verdict};
+use evenkeel_core::sys;
+use evenkeel_core::view::NodeView;
+
 use super::check_addresses::CheckResult;
 use super::machine::{CheckFailure, Finding};
 use super::manual::{ManualCheckResult, NodeFilter};
-use crate::context::PeerContext;
-use crate::model::{Check, Health, Verdict};
-use crate::sys;
-use crate::view::NodeView;
 
 /// Time for the way to the other peer and back, in addition to the timeout of the check.
 const CALL_TIME: Duration = Duration::from_secs(3);

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use evenkeel_core::model::{Check, CheckTarget, Health};
+use evenkeel_core::probe::{ProbeError, ProbeReport, ProbeSuccess, SimulatedNodes};
+use evenkeel_core::sys;
+
 use super::machine::{CheckFailure, Finding};
 use super::node_checker::NodeChecker;
-use crate::model::{Check, CheckTarget, Health};
-use crate::probe::{ProbeError, ProbeReport, ProbeSuccess, SimulatedNodes};
-use crate::sys;
 
 /// Runs health checks, either of real nodes or of simulated ones.
 #[derive(Clone, Debug)]
@@ -124,11 +125,11 @@ mod tests {
     use std::net::SocketAddr;
     use std::time::Duration;
 
+    use evenkeel_core::model::{CheckKind, Host, HttpCheck, TcpCheck, Transport};
+    use evenkeel_core::tls::ClientConfigs;
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::model::{CheckKind, Host, HttpCheck, TcpCheck, Transport};
-    use crate::tls::ClientConfigs;
 
     fn check_request(addresses: &[SocketAddr], kind: CheckKind) -> CheckRequest {
         let target = |address: &SocketAddr| CheckTarget {

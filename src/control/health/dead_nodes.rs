@@ -7,16 +7,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
+use evenkeel_cluster::rebalance::finish_closing;
+use evenkeel_cluster::supervise::ChildSpec;
+use evenkeel_core::model::{NodeKey, Verdict};
+use evenkeel_core::peer_path::{Carrier, CarryError};
+use evenkeel_core::probe::ProbeError;
+use evenkeel_core::sys;
+use evenkeel_core::view::{NodeView, ViewCell};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
-
-use crate::model::{NodeKey, Verdict};
-use crate::peer_path::{Carrier, CarryError};
-use crate::probe::ProbeError;
-use crate::rebalance::finish_closing;
-use crate::supervise::ChildSpec;
-use crate::sys;
-use crate::view::{NodeView, ViewCell};
 
 /// Interval at which the nodes are searched for those that do not work.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);

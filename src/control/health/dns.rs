@@ -8,11 +8,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::{Instance, NodeAddress};
+use evenkeel_core::sys::{NameError, ResolvedName, ServiceInstance};
+
 use super::machines;
 use super::saved_names::SavedHostAddresses;
 use super::schedule::Schedule;
-use crate::model::{Instance, NodeAddress};
-use crate::sys::{NameError, ResolvedName, ServiceInstance};
 
 /// Number of DNS queries at the same time.
 const UNDER_WAY_MAX: usize = 64;
@@ -331,8 +332,9 @@ impl NameEntry {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
+
     use super::*;
-    use crate::sys;
 
     impl From<&str> for NameQuery {
         fn from(name: &str) -> Self {

@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_cluster::supervise::ChildSpec;
+use evenkeel_core::model::Health;
+use evenkeel_core::sys::Rng;
+use evenkeel_core::view::{NodeView, View, ViewCell};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::check_addresses::CheckBackend;
 use super::manual::{ManualChecker, NodeFilter};
-use crate::model::Health;
-use crate::supervise::ChildSpec;
-use crate::sys::Rng;
-use crate::view::{NodeView, View, ViewCell};
 
 /// Interval at which a region is tested that cannot be reached.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);

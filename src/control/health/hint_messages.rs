@@ -1,9 +1,10 @@
 //! Hints about failed nodes as messages between peers.
 
+use evenkeel_cluster::link::{Channel, Link, MessageTarget, ReceivedMessage};
+use evenkeel_cluster::wire::{FailureHint, SilenceHint};
+use evenkeel_core::model::NodeId;
+
 use super::hints::Hint;
-use crate::link::{Channel, Link, MessageTarget, ReceivedMessage};
-use crate::model::NodeId;
-use crate::wire::{FailureHint, SilenceHint};
 
 /// Sends a hint to the one peer that it is for: the nodes that do not respond, and then all failed ones.
 pub(super) fn send_hint(link: &dyn Link, Hint { to, nodes, silent }: &Hint) {

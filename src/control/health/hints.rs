@@ -9,8 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
-use crate::model::bounds::HINT_NODES_MAX;
-use crate::model::{NodeId, PeerId};
+use evenkeel_core::model::bounds::HINT_NODES_MAX;
+use evenkeel_core::model::{NodeId, PeerId};
 
 /// Time for which a message waits for further nodes: nodes on one server fail together.
 const GATHER: Duration = Duration::from_millis(20);
@@ -100,10 +100,10 @@ impl HintQueue {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
     use proptest::prelude::*;
 
     use super::*;
-    use crate::sys;
 
     const MS: Duration = Duration::from_millis(1);
 

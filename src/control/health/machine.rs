@@ -11,10 +11,11 @@
 use std::num::NonZeroU8;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::{Check, CheckKind, Health, Observation, ReplicationState, ResourceUsage};
+use evenkeel_core::sys::Rng;
+
 use super::outage::{Outage, OutagePlace};
 use super::replication_lag::{self, Lag};
-use crate::model::{Check, CheckKind, Health, Observation, ReplicationState, ResourceUsage};
-use crate::sys::Rng;
 
 /// Interval of checks while a node is expected to come back: `rise` 2 then takes half a second.
 const FAST: Duration = Duration::from_millis(250);

@@ -7,9 +7,9 @@
 use std::collections::HashSet;
 use std::net::{IpAddr, SocketAddr};
 
-use crate::model::bounds::ADDRESSES_PER_NODE_MAX;
-use crate::model::{Instance, ServiceRank, Weight};
-use crate::sys::ServiceInstance;
+use evenkeel_core::model::bounds::ADDRESSES_PER_NODE_MAX;
+use evenkeel_core::model::{Instance, ServiceRank, Weight};
+use evenkeel_core::sys::ServiceInstance;
 
 /// Returns the machines behind a host name. `uses_ipv6`: the family that counts if there are several of both.
 pub(super) fn machines_of_host(ips: &[IpAddr], port: u16, uses_ipv6: bool) -> Vec<Instance> {

@@ -4,6 +4,16 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_cluster::link::PeerCall;
+use evenkeel_cluster::wire::Query;
+use evenkeel_core::model::{
+    AdminState, Check, CheckName, CheckTarget, Health, Host, Node, NodeId, Pool, PoolName, PostgresRole, RegionName,
+    ReplicationState,
+};
+use evenkeel_core::probe::ProbeReport;
+use evenkeel_core::sys::{self, NameResolver};
+use evenkeel_core::view::View;
+use evenkeel_core::view::observers::ObservedNode;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tokio::time::timeout_at;
@@ -11,16 +21,6 @@ use tokio::time::timeout_at;
 use super::check_addresses::{CheckBackend, grade_report};
 use super::machine::CheckFailure;
 use super::replication_lag;
-use crate::link::PeerCall;
-use crate::model::{
-    AdminState, Check, CheckName, CheckTarget, Health, Host, Node, NodeId, Pool, PoolName, PostgresRole, RegionName,
-    ReplicationState,
-};
-use crate::probe::ProbeReport;
-use crate::sys::{self, NameResolver};
-use crate::view::View;
-use crate::view::observers::ObservedNode;
-use crate::wire::Query;
 
 /// Number of checks that run at the same time.
 const AT_ONCE_MAX: usize = 32;

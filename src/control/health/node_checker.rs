@@ -7,18 +7,16 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::{Check, CheckKind, CheckTarget, CommandName, DriverName, NodeId, ResourceUsage};
+use evenkeel_core::probe::{self, ProbeError, ProbePhase, ProbeReport, ProbeSuccess};
+use evenkeel_core::sys::command::{CommandError, Commands, Program};
+use evenkeel_core::sys::{self, ProcessMonitor, spawn_blocking};
+use evenkeel_core::tls::{ClientConfigs, NodeTlsCell};
 use tokio::time::timeout;
-
-use crate::driver;
-use crate::model::{Check, CheckKind, CheckTarget, CommandName, DriverName, NodeId, ResourceUsage};
-use crate::probe::{self, ProbeError, ProbePhase, ProbeReport, ProbeSuccess};
-use crate::sys::command::{CommandError, Commands, Program};
-use crate::sys::{self, ProcessMonitor, spawn_blocking};
-use crate::tls::{ClientConfigs, NodeTlsCell};
 
 /// Result of [`ContainerMonitor::of_node`]: the usage of the container, or `None` if it is not running. An error says
 /// why its state is unknown.
-pub type ContainerUsageResult = Result<Option<driver::NodeUsage>, String>;
+pub type ContainerUsageResult = Result<Option<evenkeel_driver::NodeUsage>, String>;
 
 /// Source of the state of containers.
 pub trait ContainerMonitor: fmt::Debug + Send + Sync {
@@ -199,9 +197,9 @@ mod tests {
         CheckTarget {
             node: "web-1".parse().unwrap(),
             address: "192.0.2.1:81".parse().unwrap(),
-            transport: crate::model::Transport::Plain,
+            transport: evenkeel_core::model::Transport::Plain,
             proxy_protocol: None,
-            host: crate::model::Host::Ip("192.0.2.1".parse().unwrap()),
+            host: evenkeel_core::model::Host::Ip("192.0.2.1".parse().unwrap()),
             authority: "192.0.2.1:81".into(),
         }
     }
@@ -209,13 +207,13 @@ mod tests {
     #[tokio::test]
     async fn the_state_of_the_container_decides_the_result() {
         let container_usage = |is_healthy, ip: &str| {
-            let network = driver::NetworkAddress { ip: ip.parse().unwrap(), prefix: 24, gateway: None };
-            Ok(Some(driver::NodeUsage {
+            let network = evenkeel_driver::NetworkAddress { ip: ip.parse().unwrap(), prefix: 24, gateway: None };
+            Ok(Some(evenkeel_driver::NodeUsage {
                 node: "web-1".parse().unwrap(),
                 cpu_percent: Some(7.0),
                 memory_mb: None,
                 is_healthy,
-                location: Some(driver::ContainerAddresses { networks: vec![network], published: Vec::new() }),
+                location: Some(evenkeel_driver::ContainerAddresses { networks: vec![network], published: Vec::new() }),
             }))
         };
         let moved = "its container is now at 192.0.2.7:81; another container may be at 192.0.2.1:81";

@@ -5,14 +5,13 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use evenkeel_cluster::context::PeerContext;
+use evenkeel_cluster::supervise::ChildSpec;
+use evenkeel_core::balance::{NodeStats, OutlierDetector};
+use evenkeel_core::model::{NodeKey, Pool, PoolName};
+use evenkeel_core::sys;
+use evenkeel_core::view::{self, PoolView};
 use tokio::time::sleep;
-
-use crate::balance::{NodeStats, OutlierDetector};
-use crate::context::PeerContext;
-use crate::model::{NodeKey, Pool, PoolName};
-use crate::supervise::ChildSpec;
-use crate::sys;
-use crate::view::{self, PoolView};
 
 /// Interval at which the request counters of the nodes in each pool are compared.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -185,9 +184,10 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::Ordering::Relaxed;
 
+    use evenkeel_core::model::{Catalog, Health, Member, Members, Node, Observation, Pool, RegionName};
+    use evenkeel_core::view::{View, ViewChanges};
+
     use super::*;
-    use crate::model::{Catalog, Health, Member, Members, Node, Observation, Pool, RegionName};
-    use crate::view::{View, ViewChanges};
 
     /// Returns a view of a pool with the node `main` and the backup node `spare`, which are both up.
     fn view_with_backup() -> View {

@@ -5,6 +5,13 @@ mod node_states;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use evenkeel_cluster::context::PeerContext;
+use evenkeel_cluster::link::ReceivedMessage;
+use evenkeel_cluster::part::{Inbox, Part, Step, catch_panic, follow};
+use evenkeel_cluster::supervise::ChildSpec;
+use evenkeel_core::model::bounds::ADDRESSES_PER_NODE_MAX;
+use evenkeel_core::model::{Catalog, Members, NodeId, TrafficFailure, Verdict};
+use evenkeel_core::sys::{self, NameError, NameResolver, ResolvedName};
 use node_states::saved_node_states;
 use tokio::sync::{mpsc, watch};
 
@@ -15,13 +22,6 @@ use super::hint_messages::{read_hint, send_hint};
 use super::machine::SuspicionCause;
 use super::monitor::HealthMonitor;
 use super::setup::HealthSetup;
-use crate::context::PeerContext;
-use crate::link::ReceivedMessage;
-use crate::model::bounds::ADDRESSES_PER_NODE_MAX;
-use crate::model::{Catalog, Members, NodeId, TrafficFailure, Verdict};
-use crate::part::{Inbox, Part, Step, catch_panic, follow};
-use crate::supervise::ChildSpec;
-use crate::sys::{self, NameError, NameResolver, ResolvedName};
 
 /// Capacity of the queue that carries signs of failed nodes from the workers.
 const SUSPECTS_MAX: usize = 1_024;

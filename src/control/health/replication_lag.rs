@@ -13,7 +13,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use crate::model::{PostgresRole, ReplicationState};
+use evenkeel_core::model::{PostgresRole, ReplicationState};
 
 /// Lag of one server.
 #[derive(Clone, Copy, Debug, Default)]
@@ -129,8 +129,9 @@ fn to_ms(duration: Duration) -> u32 {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
+
     use super::*;
-    use crate::sys;
 
     const S: Duration = Duration::from_secs(1);
 

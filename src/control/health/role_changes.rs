@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::context::PeerContext;
-use crate::model::{Event, EventKind, NodeId, PoolName};
-use crate::supervise::{ChildSpec, next_change};
-use crate::sys;
-use crate::view::View;
+use evenkeel_cluster::context::PeerContext;
+use evenkeel_cluster::supervise::{ChildSpec, next_change};
+use evenkeel_core::model::{Event, EventKind, NodeId, PoolName};
+use evenkeel_core::sys;
+use evenkeel_core::view::View;
 
 /// The last reported primary of each PostgreSQL pool, and the last reported servers that all claimed to be primary.
 #[derive(Debug, Default)]

@@ -7,11 +7,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_cluster::saved::SavedFile;
+use evenkeel_core::sys::ServiceInstance;
 use serde::{Deserialize, Serialize};
 
 use super::dns::NameQuery;
-use crate::saved::SavedFile;
-use crate::sys::ServiceInstance;
 
 /// The last addresses of all host names.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]

@@ -133,9 +133,10 @@ impl LatenessDetector {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::model::bounds::{CHECKS_IN_FLIGHT_MAX, NODES_MAX};
+    use evenkeel_core::sys;
+
     use super::*;
-    use crate::model::bounds::{CHECKS_IN_FLIGHT_MAX, NODES_MAX};
-    use crate::sys;
 
     const MS: Duration = Duration::from_millis(1);
 

@@ -1,15 +1,17 @@
 //! The inputs with which the health checks of a peer start.
 
-use super::check_addresses::CheckBackend;
-use super::saved_names::SavedHostAddresses;
-use crate::context::PeerContext;
-use crate::driver::AddressProblem;
-use crate::model::NodeKey;
-use crate::sys::{self, Rng};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use evenkeel_cluster::context::PeerContext;
+use evenkeel_core::model::NodeKey;
+use evenkeel_core::sys::{self, Rng};
+use evenkeel_driver::AddressProblem;
 use tokio::sync::watch;
+
+use super::check_addresses::CheckBackend;
+use super::saved_names::SavedHostAddresses;
 
 /// Time that a starting peer waits to find other peers, with which it shares the health checks of nodes. It allows some
 /// round trips, and takes little of the second within which the peer is to be ready.

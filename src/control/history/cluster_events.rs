@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::catalog::{AppliedCatalog, CatalogSource};
-use crate::election::{ElectionStatus, Leadership};
-use crate::gossip::PeerRow;
-use crate::model::{Event, EventKind, Member, PeerEvent, PeerId, PeerState, RegionName};
+use evenkeel_cluster::catalog::{AppliedCatalog, CatalogSource};
+use evenkeel_cluster::election::{ElectionStatus, Leadership};
+use evenkeel_cluster::gossip::PeerRow;
+use evenkeel_core::model::{Event, EventKind, Member, PeerEvent, PeerId, PeerState, RegionName};
 
 /// The time without a leader after which an event reports that. Elections take less.
 const LEADERLESS_AFTER: Duration = Duration::from_secs(3);
@@ -160,11 +160,12 @@ impl ClusterEventDetector {
 #[cfg(test)]
 mod tests {
 
+    use evenkeel_core::model::{Electors, RegionName, Term};
+
     use super::*;
-    use crate::model::{Electors, RegionName, Term};
 
     fn row(id: &str, incarnation: u64, state: PeerState, leaving: bool) -> PeerRow {
-        let row = PeerRow::new(id.parse().unwrap(), "192.0.2.1:7940".parse().unwrap(), crate::sys::now());
+        let row = PeerRow::new(id.parse().unwrap(), "192.0.2.1:7940".parse().unwrap(), evenkeel_core::sys::now());
         PeerRow { incarnation, state, leaving, ..row }
     }
 
@@ -181,11 +182,11 @@ mod tests {
             }),
             term: Term::new(own).unwrap_or(Term::ZERO),
             electors: (own > 0).then(|| Electors::alone("fra".parse().unwrap())),
-            ..ElectionStatus::new(crate::sys::now())
+            ..ElectionStatus::new(evenkeel_core::sys::now())
         };
         let reports_leader = |statuses: &[(u64, Option<u64>)]| -> Vec<bool> {
             let mut cluster_events = cluster_events("ams");
-            let now = crate::sys::now();
+            let now = evenkeel_core::sys::now();
             let events = statuses
                 .iter()
                 .map(|(own, leader)| cluster_events.on_election_status(&election_status(*own, *leader), now, 1_000));

@@ -5,11 +5,10 @@
 
 use std::str::FromStr;
 
+use evenkeel_cluster::wire::{decode_borrowed, write_record};
+use evenkeel_core::model::bounds::{HISTORY_RECORD_BYTES_MAX, HISTORY_VALUE_BYTES_MAX};
+use evenkeel_core::model::{IdError, NodeId, NodeSample, PoolName, RegionName};
 use serde::{Deserialize, Serialize};
-
-use crate::model::bounds::{HISTORY_RECORD_BYTES_MAX, HISTORY_VALUE_BYTES_MAX};
-use crate::model::{IdError, NodeId, NodeSample, PoolName, RegionName};
-use crate::wire::{decode_borrowed, write_record};
 
 /// Maximum number of samples in a record. More would save little space, and a query for one node has to read the whole
 /// record.
@@ -241,10 +240,10 @@ fn decompress(bytes: &[u8]) -> Result<Vec<u8>, RecordError> {
 
 #[cfg(test)]
 pub(super) mod tests {
+    use evenkeel_core::report::round_hundredths;
     use proptest::prelude::*;
 
     use super::*;
-    use crate::report::round_hundredths;
 
     /// A sample of a node with some traffic.
     pub(in crate::history) fn sample(number: usize, at_ms: u64) -> NodeSample {

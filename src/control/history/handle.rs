@@ -10,6 +10,11 @@ use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use evenkeel_core::model::bounds::{HISTORY_QUESTIONS_MAX, SAMPLES_WAITING_MAX};
+use evenkeel_core::model::{Event, NodeSample, PeerId, SpeedTestResult};
+use evenkeel_core::sys::{self, spawn_blocking};
+use evenkeel_core::telemetry::events::EventLog;
+use evenkeel_core::view::ViewCell;
 use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
@@ -22,11 +27,6 @@ use super::series::{RecordSeries, SampleInterval};
 use super::settings::Settings;
 use super::store::HistoryStore;
 use super::writer::HistoryWriter;
-use crate::model::bounds::{HISTORY_QUESTIONS_MAX, SAMPLES_WAITING_MAX};
-use crate::model::{Event, NodeSample, PeerId, SpeedTestResult};
-use crate::sys::{self, spawn_blocking};
-use crate::telemetry::events::EventLog;
-use crate::view::ViewCell;
 
 /// The time for which events are collected before they are written together.
 const WRITE_EVERY: Duration = Duration::from_millis(500);

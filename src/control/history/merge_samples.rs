@@ -1,8 +1,8 @@
 //! Merges samples into one: of one node over a longer time, of one node as several peers measured it, or of several
 //! nodes.
 
-use crate::model::NodeSample;
-use crate::report::{WeightedMean, round_hundredths};
+use evenkeel_core::model::NodeSample;
+use evenkeel_core::report::{WeightedMean, round_hundredths};
 
 /// The dimension along which samples are merged.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU8, AtomicU64};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::sys;
+use evenkeel_core::sys;
 
 /// Time after which a write counts as failed. A disk that hangs reports no error.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(30);

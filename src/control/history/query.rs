@@ -4,14 +4,14 @@ use std::fmt;
 use std::ops::Range;
 use std::str::FromStr;
 
+use evenkeel_cluster::link::PeerCall;
+use evenkeel_cluster::wire::Query;
+use evenkeel_core::model::bounds::HISTORY_ITEMS_MAX;
+use evenkeel_core::model::{Event, NodeId, NodeSample, PoolName, RegionName, SpeedTestResult, SpeedTestSubject};
 use serde::{Deserialize, Serialize};
 
 use super::series::SampleInterval;
 use super::timeline::NEAR_MS;
-use crate::link::PeerCall;
-use crate::model::bounds::HISTORY_ITEMS_MAX;
-use crate::model::{Event, NodeId, NodeSample, PoolName, RegionName, SpeedTestResult, SpeedTestSubject};
-use crate::wire::Query;
 
 const HOUR_MS: u64 = 3_600_000;
 

@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 
+use evenkeel_core::model::bounds::HISTORY_ITEMS_MAX;
+use evenkeel_core::model::{Event, NodeId, NodeSample, RegionName, SpeedTestResult};
+
 use super::db::DbError;
 use super::encoding::{self, NodeNameMode};
 use super::merge_samples::{MergeDimension, SampleMerger};
@@ -11,8 +14,6 @@ use super::query::{
 };
 use super::series::{RecordSeries, SampleInterval};
 use super::store::{HistoryStore, key, read_key};
-use crate::model::bounds::HISTORY_ITEMS_MAX;
-use crate::model::{Event, NodeId, NodeSample, RegionName, SpeedTestResult};
 
 /// Reads events. The result also has matching events before the begin of the page, because the caller merges events of
 /// several peers and needs them for that.

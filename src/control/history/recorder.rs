@@ -3,14 +3,14 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use evenkeel_cluster::context::PeerContext;
+use evenkeel_cluster::supervise::ChildSpec;
+use evenkeel_core::model::{Event, Revision};
+use evenkeel_core::sys;
 use tokio::time::timeout;
 
 use super::cluster_events::ClusterEventDetector;
 use super::handle::History;
-use crate::context::PeerContext;
-use crate::model::{Event, Revision};
-use crate::supervise::ChildSpec;
-use crate::sys;
 
 /// Interval at which a peer checks how long the cluster has had no leader. It notices all other changes at once.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,10 +1,11 @@
 //! Compares history records on disk and queries between peers with those of released versions.
 
+use evenkeel_core::model::{Event, EventKind, NodeSample, PlanId, ShiftEvent, ShiftKind, SpeedTestResult};
+use evenkeel_testing::{Rewrite, Sample, check, rewrite};
+
 use super::encoding::{self, NodeNameMode};
 use super::store::{key, read_key};
 use super::{HistoryQuery, HistoryResponse};
-use crate::model::{Event, EventKind, NodeSample, PlanId, ShiftEvent, ShiftKind, SpeedTestResult};
-use evenkeel_testing::{Rewrite, Sample, check, rewrite};
 
 const AT_MS: u64 = 1_795_277_804_495;
 

@@ -5,9 +5,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::model::{NodeId, NodeSample, Pool, Verdict};
-use crate::report::{Counters, Traffic, WeightedMean, round_hundredths};
-use crate::view::{NodeView, View};
+use evenkeel_core::model::{NodeId, NodeSample, Pool, Verdict};
+use evenkeel_core::report::{Counters, Traffic, WeightedMean, round_hundredths};
+use evenkeel_core::view::{NodeView, View};
 
 /// Collects the values of the current interval.
 #[derive(Debug)]
@@ -165,10 +165,11 @@ impl SampledNode {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::model::{Catalog, Member, Members, Node, RegionName};
+    use evenkeel_core::sys;
+    use evenkeel_core::view::first_view;
+
     use super::*;
-    use crate::model::{Catalog, Member, Members, Node, RegionName};
-    use crate::sys;
-    use crate::view::first_view;
 
     fn view(nodes: &[&str]) -> View {
         let mut pool = Pool::new("web".parse().unwrap());

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::model::bounds::{HISTORY_WINDOW_BYTES_MAX, HISTORY_WINDOW_BYTES_MIN};
-use crate::settings::{BYTES, SettingType, Text, ValueError, defaults, duration, section};
+use evenkeel_core::model::bounds::{HISTORY_WINDOW_BYTES_MAX, HISTORY_WINDOW_BYTES_MIN};
+use evenkeel_core::settings::{BYTES, SettingType, Text, ValueError, defaults, duration, section};
 
 /// The interval between stored samples.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use evenkeel_core::settings::{Bool, SectionReader, SettingType, defaults, duration, inline, section};
+
 use super::series::Retention;
-use crate::settings::{Bool, SectionReader, SettingType, defaults, duration, inline, section};
 
 section! {
     /// Settings of the history.

@@ -13,9 +13,10 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use evenkeel_core::model::bounds::HISTORY_DAMAGED_MAX;
+
 use super::db::{Db, DbError, RecordVisitor};
 use super::series::{RecordSeries, Retention};
-use crate::model::bounds::HISTORY_DAMAGED_MAX;
 
 mod repair;
 #[cfg(test)]

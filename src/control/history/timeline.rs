@@ -7,9 +7,10 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use evenkeel_core::model::{Event, NodeSample, PeerId, SpeedTestResult};
+
 use super::merge_samples::{MergeDimension, SampleMerger};
 use super::query::{HistoryKind, HistoryPage, HistoryQuery, RegionSample, Resolution, TimelineItem, TimelinePosition};
-use crate::model::{Event, NodeSample, PeerId, SpeedTestResult};
 
 /// The maximum time between the reports of different peers about the same event.
 pub const NEAR_MS: u64 = 10_000;
@@ -151,8 +152,9 @@ fn collect_complete_items<T: TimelineItem>(pages: Vec<HistoryPage<T>>) -> (Vec<T
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::model::{EventKind, PeerEvent, Verdict, VerdictChange};
+
     use super::*;
-    use crate::model::{EventKind, PeerEvent, Verdict, VerdictChange};
 
     /// Parses events such as `ams 3 down`: peer ams reports at second 3 that node web-1 is down. `ams 3 started` is the
     /// report of ams that peer waw started. That event has the same id on every peer.

@@ -10,6 +10,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::bounds::HISTORY_HELD_BYTES_MAX;
+use evenkeel_core::model::{Event, EventKind, NodeSample, PeerId, SpeedTestResult};
+use evenkeel_core::telemetry::events::EventLog;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::db::DbError;
@@ -18,9 +21,6 @@ use super::query::HistoryFilter;
 use super::series::{RecordSeries, SampleInterval};
 use super::store::{HistoryRecord, HistoryStore, key, read_key};
 use super::{encoding, reader};
-use crate::model::bounds::HISTORY_HELD_BYTES_MAX;
-use crate::model::{Event, EventKind, NodeSample, PeerId, SpeedTestResult};
-use crate::telemetry::events::EventLog;
 
 /// The first pause after a failed write, and the longest one.
 const PAUSE_MIN: Duration = Duration::from_secs(1);

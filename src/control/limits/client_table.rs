@@ -5,12 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
+use evenkeel_core::model::bounds::{BANS_MAX, LISTS_MAX};
+use evenkeel_core::model::{Cidr, ListName};
+use evenkeel_core::route::{ClientLists, ClientRanges};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
-
-use crate::model::bounds::{BANS_MAX, LISTS_MAX};
-use crate::model::{Cidr, ListName};
-use crate::route::{ClientLists, ClientRanges};
 
 /// Maximum number of bans in a message.
 const BANS_PER_UPDATE: usize = 2_000;
@@ -330,7 +329,7 @@ mod tests {
 
     #[test]
     fn a_ban_keeps_its_time_when_the_clock_jumps() {
-        let (mut table, start) = (table_with([(1, 1, 3_660_000)].into_iter()), crate::sys::now());
+        let (mut table, start) = (table_with([(1, 1, 3_660_000)].into_iter()), evenkeel_core::sys::now());
         for (seconds, now_ms, is_banned) in
             [(0, 3_600_000, true), (1, 9_000_000, true), (59, 1_000, true), (60, 2_000, false)]
         {

@@ -7,21 +7,21 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use evenkeel_cluster::context::PeerContext;
+use evenkeel_cluster::link::PeerCall;
+use evenkeel_cluster::saved::{FileWriter, SavedFile};
+use evenkeel_cluster::wire::{Query, read_record, write_record};
+use evenkeel_core::model::bounds::QUERY_LIST_BYTES_MAX;
+use evenkeel_core::model::{Cidr, LimitKeySource, ListName, PeerId};
+use evenkeel_core::rate_limit::{CounterScope, LimitKey, Limiter};
+use evenkeel_core::route::ClientRanges;
+use evenkeel_core::sys::{self, DataFolder};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
 
 use super::client_table::{Ban, ClientTable, ClientUpdate, TableSummary};
 use super::ledger::{UseLedger, UseReport};
-use crate::context::PeerContext;
-use crate::link::PeerCall;
-use crate::model::bounds::QUERY_LIST_BYTES_MAX;
-use crate::model::{Cidr, LimitKeySource, ListName, PeerId};
 use crate::problems::Problem;
-use crate::rate_limit::{CounterScope, LimitKey, Limiter};
-use crate::route::ClientRanges;
-use crate::saved::{FileWriter, SavedFile};
-use crate::sys::{self, DataFolder};
-use crate::wire::{Query, read_record, write_record};
 
 /// The file with the bans and lists.
 const CLIENTS: SavedFile = SavedFile {

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::bounds::{PEERS_MAX, SHARED_KEYS_MAX};
+use evenkeel_core::model::{NodeKey, PeerId};
+use evenkeel_core::rate_limit::{Limiter, RateCounts, RecentUse, SharedKey};
+use evenkeel_core::view::{NodeView, PoolView, View};
 use serde::{Deserialize, Serialize};
 
 use super::places::{PlaceUse, divide};
-use crate::model::bounds::{PEERS_MAX, SHARED_KEYS_MAX};
-use crate::model::{NodeKey, PeerId};
-use crate::rate_limit::{Limiter, RateCounts, RecentUse, SharedKey};
-use crate::view::{NodeView, PoolView, View};
 
 /// Interval between two reports of a peer.
 pub(super) const REPORT_INTERVAL: Duration = Duration::from_millis(200);

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use evenkeel_core::model::bounds::LIST_ENTRIES_MAX;
+use evenkeel_core::model::{Cidr, Host, NodeAddress};
+use evenkeel_core::route::ClientRanges;
+use evenkeel_core::sys::decode_text;
 use serde_json::Value;
-
-use crate::model::bounds::LIST_ENTRIES_MAX;
-use crate::model::{Cidr, Host, NodeAddress};
-use crate::route::ClientRanges;
-use crate::sys::decode_text;
 
 /// Maximum total length of the domains in a list, which has to fit into one message.
 const DOMAIN_BYTES_MAX: usize = 2 * 1024 * 1024;

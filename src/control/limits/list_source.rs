@@ -3,19 +3,19 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use evenkeel_cluster::secrets::Secrets;
+use evenkeel_core::http_client::{SecretUrl, download};
+use evenkeel_core::model::bounds::LISTS_MAX;
+use evenkeel_core::model::{ListName, PeerId, TlsName};
+use evenkeel_core::settings::{FILE, SectionReader, SettingType, Text, duration, parse_text, section};
+use evenkeel_core::sys::{self, read_bounded, spawn_blocking};
+use evenkeel_core::tls::NodeTlsCell;
 use tokio::time::{sleep, timeout};
 
 use super::client_table::{ClientList, ClientUpdate};
 use super::handle::{LimitsHandle, lock};
 use super::list_format::{ListEntries, find_private, parse_list};
-use crate::http_client::{SecretUrl, download};
-use crate::model::bounds::LISTS_MAX;
-use crate::model::{ListName, PeerId, TlsName};
 use crate::problems::{Problem, ProblemCode};
-use crate::secrets::Secrets;
-use crate::settings::{FILE, SectionReader, SettingType, Text, duration, parse_text, section};
-use crate::sys::{self, read_bounded, spawn_blocking};
-use crate::tls::NodeTlsCell;
 
 const BYTES_MAX: usize = 8 * 1024 * 1024;
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(30);

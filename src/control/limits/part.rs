@@ -4,21 +4,22 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use evenkeel_cluster::context::{PeerContext, living_peers};
+use evenkeel_cluster::link::{CallError, PeerRequestError};
+use evenkeel_cluster::part::{Inbox, Part, Step, follow};
+use evenkeel_cluster::secrets::Secrets;
+use evenkeel_cluster::state::State;
+use evenkeel_cluster::supervise::ChildSpec;
+use evenkeel_core::model::{Actions, Catalog, PeerId};
+use evenkeel_core::rate_limit::Offense;
+use evenkeel_core::sys::{self, DataFolder};
+use evenkeel_core::tls::NodeTlsCell;
+use evenkeel_core::view;
+
 use super::client_table::ClientUpdate;
 use super::handle::{LimitsHandle, LimitsRequest, ProtectedRanges, SavedClients, lock, new_ban};
 use super::ledger::REPORT_INTERVAL;
 use super::list_source::ListSource;
-use crate::context::{PeerContext, living_peers};
-use crate::link::{CallError, PeerRequestError};
-use crate::model::{Actions, Catalog, PeerId};
-use crate::part::{Inbox, Part, Step, follow};
-use crate::rate_limit::Offense;
-use crate::secrets::Secrets;
-use crate::state::State;
-use crate::supervise::ChildSpec;
-use crate::sys::{self, DataFolder};
-use crate::tls::NodeTlsCell;
-use crate::view;
 
 /// Time after which a report is of no use any more.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);

@@ -1,9 +1,9 @@
 //! Compares the messages about limits, and the saved bans and lists, with those of released versions.
 
+use evenkeel_cluster::wire::{read_record, write_record};
 use evenkeel_testing::{Rewrite, Sample, check, rewrite};
 
 use super::{ClientUpdate, LimitsRequest};
-use crate::wire::{read_record, write_record};
 
 const USE: &str = r#"{"Use":{"rates":[{"gcra":{"interval_ns":1,"tolerance_ns":2},"requests":[[3,4]]}],
     "in_flight":[[5,6]],"places":{"7":{"in_use":8,"demand":9,"granted":10,"claimed":11}}}}"#;

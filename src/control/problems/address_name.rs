@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 
-use crate::model::NodeId;
+use evenkeel_core::model::NodeId;
 
 /// Nothing that an alert can name otherwise contains a space.
 const SEPARATOR: &str = " at ";

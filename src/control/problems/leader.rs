@@ -1,14 +1,15 @@
 //! A missing leader, and the reason for it.
 
+use evenkeel_cluster::catalog::{describe_leader_elsewhere, electors_without_votes};
+use evenkeel_cluster::election::ElectionStatus;
+use evenkeel_cluster::gossip::leader_known_elsewhere;
+use evenkeel_cluster::state::State;
+use evenkeel_cluster::wire::BallotMemory;
+use evenkeel_core::model::{Electors, PeerId, PeerState};
+use evenkeel_core::report::format_count;
+
 use super::now::Now;
 use super::problem::{Problem, ProblemCode, Severity};
-use crate::catalog::{describe_leader_elsewhere, electors_without_votes};
-use crate::election::ElectionStatus;
-use crate::gossip::leader_known_elsewhere;
-use crate::model::{Electors, PeerId, PeerState};
-use crate::report::format_count;
-use crate::state::State;
-use crate::wire::BallotMemory;
 
 /// An elector, as this peer sees it.
 struct Elector {
@@ -128,9 +129,10 @@ pub(super) fn join_ids(ids: &[PeerId]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::model::ClusterId;
+    use evenkeel_core::sys;
+
     use super::*;
-    use crate::model::ClusterId;
-    use crate::sys;
 
     #[test]
     fn the_reason_for_a_missing_leader_says_what_to_do_about_a_lost_elector() {

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use crate::model::{PoolName, RegionName};
+use evenkeel_core::model::{PoolName, RegionName};
 
 /// Maximum number of nodes or peers that a text names. The others are counted.
 pub(super) const NAMES_MAX: usize = 3;

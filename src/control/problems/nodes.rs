@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use evenkeel_cluster::catalog::ManagedState;
+use evenkeel_core::model::{AdminState, RegionName, RunState, Verdict};
+use evenkeel_core::report::format_count;
+use evenkeel_core::view::{NodeView, PoolView, View};
+
 use super::address_name::format_address_name;
 use super::names::{advise_check, join_names, place};
 use super::now::Now;
 use super::problem::{Problem, ProblemCode};
-use crate::catalog::ManagedState;
-use crate::model::{AdminState, RegionName, RunState, Verdict};
-use crate::report::format_count;
-use crate::view::{NodeView, PoolView, View};
 
 /// Time without a response after which a node is out of reach if connections of this peer to it fail. Until then, it
 /// may only be restarting.

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use crate::sys;
+use evenkeel_core::sys;
 
 /// One moment on the monotonic clock and on the wall clock.
 #[derive(Clone, Copy, Debug)]

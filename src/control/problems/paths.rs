@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use evenkeel_core::model::{Member, NodeScope, PeerId, RegionName, Verdict};
+use evenkeel_core::peer_path::{PathObstacle, PathStatus};
+use evenkeel_core::view::{NodeView, View};
+
 use super::names::join_names;
 use super::nodes::is_enabled;
 use super::problem::{Problem, ProblemCode};
-use crate::model::{Member, NodeScope, PeerId, RegionName, Verdict};
-use crate::peer_path::{PathObstacle, PathStatus};
-use crate::view::{NodeView, View};
 
 /// Finds the nodes that the clients of this peer cannot use, although they may work. `obstacle` returns why there is no
 /// path to a peer.

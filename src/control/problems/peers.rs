@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use evenkeel_cluster::catalog::{AppliedCatalog, describe_few_electors, electors_without_votes};
+use evenkeel_cluster::state::State;
+use evenkeel_core::model::{PeerId, PeerState};
+
 use super::leader::join_ids;
 use super::names::join_names;
 use super::now::Now;
 use super::problem::{Problem, ProblemCode};
-use crate::catalog::{AppliedCatalog, describe_few_electors, electors_without_votes};
-use crate::model::{PeerId, PeerState};
-use crate::state::State;
 
 /// Finds the problems of the other peers, of the electors, and of the catalog of this peer.
 pub fn peer_problems(state: &State, now: Now) -> Vec<Problem> {
@@ -114,9 +115,10 @@ fn catalog_behind(applied: &AppliedCatalog) -> Option<Problem> {
 mod tests {
     use std::sync::Arc;
 
+    use evenkeel_cluster::catalog::{CatalogSource, Etag, JsonObject, RejectedCatalog};
+    use evenkeel_core::model::Revision;
+
     use super::*;
-    use crate::catalog::{CatalogSource, Etag, JsonObject, RejectedCatalog};
-    use crate::model::Revision;
 
     #[test]
     fn a_peer_that_cannot_use_the_latest_catalog_names_the_one_that_it_keeps() {

@@ -1,13 +1,14 @@
 //! Problems of a pool as a whole.
 
+use evenkeel_cluster::catalog::ManagedState;
+use evenkeel_core::model::{AdminState, PoolName, Verdict};
+use evenkeel_core::report::format_count;
+use evenkeel_core::view::{PoolView, View};
+
 use super::names::{advise_check, format_time, join_names};
 use super::nodes::is_enabled;
 use super::now::Now;
 use super::problem::{Problem, ProblemCode};
-use crate::catalog::ManagedState;
-use crate::model::{AdminState, PoolName, Verdict};
-use crate::report::format_count;
-use crate::view::{PoolView, View};
 
 /// Describes a pool without a usable node, what happens to its requests, and how to find the cause.
 pub fn pool_outage(view: &View, pool: &PoolView, managed: &ManagedState) -> Problem {

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use evenkeel_cluster::gossip::PeerRow;
+use evenkeel_core::model::{PeerId, PeerState, Preset};
+
 use super::names::join_names;
 use super::problem::{Problem, ProblemCode};
-use crate::gossip::PeerRow;
-use crate::model::{PeerId, PeerState, Preset};
 
 /// The longest round trip for presets other than `wan`. With `lan`, a heartbeat that has to be sent again over a longer
 /// one takes most of the election timeout.
@@ -37,9 +38,10 @@ pub fn unsuitable_preset(own: Preset, peers: &[PeerRow], farthest: Option<(Durat
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_cluster::gossip::PeerSetup;
+    use evenkeel_core::sys;
+
     use super::*;
-    use crate::gossip::PeerSetup;
-    use crate::sys;
 
     #[test]
     fn a_preset_has_to_suit_the_distance_and_the_other_peers() {

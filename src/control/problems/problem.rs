@@ -1,9 +1,8 @@
 //! A problem, with its kind and its importance.
 
+use evenkeel_core::model::{AlertCondition, AlertSubject, PoolName, RegionName};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-
-use crate::model::{AlertCondition, AlertSubject, PoolName, RegionName};
 
 /// The health status, from best to worst.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, Ord, PartialEq, PartialOrd, Serialize)]

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use evenkeel_cluster::catalog::{ManagedShift, ManagedState};
+use evenkeel_core::model::RegionName;
+use evenkeel_core::view::{NodeView, PoolView, View};
+
 use super::problem::{Problem, ProblemCode, Severity};
-use crate::catalog::{ManagedShift, ManagedState};
-use crate::model::RegionName;
-use crate::view::{NodeView, PoolView, View};
 
 /// The status of the nodes that a region's pools have in other regions, so that no text promises their help
 /// where there is none.

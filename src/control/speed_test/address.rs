@@ -6,10 +6,10 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use crate::model::{AddressKind, Cidr, Host, HostPattern, unwrap_embedded_ipv4};
-use crate::route::matches_pattern;
-use crate::settings::{ListOf, SettingType, Text, section};
-use crate::sys;
+use evenkeel_core::model::{AddressKind, Cidr, Host, HostPattern, unwrap_embedded_ipv4};
+use evenkeel_core::route::matches_pattern;
+use evenkeel_core::settings::{ListOf, SettingType, Text, section};
+use evenkeel_core::sys;
 
 const HOST: Text<HostPattern> = Text::parsed(
     "host names or addresses without a port; * matches any characters: \"cdn.example\", \"*.example.com\"",

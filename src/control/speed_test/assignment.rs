@@ -3,16 +3,17 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::node_test::{NodeEndpoint, NodeTestPlan};
-use super::schedule::RegularTest;
-use super::slots::TestTarget;
-use crate::model::{
+use evenkeel_core::model::{
     AdminState, Member, NodeId, NodeKey, PeerId, Pool, RegionName, SpeedTestPath, SpeedTestPeers, SpeedTestSize,
     SpeedTestSubject,
 };
-use crate::report::format_count;
-use crate::view::observers::ObservedNode;
-use crate::view::{NodeView, View};
+use evenkeel_core::report::format_count;
+use evenkeel_core::view::observers::ObservedNode;
+use evenkeel_core::view::{NodeView, View};
+
+use super::node_test::{NodeEndpoint, NodeTestPlan};
+use super::schedule::RegularTest;
+use super::slots::TestTarget;
 
 /// Percentage of `max_connections` of a node above which no speed test measures it, so that a test does not slow down
 /// requests. The peer that has most connections to the node counts.
@@ -124,10 +125,11 @@ mod tests {
     use std::num::NonZeroU32;
     use std::sync::Arc;
 
+    use evenkeel_core::model::{Catalog, Members, Node};
+    use evenkeel_core::sys;
+    use evenkeel_core::view::first_view;
+
     use super::*;
-    use crate::model::{Catalog, Members, Node};
-    use crate::sys;
-    use crate::view::first_view;
 
     #[test]
     fn a_node_is_busy_if_one_peer_uses_most_of_its_connections() {

@@ -8,8 +8,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::bounds::OUTBOX_MESSAGES_MAX;
+
 use super::statistics::SpeedMeter;
-use crate::model::bounds::OUTBOX_MESSAGES_MAX;
 
 /// Size in bytes of the parts in which a speed test sends data over the link to another peer.
 pub(super) const PART_BYTES: u64 = 16 * 1024;
@@ -130,8 +131,9 @@ impl CongestionController {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
+
     use super::*;
-    use crate::sys;
 
     /// Simulates a link with this speed and round-trip time. Returns the measured speed and the longest queueing delay.
     fn simulate_link(mbps: f64, round_trip: Duration) -> (f64, Duration) {

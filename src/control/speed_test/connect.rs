@@ -3,25 +3,23 @@
 //! Some HTTP proxies allow CONNECT only to port 443. For an `http://` URL, such a proxy gets a request without CONNECT,
 //! with the IP address of the target also in `Host`. The measured latency is then about twice as high.
 
-use std::fmt;
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use std::{fmt, io};
 
+use evenkeel_core::http_client::BoxedStream;
+use evenkeel_core::http_client::tunnel::{
+    TunnelRefusal, authenticate_socks5, basic_credentials, connect_socks5, open_http_tunnel, socks,
+};
+use evenkeel_core::model::ProxyLogin;
+use evenkeel_core::sys;
+use evenkeel_core::tls::ClientHandshakeError;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio::time::timeout_at;
 use tokio_rustls::TlsConnector;
-
-use crate::http_client::BoxedStream;
-use crate::http_client::tunnel::{
-    TunnelRefusal, authenticate_socks5, basic_credentials, connect_socks5, open_http_tunnel, socks,
-};
-use crate::model::ProxyLogin;
-use crate::sys;
-use crate::tls::ClientHandshakeError;
 
 /// TLS configuration of a connection, and the name for which the certificate must be valid.
 pub(super) type TlsParameters = (Arc<ClientConfig>, ServerName<'static>);

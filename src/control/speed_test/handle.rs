@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_cluster::catalog::CatalogHandle;
+use evenkeel_core::model::{NodeId, PeerId, SpeedTestResult, Term};
+use evenkeel_core::sys::spawn_blocking;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
 
 use super::messages::{SpeedTestRequest, SpeedTestResponse};
 use super::results::Results;
 use super::slots::{SlotResponse, TestTarget};
-use crate::catalog::CatalogHandle;
-use crate::model::{NodeId, PeerId, SpeedTestResult, Term};
-use crate::sys::spawn_blocking;
 
 /// Maximum time for a peer to respond to a request about speed tests. For some requests, its elector must first confirm
 /// that it is the leader.

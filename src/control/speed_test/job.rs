@@ -6,6 +6,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use evenkeel_core::model::{NodeId, PeerId, SpeedTestPeers, SpeedTestResult, SpeedTestSize};
+use evenkeel_core::sys::{self, Rng};
+use evenkeel_core::view::View;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -16,9 +19,6 @@ use super::messages::{SpeedTestRequest, SpeedTestResponse};
 use super::progress::SpeedTestProgress;
 use super::queue::FOLLOWED_WITHIN;
 use super::slots::TestTarget;
-use crate::model::{NodeId, PeerId, SpeedTestPeers, SpeedTestResult, SpeedTestSize};
-use crate::sys::{self, Rng};
-use crate::view::View;
 
 /// Interval between requests for the progress of a speed test.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

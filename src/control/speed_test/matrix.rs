@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use evenkeel_core::model::{RegionName, SpeedTestPath, SpeedTestResult};
 use serde::Serialize;
 
 use super::statistics::mean;
-use crate::model::{RegionName, SpeedTestPath, SpeedTestResult};
 
 /// Latency and speed from one region to another.
 #[derive(Clone, Debug, PartialEq, Serialize)]

@@ -1,12 +1,12 @@
 //! Requests and responses between peers about speed tests, encoded as JSON.
 
+use evenkeel_cluster::link::PeerCall;
+use evenkeel_cluster::wire::Query;
+use evenkeel_core::model::{NodeId, PeerId, SpeedTestResult, SpeedTestSize, Term};
 use serde::{Deserialize, Serialize};
 
 use super::progress::SpeedTestProgress;
 use super::slots::{SlotResponse, TestTarget};
-use crate::link::PeerCall;
-use crate::model::{NodeId, PeerId, SpeedTestResult, SpeedTestSize, Term};
-use crate::wire::Query;
 
 /// A request about speed tests to another peer.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]

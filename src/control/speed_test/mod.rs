@@ -36,13 +36,12 @@ mod statistics;
 mod thread;
 mod transfer;
 
+use evenkeel_cluster::catalog::CatalogHandle;
+use evenkeel_cluster::link::ReceivedMessage;
+use evenkeel_cluster::part::Inbox;
+use evenkeel_cluster::supervise::ChildSpec;
+use evenkeel_core::model::bounds::OPERATIONS_WAITING_MAX;
 use tokio::sync::mpsc;
-
-use crate::catalog::CatalogHandle;
-use crate::link::ReceivedMessage;
-use crate::model::bounds::OPERATIONS_WAITING_MAX;
-use crate::part::Inbox;
-use crate::supervise::ChildSpec;
 
 pub use address::AllowedTargets;
 pub use handle::SpeedHandle;

@@ -10,19 +10,20 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::time::Instant;
 
+use context::NodeTestContext;
+use evenkeel_core::model::{
+    EndpointResult, LatencyResult, Member, NodeAddress, RegionName, SpeedTarget, SpeedTestPath, SpeedTestResult,
+    SpeedTestSettings, SpeedTestSize, SpeedTestSubject, Transport,
+};
+use evenkeel_core::sys::{self, NameResolver};
+use redirects::run_transfer;
+use targets::ResolvedTargets;
+
 use super::address::AddressOrigin;
 use super::connect::{ConnectionPath, Proxy};
 use super::progress::{ProgressSender, SpeedTestStage};
 use super::statistics::{mean, missing_speed_reason};
 use super::transfer::TransferStats;
-use crate::model::{
-    EndpointResult, LatencyResult, Member, NodeAddress, RegionName, SpeedTarget, SpeedTestPath, SpeedTestResult,
-    SpeedTestSettings, SpeedTestSize, SpeedTestSubject, Transport,
-};
-use crate::sys::{self, NameResolver};
-use context::NodeTestContext;
-use redirects::run_transfer;
-use targets::ResolvedTargets;
 
 pub use context::{ContainerMeasurer, MeasurementFuture};
 

@@ -8,6 +8,14 @@ mod schedule;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use evenkeel_cluster::context::PeerContext;
+use evenkeel_cluster::link::ReceivedMessage;
+use evenkeel_cluster::part::{Part, Step};
+use evenkeel_core::model::{PeerId, SpeedTestResult, Term};
+use evenkeel_core::sys::{self, Rng};
+use evenkeel_core::view::View;
+use running_test::RunningTest;
+
 use super::handle::{ANSWER_LIMIT, SpeedHandle, SpeedPartRequest};
 use super::messages::{SpeedTestRequest, SpeedTestResponse};
 use super::queue::{QueueAction, TestQueue, TestRequest};
@@ -15,13 +23,6 @@ use super::results::report_latencies_through;
 use super::schedule::TestSchedule;
 use super::setup::SpeedSetup;
 use super::slots::{SLOT_LASTS, SlotFence, SlotResponse, SpeedTestSlots, TestTarget};
-use crate::context::PeerContext;
-use crate::link::ReceivedMessage;
-use crate::model::{PeerId, SpeedTestResult, Term};
-use crate::part::{Part, Step};
-use crate::sys::{self, Rng};
-use crate::view::View;
-use running_test::RunningTest;
 
 /// Interval at which scheduled speed tests become due, and at which the latencies through nodes reach the view.
 const SCHEDULE_INTERVAL: Duration = Duration::from_secs(1);

@@ -4,20 +4,20 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use evenkeel_cluster::link::{Channel, Link, MessageTarget};
+use evenkeel_cluster::wire::SpeedMessage;
+use evenkeel_core::model::{
+    EndpointResult, LatencyResult, Member, PeerId, RegionName, SpeedTestPath, SpeedTestResult, SpeedTestSize,
+    SpeedTestSubject,
+};
+use evenkeel_core::report::format_count;
+use evenkeel_core::sys::{self, Rng};
 use tokio::sync::mpsc;
 use tokio::time::{sleep_until, timeout_at};
 
 use super::congestion::{CongestionController, PART_BYTES};
 use super::progress::{ProgressSender, SpeedTestStage};
 use super::statistics::to_ms;
-use crate::link::{Channel, Link, MessageTarget};
-use crate::model::{
-    EndpointResult, LatencyResult, Member, PeerId, RegionName, SpeedTestPath, SpeedTestResult, SpeedTestSize,
-    SpeedTestSubject,
-};
-use crate::report::format_count;
-use crate::sys::{self, Rng};
-use crate::wire::SpeedMessage;
 
 /// Number of round trips to the other peer that are measured one after the other. The shortest counts.
 const TRIES: u32 = 5;

@@ -6,9 +6,10 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::{PeerId, SpeedTestResult, SpeedTestSize};
+
 use super::progress::{SpeedTestProgress, SpeedTestStage};
 use super::slots::{SlotResponse, TestTarget};
-use crate::model::{PeerId, SpeedTestResult, SpeedTestSize};
 
 /// Maximum number of speed tests in the queue, and of results that are kept for clients.
 pub(super) const LINE_MAX: usize = 64;
@@ -207,9 +208,10 @@ impl TestQueue {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::model::Term;
+    use evenkeel_core::sys;
+
     use super::*;
-    use crate::model::Term;
-    use crate::sys;
 
     fn test_request(id: &str, node: &str) -> TestRequest {
         TestRequest { id: id.to_owned(), subject: TestTarget::Node(node.parse().unwrap()), size: None }

@@ -4,14 +4,17 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use evenkeel_cluster::context::PeerContext;
+use evenkeel_cluster::state::State;
+use evenkeel_core::model::bounds::{HISTORY_ITEMS_MAX, QUERY_LIST_BYTES_MAX, SPEED_TESTS_KEPT_MAX};
+use evenkeel_core::model::{
+    EndpointResult, LatencyResult, NodeId, PeerId, SpeedTestPath, SpeedTestResult, SpeedTestSubject,
+};
+use evenkeel_core::sys;
+use evenkeel_core::view::{Event, View};
+
 use super::slots::TestTarget;
-use crate::context::PeerContext;
 use crate::history::{History, HistoryFilter, HistoryKind, HistoryQuery, HistoryResponse};
-use crate::model::bounds::{HISTORY_ITEMS_MAX, QUERY_LIST_BYTES_MAX, SPEED_TESTS_KEPT_MAX};
-use crate::model::{EndpointResult, LatencyResult, NodeId, PeerId, SpeedTestPath, SpeedTestResult, SpeedTestSubject};
-use crate::state::State;
-use crate::sys;
-use crate::view::{Event, View};
 
 /// The last speed test results of a peer. Cheap to clone; all clones share the same results.
 #[derive(Clone, Debug, Default)]
@@ -141,10 +144,11 @@ pub(super) fn result_target(result: &SpeedTestResult) -> TestTarget {
 
 #[cfg(test)]
 pub(super) mod tests {
+    use evenkeel_core::model::{Catalog, Member, Members, Node, Pool, RegionName, SpeedTestPath, SpeedTestSize};
+    use evenkeel_core::sys;
+    use evenkeel_core::view::first_view;
+
     use super::*;
-    use crate::model::{Catalog, Member, Members, Node, Pool, RegionName, SpeedTestPath, SpeedTestSize};
-    use crate::sys;
-    use crate::view::first_view;
 
     /// Returns the result of a speed test with this speed; `None`: the node refused the connection.
     pub(in crate::speed_test) fn test_result(download_mbps: Option<f64>) -> SpeedTestResult {

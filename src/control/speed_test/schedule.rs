@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::{NodeKey, SpeedTestResult};
+use evenkeel_core::sys::Rng;
+
 use super::slots::TestTarget;
-use crate::model::{NodeKey, SpeedTestResult};
-use crate::sys::Rng;
 
 /// Delay before the speed test of a node that moved to another server.
 const MOVED_AFTER: Duration = Duration::from_secs(5);
@@ -106,9 +107,10 @@ fn add_jitter(every: Duration, rng: &mut Rng) -> Duration {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
+
     use super::super::results::tests::test_result;
     use super::*;
-    use crate::sys;
 
     const HOUR: Duration = Duration::from_secs(3_600);
 

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use evenkeel_core::settings::{Never, SettingType, defaults, duration, inline, section};
+
 use super::address::AllowedTargets;
-use crate::settings::{Never, SettingType, defaults, duration, inline, section};
 
 section! {
     /// Settings for speed tests in the configuration of a peer.

@@ -3,13 +3,13 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use evenkeel_core::tls::NodeTlsCell;
+use evenkeel_driver::MeasurementRequest;
 use tokio::sync::watch;
 
 use super::settings::Settings;
 use crate::containers::ContainerEngines;
-use crate::driver::MeasurementRequest;
 use crate::history::History;
-use crate::tls::NodeTlsCell;
 
 /// Everything that speed tests need beside the catalog.
 #[derive(Clone)]

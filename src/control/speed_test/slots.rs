@@ -9,9 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::{NodeId, PeerId, SpeedTestSettings, Term};
 use serde::{Deserialize, Serialize};
-
-use crate::model::{NodeId, PeerId, SpeedTestSettings, Term};
 
 /// Lifetime of a slot for a speed test, from the request for it: the longest test, plus the maximum time to wait for
 /// the response.
@@ -158,8 +157,9 @@ impl SlotFence {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
+
     use super::*;
-    use crate::sys;
 
     fn peer(id: &str) -> PeerId {
         id.parse().unwrap()

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::report::format_count;
+use evenkeel_core::report::format_count;
 
 /// Divisor for the distance between two samples of a transfer: a sample is taken when the received bytes have grown by
 /// a sixteenth.
@@ -89,8 +89,9 @@ impl SpeedMeter {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
+
     use super::*;
-    use crate::sys;
 
     /// Simulates a reader that checks for new data every millisecond, except during stalls. Returns the measured speed.
     fn measure_read(bytes: u64, arrived: impl Fn(f64) -> f64, stalls: &[(u64, u64)]) -> f64 {

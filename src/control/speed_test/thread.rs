@@ -2,10 +2,9 @@
 
 use std::io;
 
+use evenkeel_core::sys;
 use tokio::runtime;
 use tokio::sync::oneshot;
-
-use crate::sys;
 
 /// Runs the future that the function `work` returns, on a thread and a runtime of its own. Returns `None` if `stop`
 /// receives a message or its sender is dropped before the end.

@@ -5,11 +5,17 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use evenkeel_core::http_client::tunnel::TunnelRefusal;
+use evenkeel_core::http_client::{self, HttpConnection};
+use evenkeel_core::model::NodeAddress;
+use evenkeel_core::model::bounds::HEAD_BYTES_MAX;
+use evenkeel_core::sys::{self, Rng};
 use http_body_util::{BodyExt, Empty};
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::header::{
@@ -21,11 +27,6 @@ use tokio::time::timeout_at;
 use super::connect::{ConnectionPath, TestConnectError, TestConnection, TlsParameters, connect_tls, with_deadline};
 use super::progress::{ProgressSender, SpeedTestStage};
 use super::statistics::{SpeedMeter, compute_mbps};
-use crate::http_client::tunnel::TunnelRefusal;
-use crate::http_client::{self, HttpConnection};
-use crate::model::NodeAddress;
-use crate::model::bounds::HEAD_BYTES_MAX;
-use crate::sys::{self, Rng};
 
 /// Size in bytes of the random block that uploads repeat. It is larger than the window of common compression
 /// algorithms.

@@ -3,12 +3,14 @@
 
 use std::sync::Arc;
 
-use crate::login::{Logins, TokenHash, UserKind, UserLine, UserTable};
-use crate::model::bounds::USERS_MAX;
-use crate::model::{Event, EventKind};
-use crate::secrets::{Delivery, Secret, SecretChange, SecretOrigin, SecretScope, SecretTable, Secrets, USER_PREFIX};
-use crate::supervise::{ChildSpec, next_change};
-use crate::sys;
+use evenkeel_cluster::secrets::{
+    Delivery, Secret, SecretChange, SecretOrigin, SecretScope, SecretTable, Secrets, USER_PREFIX,
+};
+use evenkeel_cluster::supervise::{ChildSpec, next_change};
+use evenkeel_core::login::{Logins, TokenHash, UserKind, UserLine, UserTable};
+use evenkeel_core::model::bounds::USERS_MAX;
+use evenkeel_core::model::{Event, EventKind};
+use evenkeel_core::sys;
 
 /// Time for which the removal of a user is kept. A peer that was down for longer brings the user back.
 const REMOVAL_KEPT_MS: u64 = 365 * 24 * 3_600 * 1_000;
@@ -145,15 +147,15 @@ fn read_users(table: &SecretTable, kind: UserKind) -> Vec<(UserLine, u64)> {
 mod tests {
     use std::hash::RandomState;
 
+    use evenkeel_cluster::catalog::AppliedCatalog;
+    use evenkeel_cluster::context::PeerContext;
+    use evenkeel_cluster::secrets::SavedSecrets;
+    use evenkeel_core::model::{Member, RegionName};
+    use evenkeel_core::rate_limit::Limiter;
+    use evenkeel_core::tls::ClientConfigs;
     use serde_json::json;
 
     use super::*;
-    use crate::catalog::AppliedCatalog;
-    use crate::context::PeerContext;
-    use crate::model::{Member, RegionName};
-    use crate::rate_limit::Limiter;
-    use crate::secrets::SavedSecrets;
-    use crate::tls::ClientConfigs;
 
     fn users_of(peer: &str) -> UsersHandle {
         let own = Member { id: peer.parse().unwrap(), region: RegionName::default() };

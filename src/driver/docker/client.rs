@@ -3,6 +3,9 @@
 use std::error::Error;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::http_client::{BoxError, RESPONSE_BYTES_MAX, ResponseBody, percent_encode};
+use evenkeel_core::model::NodeId;
+use evenkeel_core::sys;
 use futures_util::{Stream, TryStreamExt, stream};
 use hyper::{Method, StatusCode};
 use serde::de::DeserializeOwned;
@@ -12,10 +15,7 @@ use tokio::time::{timeout, timeout_at};
 use super::api_types::{ContainerInspectResponse, ContainerStatsResponse, ContainerSummary, HostConfig};
 use super::container::{Container, ContainerDetails, ContainerPhase, NODE_LABEL, is_container_id, truncate_line};
 use super::wire::{DockerTransport, EngineError};
-use crate::http_client::{BoxError, RESPONSE_BYTES_MAX, ResponseBody, percent_encode};
-use crate::model::NodeId;
 use crate::owner::ContainerOwner;
-use crate::sys;
 
 /// Newest API version that the driver knows, as major and minor number.
 const API_VERSION_MAX: (u32, u32) = (1, 53);

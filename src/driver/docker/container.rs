@@ -7,6 +7,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, SocketAddr};
 
+use evenkeel_core::model::{NodeId, PlanId};
+
 use super::super::effect::{Effect, EffectNode};
 use super::super::location::{ContainerAddresses, NetworkAddress};
 use super::super::owner::ContainerOwner;
@@ -15,7 +17,6 @@ use super::api_types::{
     ContainerSummary, EndpointSettings, PortSummary,
 };
 use super::settings::PublishMode;
-use crate::model::{NodeId, PlanId};
 
 /// Prefix of the labels by which the driver recognizes its containers.
 pub(super) const LABEL_PREFIX: &str = "evenkeel.";

@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::NodeId;
+use evenkeel_core::sys;
 use futures_util::StreamExt;
 use tokio::time::{sleep, sleep_until};
 
@@ -14,8 +16,6 @@ use super::Docker;
 use super::client::{CONTAINERS_MAX, ContainerEvent, DockerError};
 use super::container::{Container, ContainerPhase};
 use crate::location::{ContainerAddresses, ContainerLocation};
-use crate::model::NodeId;
-use crate::sys;
 
 /// Interval between complete lists, which show changes without events.
 const LIST_INTERVAL: Duration = Duration::from_secs(5);

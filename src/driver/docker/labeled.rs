@@ -6,6 +6,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::http_client::percent_encode;
+use evenkeel_core::sys::{self, NameResolver};
 use futures_util::StreamExt;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -16,8 +18,6 @@ use super::client::{DockerClient, DockerError, LIFE_EVENTS, encode_filters};
 use super::container::{NODE_LABEL, is_container_id, read_health, read_name};
 use super::settings::EngineAddress;
 use super::wire::DockerTransport;
-use crate::http_client::percent_encode;
-use crate::sys::{self, NameResolver};
 
 /// Interval at which the containers are listed without an event.
 const LIST_INTERVAL: Duration = Duration::from_secs(10);

@@ -27,21 +27,21 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
+use client::{DockerClient, DockerError, NodeScope};
+use container::{Container, ContainerDetails, ContainerPhase, NodeContainers, PreviousContainer, StartProgress};
+use create::ContainerTexts;
+use evenkeel_core::model::{NodeId, PoolName};
+use evenkeel_core::sys::{self, NameResolver};
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use tokio::time::{sleep, timeout};
+use usage::UsageSamples;
+use wire::DockerTransport;
 
 use super::container_measurement::{MeasurementRequest, MeasurementResult};
 use super::effect::{Driver, DriverAction, Effect, EffectError, EffectResult, NodeUsage};
 use super::location::ContainerLocation;
 use super::owner::ContainerOwner;
-use crate::model::{NodeId, PoolName};
-use crate::sys::{self, NameResolver};
-use client::{DockerClient, DockerError, NodeScope};
-use container::{Container, ContainerDetails, ContainerPhase, NodeContainers, PreviousContainer, StartProgress};
-use create::ContainerTexts;
-use usage::UsageSamples;
-use wire::DockerTransport;
 
 pub use labeled::{ContainerPort, LabeledContainer, watch_labeled};
 pub use settings::{DockerSettings, DockerSettingsError, EngineAddress, EngineAddressError, PublishMode};

@@ -3,12 +3,12 @@
 use std::fmt::Display;
 use std::time::Duration;
 
+use evenkeel_core::http_client;
+use evenkeel_core::model::ServerAddress;
 use tokio::time::timeout;
 
 use super::super::effect::{EffectError, EffectResult, EffectServer};
 use super::Docker;
-use crate::http_client;
-use crate::model::ServerAddress;
 
 /// Maximum time to connect to a server.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(3);

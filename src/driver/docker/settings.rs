@@ -7,15 +7,16 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
-use super::container::LABEL_PREFIX;
-use super::template::ContainerTemplate;
-use crate::model::NodeAddress;
-use crate::model::bounds::{DRIVER_TEXT_BYTES_MAX, DRIVER_TEXTS_MAX};
-use crate::settings::{
+use evenkeel_core::model::NodeAddress;
+use evenkeel_core::model::bounds::{DRIVER_TEXT_BYTES_MAX, DRIVER_TEXTS_MAX};
+use evenkeel_core::settings::{
     Bool, FILE, Field, SettingType, Text, TextTable, ValueError, check_length, defaults, duration, integer, quote,
     section,
 };
-use crate::sys::command::Program;
+use evenkeel_core::sys::command::Program;
+
+use super::container::LABEL_PREFIX;
+use super::template::ContainerTemplate;
 
 /// Default socket of a Docker engine.
 const SOCKET_DEFAULT: &str = "/var/run/docker.sock";

@@ -4,8 +4,9 @@
 use std::fmt;
 use std::str::FromStr;
 
+use evenkeel_core::model::{Host, ServerAddress};
+
 use super::super::effect::{Effect, EffectServer};
-use crate::model::{Host, ServerAddress};
 
 /// Maximum size of a template in bytes. An environment variable may have a certificate.
 const TEMPLATE_BYTES_MAX: usize = 32 * 1024;

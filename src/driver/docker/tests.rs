@@ -11,15 +11,15 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE};
+use evenkeel_core::model::{ClusterId, NodeAddress, PlanId, Term};
+use evenkeel_core::sys;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::{Docker, DockerSettings};
 use crate::effect::{Driver, DriverAction, Effect, EffectError, EffectNode, EffectResult, EffectServer, NodeUsage};
-use crate::model::{ClusterId, NodeAddress, PlanId, Term};
 use crate::owner::ContainerOwner;
-use crate::sys;
 
 /// An effect on node `us-1`.
 pub(super) fn effect(action: DriverAction, revision: u64) -> Effect {

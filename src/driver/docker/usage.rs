@@ -128,9 +128,10 @@ pub(super) fn memory_mb(stats: &ContainerStatsResponse) -> Option<f64> {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::sys;
+
     use super::super::api_types::{ContainerCpuStats, ContainerCpuUsage};
     use super::*;
-    use crate::sys;
 
     fn stats(container_ns: u64, machine_ns: u64) -> ContainerStatsResponse {
         let cpu_usage = ContainerCpuUsage { total_usage: Some(container_ns) };

@@ -6,6 +6,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use evenkeel_core::http_client::{self, BoxError, BoxedStream, ResponseBody};
+use evenkeel_core::sys::NameResolver;
 use http_body_util::Full;
 use hyper::header::{CONNECTION, CONTENT_TYPE, HOST, USER_AGENT};
 use hyper::{Method, Request, Response};
@@ -14,8 +16,6 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpStream, UnixStream};
 
 use super::settings::EngineAddress;
-use crate::http_client::{self, BoxError, BoxedStream, ResponseBody};
-use crate::sys::NameResolver;
 
 /// Time without data after which the kernel checks whether an engine on another machine still responds.
 const KEEPALIVE_TIME: Duration = Duration::from_secs(10);

@@ -6,6 +6,10 @@ use std::net::SocketAddr;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::bounds::LOCATED_CONTAINERS_MAX;
+use evenkeel_core::model::{NodeAddress, NodeId, sanitize_line};
+use evenkeel_core::sys;
+use evenkeel_core::sys::command::{CommandResult, Program};
 use serde::Deserialize;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -14,10 +18,6 @@ use super::describe_failure;
 use crate::effect::{EffectError, NodeUsage};
 use crate::fence::remove_secrets;
 use crate::location::{ContainerAddresses, ContainerLocation};
-use crate::model::bounds::LOCATED_CONTAINERS_MAX;
-use crate::model::{NodeAddress, NodeId, sanitize_line};
-use crate::sys;
-use crate::sys::command::{CommandResult, Program};
 
 /// Time between two runs of the command.
 const INTERVAL: Duration = Duration::from_secs(5);

@@ -3,6 +3,8 @@ use std::fs;
 use std::process::{Command as StdCommand, Stdio};
 use std::sync::Arc;
 
+use evenkeel_core::sys::Rng;
+use evenkeel_core::sys::command::{ENDS_WITHIN, PATH};
 use rustix::process::{Pid, Signal};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
@@ -10,8 +12,6 @@ use tokio::task::JoinHandle;
 
 use super::*;
 use crate::fence::samples::{effect, node, server, term};
-use crate::sys::Rng;
-use crate::sys::command::{ENDS_WITHIN, PATH};
 use crate::{Executor, ExecutorRequest, ExecutorResponse};
 
 /// A folder with a script, in which the script and its driver write their files.
@@ -215,7 +215,7 @@ async fn long_notes_are_truncated() {
     let setup = Setup::new(r#"printf '{"note": "%05000d"}' 0"#);
     assert_eq!(
         setup.act(DriverAction::Switch).await.unwrap().note.chars().count(),
-        crate::model::bounds::WORDS_CHARS_MAX
+        evenkeel_core::model::bounds::WORDS_CHARS_MAX
     );
 }
 

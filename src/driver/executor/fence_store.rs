@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use evenkeel_core::model::{NodeId, Term};
+use evenkeel_core::sys::{self, spawn_blocking};
+
 use super::super::fence::{Fence, FenceFile, remove_files_of_gone_nodes};
 use super::super::order::ExecutorResponse;
 use super::nodes::{ExecutorNodeState, FenceState};
 use super::{ExecutorInner, lock, unable_response};
-use crate::model::{NodeId, Term};
-use crate::sys::{self, spawn_blocking};
 
 /// Interval of the cleanup, and minimum age of the files that it removes. They belong to nodes that were started by a
 /// plan and removed again.

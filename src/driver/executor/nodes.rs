@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::{NodeId, Term};
+use evenkeel_core::sys;
 use tokio::sync::Mutex;
 
 use super::super::fence::Fence;
 use super::running_effect::{EffectKey, RunningEffect};
-use crate::model::{NodeId, Term};
-use crate::sys;
 
 /// Maximum number of nodes whose state is kept in memory.
 pub(super) const NODES_REMEMBERED_MAX: usize = 1_024;

@@ -4,12 +4,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
+use evenkeel_core::model::{PlanId, ServerId};
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout_at;
 
 use super::super::effect::{DriverAction, Effect};
 use super::super::order::ExecutorResponse;
-use crate::model::{PlanId, ServerId};
 
 /// An effect that was started by this process.
 #[derive(Debug)]

@@ -1,10 +1,10 @@
 use std::collections::BTreeSet;
-use std::fs;
-use std::io;
 use std::path::Path;
 use std::sync::LazyLock;
+use std::{fs, io};
 
 use async_trait::async_trait;
+use evenkeel_core::sys::spawn_blocking;
 use tempfile::TempDir;
 use tokio::task::{JoinHandle, yield_now};
 use tracing::Dispatch;
@@ -14,7 +14,6 @@ use super::nodes::UNDELIVERED_FOR;
 use super::*;
 use crate::fence::FenceFile;
 use crate::fence::samples::{effect, intent, node, server, term};
-use crate::sys::spawn_blocking;
 use crate::{DriverList, NodeUsage};
 
 mod sequences;

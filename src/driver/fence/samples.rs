@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::model::{NodeId, PlanId, Term};
+use evenkeel_core::model::{NodeId, PlanId, Term};
+
 use crate::{DriverAction, Effect, EffectNode, EffectServer};
 
 pub(crate) fn term(number: u64) -> Term {

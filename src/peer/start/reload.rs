@@ -7,21 +7,21 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use evenkeel_cluster::carry::CarryRule;
+use evenkeel_cluster::catalog::JsonObject;
+use evenkeel_cluster::link::TrustError;
+use evenkeel_control::alert::Receivers;
+use evenkeel_control::{dns, speed_test};
+use evenkeel_core::geo::GeoDatabase;
+use evenkeel_core::model::{Catalog, DriverName};
+use evenkeel_core::tls::{CertificateUse, TlsError, TlsProfile};
+use evenkeel_driver::DriverSettings;
+use evenkeel_proxy::{CookieKeys, ListenerSettings, Listeners, ListenersError};
+
 use super::super::drivers::create_drivers;
 use super::super::session_cookie_keys::cookie_keys_after_reload;
 use super::super::settings::ClusterSettings;
 use super::Peer;
-use crate::alert::Receivers;
-use crate::carry::CarryRule;
-use crate::catalog::JsonObject;
-use crate::dns;
-use crate::driver::DriverSettings;
-use crate::geo::GeoDatabase;
-use crate::link::TrustError;
-use crate::model::{Catalog, DriverName};
-use crate::proxy::{self, CookieKeys, ListenerSettings, Listeners, ListenersError};
-use crate::speed_test;
-use crate::tls::{CertificateUse, TlsError, TlsProfile};
 
 impl Peer {
     /// Uses new cluster keys or certificates for new links, and new keys for session cookies. Existing links are not
@@ -40,7 +40,7 @@ impl Peer {
     /// Binds those of `listeners` that are not bound yet, for [`Peer::listen`]. If one of them cannot be bound, nothing
     /// changes.
     pub fn bind(&self, listeners: &[ListenerSettings]) -> Result<Listeners, ListenersError> {
-        proxy::bind(listeners, self.data.settings.workers.get(), &self.data.listeners.open_and_pending())
+        evenkeel_proxy::bind(listeners, self.data.settings.workers.get(), &self.data.listeners.open_and_pending())
     }
 
     /// Replaces the open listeners. Active connections continue, and so do connections in the backlog of a listener

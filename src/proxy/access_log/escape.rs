@@ -3,7 +3,7 @@
 
 use std::io::Write;
 
-use crate::model::bounds::LOG_FIELD_BYTES_MAX;
+use evenkeel_core::model::bounds::LOG_FIELD_BYTES_MAX;
 
 /// Marks the end of a truncated value in a log line.
 const CUT: &str = "…";

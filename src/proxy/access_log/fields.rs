@@ -5,6 +5,7 @@ use std::io::Write;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use evenkeel_core::model::{ListenerName, RouteName};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
@@ -12,7 +13,6 @@ use super::escape::{self, EscapeStyle};
 use super::format::{AccessLogFormat, AccessLogFormatError, LogTemplatePart};
 use super::record::ExchangeNote;
 use crate::http::fields::Fields;
-use crate::model::{ListenerName, RouteName};
 
 /// Header fields with credentials, which are never logged.
 const SECRET: [&str; 5] = ["authorization", "proxy-authorization", "cookie", "set-cookie", "authentication-info"];
@@ -224,9 +224,9 @@ impl<'a> AccessLogRecord<'a> {
             Field::SenderPort => LogFieldValue::Number(self.sender.port().into()),
             Field::Listener => LogFieldValue::from_text(Some(self.listener.as_str())),
             Field::Route => LogFieldValue::from_text(self.route.map(RouteName::as_str)),
-            Field::Pool => LogFieldValue::from_text(note.pool.as_ref().map(crate::model::PoolName::as_str)),
-            Field::Node => LogFieldValue::from_text(note.node.as_ref().map(crate::model::NodeId::as_str)),
-            Field::Through => LogFieldValue::from_text(note.through.as_ref().map(crate::model::PeerId::as_str)),
+            Field::Pool => LogFieldValue::from_text(note.pool.as_ref().map(evenkeel_core::model::PoolName::as_str)),
+            Field::Node => LogFieldValue::from_text(note.node.as_ref().map(evenkeel_core::model::NodeId::as_str)),
+            Field::Through => LogFieldValue::from_text(note.through.as_ref().map(evenkeel_core::model::PeerId::as_str)),
             Field::Scheme => LogFieldValue::from_text(Some(self.scheme)),
             Field::Method => LogFieldValue::from_bytes(request.map(|request| request.method)),
             Field::Host => LogFieldValue::from_bytes(request.map(|request| request.authority)),

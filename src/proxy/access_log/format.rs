@@ -3,8 +3,9 @@
 use std::fmt;
 use std::str::FromStr;
 
+use evenkeel_core::model::bounds::{LOG_FORMAT_BYTES_MAX, LOG_PLACEHOLDERS_MAX};
+
 use super::fields::Field;
-use crate::model::bounds::{LOG_FORMAT_BYTES_MAX, LOG_PLACEHOLDERS_MAX};
 
 /// The format of an access log line.
 #[derive(Clone, Debug, Eq, PartialEq)]

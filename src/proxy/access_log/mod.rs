@@ -19,10 +19,10 @@ mod writer;
 use std::sync::Arc;
 
 use evenkeel_core::settings::{Bool, Choice, SectionReader, SettingType, Text, inline, parse_text, section};
+use evenkeel_core::sys::{Obstacle, Rng};
 
 use super::listen::{BindError, OpenListener};
 use super::settings::ListenerSettings;
-use crate::sys::{Obstacle, Rng};
 
 pub use destination::{LogDestination, LogDestinationError, SyslogFacility};
 pub(crate) use fields::{AccessLogRecord, LoggedRequest, TlsVersionName};

@@ -9,11 +9,11 @@ use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use evenkeel_core::sys;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use super::destination::{LogDestination, SyslogFacility};
-use crate::sys;
 
 /// The program name in syslog messages.
 const TAG: &str = "evenkeel";

@@ -2,11 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use crate::model::{GrpcStatus, NodeId, PeerId, PoolName};
-use crate::peer_path::Carrier;
-use crate::sys;
+use evenkeel_core::model::{GrpcStatus, NodeId, PeerId, PoolName};
+use evenkeel_core::peer_path::Carrier;
+use evenkeel_core::sys;
+use evenkeel_core::view::PickedNode;
+
 use crate::traces::RequestTrace;
-use crate::view::PickedNode;
 
 /// The reason why a request or a connection ended.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]

@@ -3,12 +3,12 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use evenkeel_core::model::bounds::LOG_FIELD_BYTES_MAX;
 use proptest::prelude::*;
 
 use super::fields::LoggedRequest;
 use super::*;
 use crate::http::fields::Fields;
-use crate::model::bounds::LOG_FIELD_BYTES_MAX;
 
 fn line(format: &str, target: &[u8], fields: &Fields, note: &ExchangeNote) -> Vec<u8> {
     let (listener, sender) = ("web".parse().unwrap(), SocketAddr::from(([192, 0, 2, 1], 4_711)));

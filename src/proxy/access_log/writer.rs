@@ -1,20 +1,20 @@
 //! The thread that writes access log lines, and the bounded queue in front of it. Workers queue a line or drop it, and
 //! never wait.
 
-use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
-use std::thread;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
+use evenkeel_core::model::bounds::{LOG_BYTES_WAITING_MAX, LOG_LINES_WAITING_MAX};
+use evenkeel_core::sys;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 use super::destination::LogDestination;
 use super::output::LogSink;
 use crate::log_limit::LogThrottle;
-use crate::model::bounds::{LOG_BYTES_WAITING_MAX, LOG_LINES_WAITING_MAX};
-use crate::sys;
 
 /// Size of a batch of log lines from which on the batch is written.
 const BATCH_BYTES_MAX: usize = 64 * 1024;

@@ -3,18 +3,19 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use evenkeel_core::route::Destination;
+use evenkeel_core::sys::{self, Rng};
+use evenkeel_core::view::View;
+
 use super::{ExplainContext, ExplainRequest, ExplainedAction, ExplainedTraffic, Explanation, explain_forward};
 use crate::forward_proxy::parse_destination;
 use crate::http::h1::head::parse_request;
 use crate::http::message::RequestHead;
 use crate::listen::OpenListener;
 use crate::request_limits;
-use crate::route::Destination;
-use crate::sys::{self, Rng};
 use crate::tcp::pick_inputs::TcpPickInputs;
 use crate::tcp::routing::{client_region, match_proxy_routes, match_routes};
 use crate::upstream_target::RouteAction;
-use crate::view::View;
 
 /// Explains how a listener would handle a connection that is not HTTP.
 pub(super) fn explain_connection(

@@ -3,6 +3,11 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use evenkeel_core::model::FieldName;
+use evenkeel_core::route::render;
+use evenkeel_core::sys::{self, Rng};
+use evenkeel_core::view::{PickContext, View};
+
 use super::retry::find_no_retry_reason;
 use super::{ExplainContext, ExplainedAction, ExplainedTraffic, Explanation, explain_forward};
 use crate::http::h1::head;
@@ -13,14 +18,9 @@ use crate::http::routing::RoutingResult;
 use crate::http::status_reply::StatusReply;
 use crate::http::{health_endpoint, static_files};
 use crate::listen::OpenListener;
-use crate::model::FieldName;
-use crate::request_limits;
-use crate::route::render;
 use crate::settings::HttpSettings;
-use crate::sticky;
-use crate::sys::{self, Rng};
 use crate::upstream_target::RouteAction;
-use crate::view::{PickContext, View};
+use crate::{request_limits, sticky};
 
 /// Explains how a listener would handle the request with this head.
 pub(super) fn explain_request(

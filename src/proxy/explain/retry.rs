@@ -1,10 +1,11 @@
 //! Explains whether a request is sent to another node if its node does not respond.
 
+use evenkeel_core::model::Pool;
+use evenkeel_core::model::bounds::REPLAY_BYTES_MAX;
+
 use super::NoRetryReason;
 use crate::http::message::{Length, RequestHead};
 use crate::http::retry::{AttemptError, RetryTarget};
-use crate::model::Pool;
-use crate::model::bounds::REPLAY_BYTES_MAX;
 
 /// Returns the reason why this request never leaves a node of the pool that does not respond. `None`: it is sent to
 /// another node if one is available.

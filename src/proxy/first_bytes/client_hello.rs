@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use crate::model::parse_server_name;
+use evenkeel_core::model::parse_server_name;
 
 /// The start of a record with handshake messages: its type, and the major version of every TLS.
 pub(super) const HANDSHAKE_RECORD: &[u8] = &[22, 3];

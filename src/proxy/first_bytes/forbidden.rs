@@ -4,13 +4,14 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use evenkeel_core::model::{ProxyHeaderError, ProxyVersion};
+
 use super::client_hello::HANDSHAKE_RECORD;
 use super::proxy_header::count_rejection;
 use super::read_ahead::read_ahead;
 use crate::deadline_timer::DeadlineTimer;
 use crate::listen::OpenListener;
 use crate::listener_counters::increment;
-use crate::model::{ProxyHeaderError, ProxyVersion};
 use crate::stream::{BufferedStream, Stream};
 use crate::worker::Worker;
 

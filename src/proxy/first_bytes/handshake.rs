@@ -5,6 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::tls::{CHALLENGE_PROTOCOL, UnrecognizedNameError};
 use rustls::Connection;
 use rustls::server::{Accepted, Acceptor};
 use tokio::net::TcpStream;
@@ -14,7 +15,6 @@ use crate::listen::OpenListener;
 use crate::listener_counters::increment;
 use crate::settings::ListenerTls;
 use crate::stream::{BufferedStream, Stream};
-use crate::tls::{CHALLENGE_PROTOCOL, UnrecognizedNameError};
 use crate::tls_stream::TlsStream;
 use crate::worker::Worker;
 

@@ -19,19 +19,20 @@ use std::time::{Duration, Instant};
 pub(crate) use forbidden::ForbiddenBytes;
 pub(crate) use read_ahead::read_ahead;
 
+use client_hello::find_server_name;
+use evenkeel_core::model::{ConnectionInfo, ProxyHeaderError, ProxyVersion};
+use evenkeel_core::rate_limit::ConcurrencyPermit;
+use evenkeel_core::sys;
+use read_ahead::ReadAheadError;
+
 use crate::deadline_timer::DeadlineTimer;
 use crate::listen::OpenListener;
 use crate::listener_counters::increment;
-use crate::model::{ConnectionInfo, ProxyHeaderError, ProxyVersion};
-use crate::rate_limit::ConcurrencyPermit;
 use crate::request_limits::acquire_client_permit;
 use crate::settings::{ListenerSettings, Protocol};
 use crate::stream::{BufferedStream, Stream};
-use crate::sys;
 use crate::tcp::routing::find_passthrough;
 use crate::worker::Worker;
-use client_hello::find_server_name;
-use read_ahead::ReadAheadError;
 
 /// Maximum time for the PROXY header and the ClientHello at a `tcp` listener without TLS.
 const TCP_TIMEOUT: Duration = Duration::from_secs(10);

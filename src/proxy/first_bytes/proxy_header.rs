@@ -3,13 +3,14 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use evenkeel_core::model::{ConnectionInfo, ProxyHeader, ProxyHeaderError};
+use evenkeel_core::sys;
+
 use super::read_ahead::{ReadAheadError, read_ahead};
 use crate::deadline_timer::DeadlineTimer;
 use crate::listen::OpenListener;
 use crate::listener_counters::increment;
-use crate::model::{ConnectionInfo, ProxyHeader, ProxyHeaderError};
 use crate::stream::{BufferedStream, Stream};
-use crate::sys;
 use crate::worker::Worker;
 
 /// Consumes the header of a trusted proxy, and returns the connection that it names. `Err(None)`: the proxy has closed

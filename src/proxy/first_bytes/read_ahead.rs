@@ -4,11 +4,12 @@ use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
 
+use evenkeel_core::model::bounds::RELAY_BUFFER_BYTES;
+use evenkeel_core::sys;
+
 use crate::buffer::BufferPool;
 use crate::deadline_timer::DeadlineTimer;
-use crate::model::bounds::RELAY_BUFFER_BYTES;
 use crate::stream::{BufferedStream, Stream};
-use crate::sys;
 
 /// The reason why the expected first bytes of a connection did not arrive.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

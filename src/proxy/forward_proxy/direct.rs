@@ -3,12 +3,13 @@
 
 use std::net::IpAddr;
 
+use evenkeel_core::http_client::{connect_to_any, resolve};
+use evenkeel_core::model::{AddressKind, Cidr, NodeAddress, unwrap_embedded_ipv4};
+use evenkeel_core::sys::is_local_address;
+
 use super::error::ProxyError;
 use super::outbound::Outbound;
-use crate::http_client::{connect_to_any, resolve};
-use crate::model::{AddressKind, Cidr, NodeAddress, unwrap_embedded_ipv4};
 use crate::stream::Stream;
-use crate::sys::is_local_address;
 use crate::worker::Worker;
 
 const FORBIDDEN: ProxyError = ProxyError::forbidden(403, "the address is not public, or belongs to a peer");

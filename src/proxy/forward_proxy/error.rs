@@ -1,10 +1,11 @@
 //! The errors of proxy listeners, as clients of both protocols get them.
 
+use evenkeel_core::http_client::tunnel::socks;
+use evenkeel_core::login::PasswordError;
+
 use crate::access_log::ExchangeEnd;
 use crate::http::message::RequestError;
 use crate::http::status_reply::StatusReply;
-use crate::http_client::tunnel::socks;
-use crate::login::PasswordError;
 use crate::pick::NoNodeError;
 
 /// A message of a client with its length, or an error; `None`: it is incomplete.

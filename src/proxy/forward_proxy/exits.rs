@@ -2,6 +2,9 @@
 
 use std::future::pending;
 
+use evenkeel_core::model::{ConnectionInfo, PoolName, RegionChoice};
+use evenkeel_core::sys;
+use evenkeel_core::view::{Affinity, PickContext, PickRequest, PickedNode};
 use tokio::time::sleep;
 
 use super::error::ProxyError;
@@ -10,14 +13,11 @@ use super::request::ProxyRequest;
 use crate::attempts::{Attempts, RetryDecision};
 use crate::http::retry::AttemptError;
 use crate::listen::OpenListener;
-use crate::model::{ConnectionInfo, PoolName, RegionChoice};
 use crate::pick::{pick_next_now, pick_or_wait};
-use crate::sys;
 use crate::tcp::pick_inputs::TcpPickInputs;
 use crate::tcp::routing::client_region;
 use crate::tcp::upstream::{ConnectMode, connect_to_node};
 use crate::upstream_target::UpstreamTarget;
-use crate::view::{Affinity, PickContext, PickRequest, PickedNode};
 use crate::worker::Worker;
 
 /// The search for an exit that reaches the destination of a request.

@@ -1,9 +1,10 @@
 //! The requests of HTTP clients to a proxy: CONNECT, and plain ones with a URL. Pure.
 
+use evenkeel_core::model::{Host, NodeAddress};
+
 use super::error::{Parsed, ProxyError};
 use crate::http::h1::head::{HeadScanner, ScanResult, leading_empty_lines_length, parse_request, too_long_error};
 use crate::http::message::{Method, RequestError, RequestHead};
-use crate::model::{Host, NodeAddress};
 
 /// Parses the head of a CONNECT request or of a plain proxy request; `None`: it is incomplete.
 pub(super) fn parse_http_request(bytes: &[u8]) -> Parsed<(NodeAddress, RequestHead)> {

@@ -2,12 +2,12 @@
 
 use std::net::IpAddr;
 
+use evenkeel_core::balance::hash::hash_bytes;
+use evenkeel_core::login::{ProxyUserName, UserKind, is_named_in};
+use evenkeel_core::model::RegionName;
 use zeroize::Zeroizing;
 
 use super::error::ProxyError;
-use crate::balance::hash::hash_bytes;
-use crate::login::{ProxyUserName, UserKind, is_named_in};
-use crate::model::RegionName;
 use crate::settings::ForwardProxySettings;
 use crate::worker::Worker;
 

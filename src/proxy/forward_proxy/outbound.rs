@@ -3,13 +3,14 @@
 use std::io;
 use std::sync::Arc;
 
+use evenkeel_core::http_client::tunnel::{authenticate_socks5, connect_socks5, open_http_tunnel, socks};
+use evenkeel_core::model::{ExitProtocol, ExitSettings};
+use evenkeel_core::peer_path::Carrier;
+use evenkeel_core::view::PickedNode;
+
 use super::error::ProxyError;
 use super::request::ProxyRequest;
-use crate::http_client::tunnel::{authenticate_socks5, connect_socks5, open_http_tunnel, socks};
-use crate::model::{ExitProtocol, ExitSettings};
-use crate::peer_path::Carrier;
 use crate::stream::{BufferedStream, Stream};
-use crate::view::PickedNode;
 
 /// A connection towards the destination of a client.
 pub(super) struct Outbound {

@@ -5,6 +5,10 @@
 use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
 
+use evenkeel_core::http_client::tunnel::basic_credentials;
+use evenkeel_core::model::{ExitSettings, Scheme};
+use evenkeel_core::sys;
+
 use super::error::ProxyError;
 use super::request::{ProxyClient, close_after_response};
 use crate::buffer::BufferPool;
@@ -17,11 +21,8 @@ use crate::http::h1::error::Tolerance;
 use crate::http::h1::response::ResponseReader;
 use crate::http::head_writer::HeadWriter;
 use crate::http::message::{Length, RequestHead, ResponseHead};
-use crate::http_client::tunnel::basic_credentials;
-use crate::model::{ExitSettings, Scheme};
 use crate::relay::{RelayEnd, RelayLimits};
 use crate::stream::{AbortOnClose, BufferedStream, Stream};
-use crate::sys;
 
 /// Sends a request and returns its response. `exit`: the HTTP proxy that gets the request, if there is no tunnel. The
 /// functions are called with the number of bytes from the client and to it. After an error, the client has no response

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use evenkeel_core::login::parse_basic;
+use evenkeel_core::model::NodeAddress;
+use evenkeel_core::route::Destination;
 use tokio::io::{AsyncWriteExt, copy, sink};
 use tokio::time::timeout;
 
@@ -14,9 +17,6 @@ use crate::deadline_timer::DeadlineTimer;
 use crate::first_bytes::read_ahead;
 use crate::http::encoded_message::write_while_read;
 use crate::http::message::{Method, RequestHead};
-use crate::login::parse_basic;
-use crate::model::NodeAddress;
-use crate::route::Destination;
 use crate::stream::{BufferedStream, Stream};
 
 /// Upper limit for one read. The caller has a shorter one for all of them.

@@ -2,12 +2,12 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
+use evenkeel_core::http_client::tunnel::socks::{
+    FAILURE, IPV4, IPV6, NAME, NO_METHOD, NOBODY, PASSWORD, SUCCEEDED, UNKNOWN_ADDRESS_TYPE, UNKNOWN_COMMAND,
+};
 use zeroize::Zeroizing;
 
 use super::error::{Parsed, ProxyError};
-use crate::http_client::tunnel::socks::{
-    FAILURE, IPV4, IPV6, NAME, NO_METHOD, NOBODY, PASSWORD, SUCCEEDED, UNKNOWN_ADDRESS_TYPE, UNKNOWN_COMMAND,
-};
 
 pub(super) const VERSION: u8 = 5;
 const LOGIN_VERSION: u8 = 1;

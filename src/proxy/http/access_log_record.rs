@@ -1,5 +1,7 @@
 //! Records requests in the access log and in traces.
 
+use evenkeel_core::sys;
+use evenkeel_core::view::PickedNode;
 use rustls::ProtocolVersion;
 
 use super::client_connection::{ClientConnection, ConnectionContext};
@@ -7,9 +9,7 @@ use super::exchange::Exchange;
 use crate::access_log::{AccessLog, AccessLogRecord, ExchangeEnd, ExchangeNote, LoggedRequest, TlsVersionName};
 use crate::relay::RelayEnd;
 use crate::stream::Stream;
-use crate::sys;
 use crate::traces::RequestTrace;
-use crate::view::PickedNode;
 use crate::worker::Worker;
 
 /// Ensures that a request or upgraded connection is recorded however it ends, even if the peer stops and drops its

@@ -6,11 +6,16 @@
 //! 0`.
 
 use std::future::poll_fn;
-use std::ops::ControlFlow::{self, Break, Continue};
+use std::ops::ControlFlow;
+use std::ops::ControlFlow::{Break, Continue};
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use evenkeel_core::model::Pool;
+use evenkeel_core::model::bounds::BODY_BUFFERS_BYTES_MAX;
+use evenkeel_core::sys;
+use evenkeel_core::view::View;
 use tokio::io::sink;
 
 use super::body::{Decoder, Encoder};
@@ -24,12 +29,8 @@ use super::reply::Reply;
 use super::status_reply::StatusReply;
 use super::upload::{BodyDeadlines, reply_for_body_error};
 use crate::listener_counters::increment;
-use crate::model::Pool;
-use crate::model::bounds::BODY_BUFFERS_BYTES_MAX;
 use crate::request_limits::has_few_connections_left;
-use crate::sys;
 use crate::upstream_target::UpstreamTarget;
-use crate::view::View;
 use crate::worker::Worker;
 
 /// Maximum time until the end of a body without a length, in a pool without `buffer_wait`. If it takes longer, it may

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use crate::model::bounds::{BODY_BUFFERS_BYTES_MAX, STALLED_RESPONSES_BYTES_MAX};
+use evenkeel_core::model::bounds::{BODY_BUFFERS_BYTES_MAX, STALLED_RESPONSES_BYTES_MAX};
 
 /// The request bodies that are read before a node is picked.
 pub(super) static REQUEST_BUFFERS: MemoryLimit = MemoryLimit::new(BODY_BUFFERS_BYTES_MAX);

@@ -7,6 +7,9 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use evenkeel_core::model::ConnectionInfo;
+use evenkeel_core::sys;
+use evenkeel_core::view::PickedNode;
 use tokio::io::AsyncWrite;
 
 use super::exchange::Exchange;
@@ -15,11 +18,8 @@ use super::own_connections::OwnConnections;
 use crate::buffer::BufferSize;
 use crate::deadline_timer::DeadlineTimer;
 use crate::listen::OpenListener;
-use crate::model::ConnectionInfo;
 use crate::settings::HttpSettings;
 use crate::stream::{AbortOnClose, BufferedStream, Stream};
-use crate::sys;
-use crate::view::PickedNode;
 use crate::worker::Worker;
 
 /// Maximum time without data from a client that has received its last response. Then the connection is closed, even if

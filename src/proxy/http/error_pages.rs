@@ -4,14 +4,14 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use evenkeel_core::model::bounds::{ERROR_PAGE_BYTES_MAX, ERROR_PAGES_MAX, ROUTE_VALUES_MAX};
+use evenkeel_core::model::{FixedResponse, StatusRange};
 use evenkeel_core::settings::{Bool, FILE, OneOrMore, SectionReader, SettingType, one_or_more, section};
+use evenkeel_core::sys::NamedFile;
 
 use super::fields::{self, Fields};
 use super::message::{Method, RequestHead, ResponseHead};
 use super::status_reply::StatusReply;
-use crate::model::bounds::{ERROR_PAGE_BYTES_MAX, ERROR_PAGES_MAX, ROUTE_VALUES_MAX};
-use crate::model::{FixedResponse, StatusRange};
-use crate::sys::NamedFile;
 
 /// Content types of error pages, by the extension of the file.
 const TYPES: [(&str, &str); 6] = [

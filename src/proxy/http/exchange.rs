@@ -2,6 +2,8 @@
 
 use std::time::Instant;
 
+use evenkeel_core::view::PickedNode;
+
 use super::body::Decoder;
 use super::body_memory::{BodyMemory, REQUEST_BUFFERS};
 use super::failed_at::FailedAt;
@@ -13,7 +15,6 @@ use crate::access_log::ExchangeNote;
 use crate::copy::{Pump, PumpSide};
 use crate::listener_counters::increment;
 use crate::stream::{BufferedStream, Stream};
-use crate::view::PickedNode;
 
 /// One request and its response. The next request on the connection uses the same memory for its heads.
 pub(crate) struct Exchange {

@@ -6,10 +6,16 @@
 
 mod request_head;
 
-use std::ops::ControlFlow::{self, Break, Continue};
+use std::ops::ControlFlow;
+use std::ops::ControlFlow::{Break, Continue};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Instant;
+
+use evenkeel_core::model::bounds::EXTERNAL_CHECK_ANSWER_BYTES_MAX;
+use evenkeel_core::model::{ExternalAuth, FieldName};
+use evenkeel_core::sys;
+use request_head::build_request_head;
 
 use super::client_connection::{ClientConnection, ConnectionContext};
 use super::exchange::Exchange;
@@ -23,12 +29,8 @@ use super::subrequest::{self, BodyHandling, Subrequest, SubrequestResponse};
 use crate::attempts::{Attempts, RetryDecision};
 use crate::client_disconnect::run_until_disconnect;
 use crate::listener_counters::increment;
-use crate::model::bounds::EXTERNAL_CHECK_ANSWER_BYTES_MAX;
-use crate::model::{ExternalAuth, FieldName};
 use crate::pick::{pick_next_now, pick_or_wait};
-use crate::sys;
 use crate::upstream_target::UpstreamTarget;
-use request_head::build_request_head;
 
 /// Response fields that the client does not get if the authorization server rejects its request, apart from those of
 /// the connection: the peer writes them itself.

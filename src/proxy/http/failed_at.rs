@@ -1,7 +1,7 @@
 //! The place at which a request has failed, for the log.
 
-use crate::model::{NodeId, PoolName};
-use crate::view::PickedNode;
+use evenkeel_core::model::{NodeId, PoolName};
+use evenkeel_core::view::PickedNode;
 
 /// The place at which a request has failed.
 pub(super) struct FailedAt {

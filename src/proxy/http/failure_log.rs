@@ -1,9 +1,10 @@
 //! Logs the errors with which this peer itself responds. Each worker logs each reason at a limited rate.
 
+use evenkeel_core::sys;
+
 use super::client_connection::ConnectionContext;
 use super::failed_at::FailedAt;
 use super::status_reply::StatusReply;
-use crate::sys;
 
 /// Logs a reply of this peer if it reports a failure.
 pub(super) fn log_failure(context: &ConnectionContext<'_>, reply: StatusReply, failed_at: Option<&FailedAt>) {

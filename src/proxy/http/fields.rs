@@ -2,8 +2,9 @@
 
 use std::ops::Range;
 
+use evenkeel_core::model::bounds::CONNECTION_OPTIONS_MAX;
+
 use crate::buffer;
-use crate::model::bounds::CONNECTION_OPTIONS_MAX;
 
 /// Maximum number of header field positions whose memory is kept between requests.
 const PLACES_KEPT_MAX: usize = 32;

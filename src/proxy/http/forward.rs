@@ -1,5 +1,8 @@
 //! Converts the heads of messages on their way between client and node: removes, adds and changes fields.
 
+use evenkeel_core::model::{Cidr, HostHeaderSource, Scheme, Transport};
+use evenkeel_core::view::PickedNode;
+
 use super::body::Encoder;
 use super::client_connection::ConnectionContext;
 use super::fields::KnownField;
@@ -7,9 +10,7 @@ use super::head_writer::HeadWriter;
 use super::message::{Length, RequestHead, ResponseHead};
 use super::origin::RequestOrigin;
 use super::routing::FieldEdits;
-use crate::model::{Cidr, HostHeaderSource, Scheme, Transport};
 use crate::sticky::CookieKeysCell;
-use crate::view::PickedNode;
 
 /// Number of times that a request may come back to the peers that it has passed. After that, it is in a loop.
 const RETURNS_MAX: usize = 2;
@@ -290,8 +291,9 @@ fn write_node_fields(
 mod tests {
     use std::net::SocketAddr;
 
+    use evenkeel_core::keys::KeyRing;
+
     use super::*;
-    use crate::keys::KeyRing;
     use crate::sticky::CookieKeys;
 
     #[test]

@@ -2,13 +2,14 @@
 
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::GrpcStatus;
+
 use super::client_connection::ClientConnection;
 use super::exchange::Exchange;
 use super::fields::Fields;
 use super::local_reply::LocalReply;
 use super::message::RequestHead;
 use crate::listener_counters::{ListenerCounts, increment};
-use crate::model::GrpcStatus;
 use crate::stream::Stream;
 
 const TIMEOUT: &[u8] = b"grpc-timeout";
@@ -129,7 +130,7 @@ mod tests {
 
     #[test]
     fn a_node_gets_the_time_that_is_left() {
-        let began = crate::sys::now();
+        let began = evenkeel_core::sys::now();
         for (sent, waited_ms, expected) in [
             ("250m", 0, "250m"),
             ("250m", 100, "152m"),

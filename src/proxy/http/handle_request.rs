@@ -2,12 +2,13 @@
 
 use std::ops::ControlFlow::{Break, Continue};
 
+use evenkeel_core::sys;
+
 use super::access_log_record::{self, AccessLogGuard};
 use super::client_connection::{ClientConnection, ConnectionAction};
 use super::reply::send_reply;
 use super::request_steps::run_steps;
 use super::{grpc, login, mirror};
-use crate::sys;
 
 /// Handles the request whose head `connection` has read, and records it. An upgraded connection is recorded when it
 /// ends.

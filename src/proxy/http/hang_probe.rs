@@ -6,14 +6,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_core::sys;
+use evenkeel_core::view::{PickRequest, PickedNode};
 use tokio::task::spawn_local;
 
 use super::client_connection::ConnectionContext;
 use super::exchange::Exchange;
 use super::message::{Length, Method};
 use super::subrequest::{self, BodyHandling, Subrequest};
-use crate::sys;
-use crate::view::{PickRequest, PickedNode};
 
 /// Maximum time until the node responds to the copy. It may have to work on other requests first.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);

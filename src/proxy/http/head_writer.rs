@@ -1,8 +1,9 @@
 //! Writes the head of a message field by field, in the version of HTTP that its receiver uses.
 
+use evenkeel_core::model::Scheme;
+
 use super::fields::{Field, Fields};
 use super::h2::hpack;
-use crate::model::Scheme;
 
 /// Writes one head: its first line, its fields and its end, in this order.
 pub(crate) struct HeadWriter<'o> {

@@ -1,10 +1,11 @@
 //! The health endpoint of a listener (`health_path`), for load balancers and DNS services that distribute traffic to
 //! several peers.
 
+use evenkeel_core::model::FixedResponse;
+use evenkeel_core::route::path;
+
 use super::message::{Method, RequestHead};
 use crate::listen::OpenListener;
-use crate::model::FixedResponse;
-use crate::route::path;
 use crate::settings::HttpSettings;
 use crate::worker::Worker;
 

@@ -8,16 +8,17 @@
 use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
+use evenkeel_core::balance::RetryPermit;
+use evenkeel_core::sys;
+use evenkeel_core::view::{NodeView, PickRequest, PickedNode};
+
 use super::exchange::{Exchange, UpstreamRequest};
 use super::invalid_responses::log_tolerated_response;
 use super::message::{RequestHead, ResponseHead};
 use super::retry::{AttemptError, RetryTarget};
 use crate::attempts::{Attempts, is_healthy};
-use crate::balance::RetryPermit;
 use crate::pick::pick_next_now;
 use crate::stream::{BufferedStream, Stream};
-use crate::sys;
-use crate::view::{NodeView, PickRequest, PickedNode};
 use crate::worker::Worker;
 
 /// A request that is kept open at a silent node, while another node has it too.

@@ -1,8 +1,9 @@
 //! Logs invalid responses. A node that sends one usually sends many, so each error is logged once for each node, and
 //! after that at level debug at most.
 
+use evenkeel_core::view::PickedNode;
+
 use super::h1::error::ProtocolError;
-use crate::view::PickedNode;
 
 /// Logs that a response was rejected, or not forwarded to its end.
 pub(super) fn log_rejected_response(picked: &PickedNode, error: ProtocolError) {

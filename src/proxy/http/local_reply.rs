@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use evenkeel_core::model::{FixedResponse, GrpcStatus};
+
 use super::body::Encoder;
 use super::encoded_message::EncodedMessage;
 use super::error_pages::{self, ErrorPages};
@@ -11,7 +13,6 @@ use super::head_writer::HeadWriter;
 use super::message::{Method, RequestHead};
 use super::routing::FieldEdits;
 use super::status_reply::{StatusReply, reason_phrase};
-use crate::model::{FixedResponse, GrpcStatus};
 
 /// The page for browsers while the first node of a pool starts, if the listener has no error page for 503.
 const WAKING_PAGE: &str = "<!doctype html>\n<html lang=\"en\"><meta name=\"viewport\" content=\"width=device-width\">\

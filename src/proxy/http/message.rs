@@ -2,10 +2,11 @@
 
 use std::fmt;
 
+use evenkeel_core::model::Pool;
+use evenkeel_core::model::bounds::REPLAY_BYTES_MAX;
+
 use super::fields::{Fields, KnownField, list_elements};
 use crate::buffer;
-use crate::model::Pool;
-use crate::model::bounds::REPLAY_BYTES_MAX;
 
 /// A request method, as far as the proxy has to distinguish methods.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]

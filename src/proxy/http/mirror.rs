@@ -3,6 +3,10 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use evenkeel_core::model::Mirror;
+use evenkeel_core::model::bounds::{MIRRORS_MAX, REPLAY_BYTES_MAX};
+use evenkeel_core::sys;
+use evenkeel_core::view::AttemptedNodes;
 use tokio::task::spawn_local;
 
 use super::access_log_record::add_trace_context_for_copies;
@@ -13,12 +17,8 @@ use super::pick_inputs::PickInputs;
 use super::retry::RetryTarget;
 use super::subrequest::{self, BodyHandling, Subrequest};
 use crate::listener_counters::increment;
-use crate::model::Mirror;
-use crate::model::bounds::{MIRRORS_MAX, REPLAY_BYTES_MAX};
 use crate::pick::pick_now;
-use crate::sys;
 use crate::upstream_target::UpstreamTarget;
-use crate::view::AttemptedNodes;
 use crate::worker::Worker;
 
 /// Counts a copy of a request as in progress until this is dropped.

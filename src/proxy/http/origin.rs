@@ -2,9 +2,10 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use evenkeel_core::model::{Cidr, Scheme};
+
 use super::fields::{Fields, KnownField};
 use crate::access_log::TlsVersionName;
-use crate::model::{Cidr, Scheme};
 
 /// The sender of the requests on one connection.
 #[derive(Clone, Copy, Debug)]

@@ -5,9 +5,10 @@ use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use crate::balance::NodeActivity;
-use crate::model::ConnectionInfo;
-use crate::view::PickedNode;
+use evenkeel_core::balance::NodeActivity;
+use evenkeel_core::model::ConnectionInfo;
+use evenkeel_core::view::PickedNode;
+
 use crate::worker::Worker;
 
 /// Maximum number of nodes and clients for which one client connection keeps idle connections. That of a trusted proxy

@@ -1,14 +1,15 @@
 //! The properties of a request that affect which node of a pool it gets: the address and region of the client, and its
 //! session.
 
+use evenkeel_core::model::RegionName;
+use evenkeel_core::sys;
+use evenkeel_core::view::{Affinity, PickContext, PickRequest, PickedNode};
+
 use super::client_connection::ConnectionContext;
 use super::exchange::Exchange;
 use crate::listener_counters::increment;
-use crate::model::RegionName;
 use crate::sticky::{self, SessionCookie};
-use crate::sys;
 use crate::upstream_target::UpstreamTarget;
-use crate::view::{Affinity, PickContext, PickRequest, PickedNode};
 use crate::worker::Worker;
 
 /// The properties of a request that affect which node of a pool is picked.

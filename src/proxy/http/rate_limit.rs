@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use evenkeel_core::model::FieldName;
+use evenkeel_core::rate_limit::Limiter;
+
 use super::exchange::Exchange;
 use super::fields::Fields;
 use super::status_reply::StatusReply;
-use crate::model::FieldName;
-use crate::rate_limit::Limiter;
 use crate::request_limits;
 
 /// Counts a request against the limits of its routes, and takes its concurrency permits. Returns the reply for the

@@ -1,23 +1,23 @@
 //! The reply to a request, and the one place that sends it.
 
+use evenkeel_core::sys;
+
 use super::body::{Decoder, Encoder};
 use super::body_reader::{DRAIN_BYTES_MAX, drain_body};
 use super::client_connection::{ClientConnection, ConnectionAction};
 use super::encoded_message::EncodedMessage;
 use super::exchange::{Exchange, Replay, UpstreamRequest, count_response};
 use super::failure_log::log_failure;
-use super::forward;
-use super::grpc;
 use super::h2::websocket;
 use super::local_reply::LocalReply;
 use super::message::Length;
 use super::response::forward_response;
 use super::static_files::{FoundFile, send_file};
 use super::status_reply::StatusReply;
+use super::{forward, grpc};
 use crate::access_log::ExchangeEnd;
 use crate::listener_counters::increment;
 use crate::stream::Framed;
-use crate::sys;
 
 /// The reply that the steps of a request have found.
 pub(crate) enum Reply {

@@ -1,23 +1,20 @@
 //! The steps of a request. Each one lets the request go on, or returns its reply, which `reply.rs` sends.
 
-use std::ops::ControlFlow::{self, Break, Continue};
+use std::ops::ControlFlow;
+use std::ops::ControlFlow::{Break, Continue};
+
+use evenkeel_core::model::{FinalAction, FixedResponse};
 
 use super::body_buffer::{exceeds_max_body, read_body_ahead};
 use super::client_connection::{ClientConnection, ConnectionContext};
 use super::exchange::Exchange;
-use super::external_auth;
 use super::fallback::forward_with_fallback;
-use super::forward;
-use super::health_endpoint;
 use super::local_reply::LocalReply;
-use super::login;
-use super::rate_limit;
 use super::reply::Reply;
 use super::route_request::{redirect_location, route_request};
-use super::static_files;
 use super::status_reply::StatusReply;
+use super::{external_auth, forward, health_endpoint, login, rate_limit, static_files};
 use crate::listener_counters::increment;
-use crate::model::{FinalAction, FixedResponse};
 use crate::upstream_target::{RouteAction, UpstreamTarget};
 
 /// Runs the steps of a request until one has its reply. None has if the pool was renamed or removed meanwhile, together

@@ -4,6 +4,10 @@ mod forwarder;
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use evenkeel_core::sys;
+use evenkeel_core::view::PickedNode;
+use forwarder::{ForwardingResult, ResponseForwarder, ResponseSource};
+
 use super::body::Encoder;
 use super::body_reader::drain_body;
 use super::client_connection::{ClientConnection, ConnectionAction, ConnectionContext};
@@ -20,9 +24,6 @@ use super::upstream_connection::UpstreamConnection;
 use crate::copy::PumpError;
 use crate::drains::count_closed_by_drain;
 use crate::listener_counters::increment;
-use crate::sys;
-use crate::view::PickedNode;
-use forwarder::{ForwardingResult, ResponseForwarder, ResponseSource};
 
 /// Forwards the response whose head was received. If it fails, returns the reply that can still take its place: the
 /// client has got none of it, or gets the status of a gRPC call after it.

@@ -1,13 +1,14 @@
 //! Routes the current request of a connection, and finds the URL to which a route redirects it.
 
+use evenkeel_core::login::Claims;
+use evenkeel_core::model::Redirect;
+use evenkeel_core::route::render;
+
 use super::client_connection::ConnectionContext;
 use super::exchange::Exchange;
 use super::message::RequestHead;
 use super::routing::RoutingResult;
 use crate::listen::OpenListener;
-use crate::login::Claims;
-use crate::model::Redirect;
-use crate::route::render;
 
 impl RoutingResult {
     /// Matches a request against the current routes, without the identity headers that its client has sent.

@@ -8,21 +8,21 @@ use std::borrow::Cow;
 use std::cell::{Cell, OnceCell};
 use std::net::{IpAddr, Ipv4Addr};
 
+use evenkeel_core::geo::GeoCell;
+use evenkeel_core::login::Claims;
+use evenkeel_core::model::{Actions, ListName, ListenerName, RegionName, Rewrite, Scheme, SecurityHeaders};
+use evenkeel_core::rate_limit::ConcurrencyPermit;
+use evenkeel_core::route::{RequestFacts, RequestTarget, RouteDecision, host_of, path};
+use evenkeel_core::sys::{self, Rng};
+use evenkeel_core::view::View;
 use jiff::Timestamp;
 
 use super::fields::eq_ignore_case_and_separator;
 use super::message::{Length, RequestHead};
 use super::origin::RequestOrigin;
-use crate::geo::GeoCell;
 use crate::listen::OpenListener;
-use crate::login::Claims;
-use crate::model::{Actions, ListName, ListenerName, RegionName, Rewrite, Scheme, SecurityHeaders};
-use crate::rate_limit::ConcurrencyPermit;
-use crate::route::{RequestFacts, RequestTarget, RouteDecision, host_of, path};
 use crate::settings::HttpSettings;
-use crate::sys::{self, Rng};
 use crate::tcp::routing::{find_address_region, find_passthrough};
-use crate::view::View;
 pub(crate) use field_edits::FieldEdits;
 
 /// The result of matching a request against the routes. Without routes it is empty and costs nothing.

@@ -8,6 +8,12 @@ use std::ops::ControlFlow;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
+use evenkeel_core::balance::RetryPermit;
+use evenkeel_core::model::bounds::{INTERIM_ANSWERS_MAX, REPLAY_BYTES_MAX};
+use evenkeel_core::peer_path::PATH_SILENCE_MAX;
+use evenkeel_core::sys;
+use evenkeel_core::view::PickedNode;
+
 use super::client_connection::ClientConnection;
 use super::exchange::{Exchange, UpstreamRequest};
 use super::forward;
@@ -18,16 +24,11 @@ use super::silent_nodes::{SilenceAction, SilenceMonitor};
 use super::status_reply::StatusReply;
 use super::upload::{BodyDeadlines, prepare_upload, reply_for_body_error};
 use super::upstream_connection::{UpstreamConnection, reject_response};
-use crate::balance::RetryPermit;
 use crate::client_disconnect::{ClientPresence, HALF_CLOSED_TIMEOUT};
 use crate::copy::{PumpError, PumpSide};
 use crate::drains::count_closed_by_drain;
 use crate::listener_counters::increment;
-use crate::model::bounds::{INTERIM_ANSWERS_MAX, REPLAY_BYTES_MAX};
-use crate::peer_path::PATH_SILENCE_MAX;
 use crate::request_limits::is_near_capacity;
-use crate::sys;
-use crate::view::PickedNode;
 
 /// Time that a node has for 100 (Continue). Some never send it, so the peer does after this time.
 const CONTINUE_WAIT: Duration = Duration::from_secs(1);

@@ -8,10 +8,10 @@
 //! so a request with any method may leave it.
 //!
 //! A server with a single process does not respond to the check either while it works on a request. So the peer learns
-//! for how long a node is usually silent: see [`crate::balance::SilenceHistory`].
+//! for how long a node is usually silent: see [`evenkeel_core::balance::SilenceHistory`].
 //!
 //! A node may also pass its health check and still respond to no client. Once several requests in a row wait there, one
-//! of them is sent to another node. If that node responds, the others follow: see [`crate::balance::HangEvidence`].
+//! of them is sent to another node. If that node responds, the others follow: see [`evenkeel_core::balance::HangEvidence`].
 //!
 //! Sessions stay at a suspected node until it has failed a health check. A node that was removed from the catalog or
 //! from DNS is not checked any more, so its active requests stay there.
@@ -19,8 +19,9 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use crate::balance::response_times::ResponseTimeHistogram;
-use crate::balance::{NodeActivity, SUSPECTED_MIN};
+use evenkeel_core::balance::response_times::ResponseTimeHistogram;
+use evenkeel_core::balance::{NodeActivity, SUSPECTED_MIN};
+
 use crate::client_disconnect::LOOK_INTERVAL;
 
 /// Time until a node is suspected, as a multiple of its usual response time.

@@ -15,6 +15,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 
+use evenkeel_core::model::StaticFiles;
+use evenkeel_core::route::path;
+use evenkeel_core::sys;
+use file::StaticFile;
+use folder::FolderEntry;
+use reader::FileReader;
+use selection::Selection;
 use tokio::sync::Semaphore;
 
 use super::body::Decoder;
@@ -31,14 +38,7 @@ use crate::buffer::BufferSize;
 use crate::client_disconnect::ClientPresence;
 use crate::copy::PumpError;
 use crate::listener_counters::increment;
-use crate::model::StaticFiles;
-use crate::route::path;
 use crate::stream::BufferedStream;
-use crate::sys;
-use file::StaticFile;
-use folder::FolderEntry;
-use reader::FileReader;
-use selection::Selection;
 
 pub(crate) use cache::FileCache;
 

@@ -1,8 +1,9 @@
 //! The statuses with which this peer itself responds, and their texts.
 
+use evenkeel_core::login::PasswordError;
+
 use super::h1::error::ProtocolError;
 use super::message::RequestError;
-use crate::login::PasswordError;
 
 /// A local reply with a text of this program.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

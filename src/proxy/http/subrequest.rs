@@ -6,6 +6,9 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Instant;
 
+use evenkeel_core::model::bounds::INTERIM_ANSWERS_MAX;
+use evenkeel_core::sys;
+use evenkeel_core::view::{PickRequest, PickedNode};
 use tokio::time::timeout_at;
 
 use super::body::Encoder;
@@ -24,9 +27,6 @@ use super::upstream_connection::{UpstreamConnection, reject_response};
 use crate::attempts::Attempts;
 use crate::connect::{ConnectionNeeds, report_node_connect_failure, reuse_or_connect};
 use crate::listener_counters::increment;
-use crate::model::bounds::INTERIM_ANSWERS_MAX;
-use crate::sys;
-use crate::view::{PickRequest, PickedNode};
 use crate::worker::Worker;
 
 /// A complete request that this peer itself sends to a node.

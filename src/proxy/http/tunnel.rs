@@ -3,13 +3,14 @@
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
+use evenkeel_core::view::PickedNode;
+
 use super::access_log_record::{AccessLogGuard, record_request};
 use super::client_connection::{ClientConnection, ConnectionContext};
 use crate::drains::count_closed_by_drain;
 use crate::listener_counters::increment;
 use crate::relay::{RelayEnd, RelayLimits, RelayedBytes, relay};
 use crate::stream::{BufferedStream, Stream};
-use crate::view::PickedNode;
 
 /// Counts an upgraded connection while it is open.
 struct UpgradeGuard<'a>(&'a AtomicU64);

@@ -5,12 +5,17 @@
 mod pending_request;
 
 use std::future::poll_fn;
-use std::ops::ControlFlow::{self, Break, Continue};
+use std::ops::ControlFlow;
+use std::ops::ControlFlow::{Break, Continue};
 use std::pin::pin;
 use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
+use evenkeel_core::peer_path::CarryError;
+use evenkeel_core::sys;
+use evenkeel_core::view::PickedNode;
+use pending_request::{PendingRequest, ResponseAction, pause_before_retry};
 use tokio::task::spawn_local;
 use tokio::time::timeout_at;
 
@@ -31,12 +36,8 @@ use super::status_reply::StatusReply;
 use super::upstream_connection::UpstreamConnection;
 use crate::client_disconnect::run_until_disconnect;
 use crate::connect::{ConnectError, ConnectionNeeds, reuse_or_connect};
-use crate::peer_path::CarryError;
 use crate::pick::NoNodeError;
-use crate::sys;
 use crate::upstream_target::UpstreamTarget;
-use crate::view::PickedNode;
-use pending_request::{PendingRequest, ResponseAction, pause_before_retry};
 
 /// Maximum time that a client waits for a silent node after another node has failed its request. Pauses for garbage
 /// collection are shorter, and a node that is silent for longer is probably dead.

@@ -4,6 +4,9 @@
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::bounds::H2_STREAM_WINDOW_BYTES;
+use evenkeel_core::view::PickedNode;
+
 use super::body::Decoder;
 use super::h1::error::{ProtocolError, Tolerance};
 use super::h1::response::ResponseReader;
@@ -12,10 +15,8 @@ use super::invalid_responses::log_rejected_response;
 use super::message::{Length, RequestHead, ResponseHead};
 use super::retry::AttemptError;
 use crate::buffer::{BufferPool, BufferSize};
-use crate::model::bounds::H2_STREAM_WINDOW_BYTES;
 use crate::stream::{BufferedStream, Stream};
 use crate::upstream_pool::{ConnectionSetup, NodeConnection};
-use crate::view::PickedNode;
 use crate::worker::Worker;
 
 /// A connection to a node while one request uses it.

@@ -1,9 +1,11 @@
 use std::net::TcpStream;
 use std::time::Duration;
 
+use evenkeel_core::sys;
+use evenkeel_core::tls::{Authorities, ClientCertificates, MinTlsVersion, TlsServer, TlsServerSettings};
+
 use super::*;
-use crate::tls::{Authorities, ClientCertificates, MinTlsVersion, TlsServer, TlsServerSettings};
-use crate::{HttpSettings, ListenerTls, Protocol, sys};
+use crate::{HttpSettings, ListenerTls, Protocol};
 
 fn listener(name: &str, address: SocketAddr) -> ListenerSettings {
     ListenerSettings {

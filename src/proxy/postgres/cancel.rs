@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_core::model::{ConnectionInfo, ListenerRole, PoolName, Verdict};
+use evenkeel_core::view::NodeView;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -12,9 +14,7 @@ use crate::access_log::ExchangeEnd;
 use crate::connect::{ConnectError, UpstreamTls, begin_connection, confirm};
 use crate::listen::OpenListener;
 use crate::listener_counters::increment;
-use crate::model::{ConnectionInfo, ListenerRole, PoolName, Verdict};
 use crate::tls_stream::ScratchBuffer;
-use crate::view::NodeView;
 use crate::worker::Worker;
 
 /// Maximum number of servers that get one cancel request at the same time. The others follow.

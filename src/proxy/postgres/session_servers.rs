@@ -6,9 +6,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crate::balance::NodeActivity;
-use crate::model::Verdict;
-use crate::view::{NodeView, PoolView};
+use evenkeel_core::balance::NodeActivity;
+use evenkeel_core::model::Verdict;
+use evenkeel_core::view::{NodeView, PoolView};
 
 /// Keeps a server in the list of its node while a connection to it is open.
 pub(crate) struct ServerConnection {
@@ -64,10 +64,11 @@ pub(super) fn find_session_servers(pool: &PoolView) -> Vec<Arc<NodeView>> {
 mod tests {
     use std::net::IpAddr;
 
+    use evenkeel_core::model::{Catalog, Instance, Member, Members, Node, NodeKey, Pool, RegionName};
+    use evenkeel_core::sys;
+    use evenkeel_core::view::{Event, View, ViewChanges, first_view};
+
     use super::*;
-    use crate::model::{Catalog, Instance, Member, Members, Node, NodeKey, Pool, RegionName};
-    use crate::sys;
-    use crate::view::{Event, View, ViewChanges, first_view};
 
     fn server(last: u8) -> SocketAddr {
         SocketAddr::from(([192, 0, 2, last], 5432))

@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use evenkeel_core::settings::{SectionReader, ValueError};
-
-use crate::sys;
-use crate::sys::NamedFile;
-use crate::tls::{Authorities, Certificate, CertificateError, CertificateName, ValidityPeriod, missing_name_advice};
+use evenkeel_core::sys::{self, NamedFile};
+use evenkeel_core::tls::{
+    Authorities, Certificate, CertificateError, CertificateName, ValidityPeriod, missing_name_advice,
+};
 
 /// Function that parses certificates and their private keys from the content of two files.
 pub type ParsePair = fn(&[u8], &[u8]) -> Result<Vec<Certificate>, CertificateError>;

@@ -2,10 +2,9 @@
 
 use std::path::PathBuf;
 
+use evenkeel_core::model::FolderName;
 use evenkeel_core::settings::{ABSOLUTE_FOLDER, SectionReader, SettingType, section};
-
-use crate::model::FolderName;
-use crate::sys::Obstacle;
+use evenkeel_core::sys::Obstacle;
 
 section! {
     /// A folder whose files routes can serve.

@@ -3,12 +3,12 @@
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU32;
 
+use evenkeel_core::model::{Cidr, LISTEN_ADDRESS, ListenerName, ListenerRole, PoolName, Scheme};
 use evenkeel_core::settings::{Bool, ListOf, SectionReader, SettingType, inline, integer, optional_table, section};
 
 use super::protocol::Protocol;
 use super::tls::ListenerTls;
 use crate::access_log;
-use crate::model::{Cidr, LISTEN_ADDRESS, ListenerName, ListenerRole, PoolName, Scheme};
 
 section! {
     /// A listener for client traffic.

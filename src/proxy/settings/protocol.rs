@@ -4,14 +4,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_core::model::bounds::{H2_STREAMS_MAX, LOGIN_NAMES_MAX};
+use evenkeel_core::model::{Cidr, FieldName, ListenerRole, SecurityHeaders, TextPattern};
 use evenkeel_core::settings::{
     BYTES, Bool, Choice, Field, OneOf, OneOrMore, SectionReader, SettingType, Text, ValueError, defaults, duration,
     inline, integer, is_one_of, optional_table, quote, section,
 };
 
 use super::folder::StaticFolder;
-use crate::model::bounds::{H2_STREAMS_MAX, LOGIN_NAMES_MAX};
-use crate::model::{Cidr, FieldName, ListenerRole, SecurityHeaders, TextPattern};
 use crate::{Compression, ErrorPages};
 
 /// The protocol of a listener.

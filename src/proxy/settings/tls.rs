@@ -4,16 +4,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_core::model::bounds::CERTIFICATES_PER_LISTENER_MAX;
 use evenkeel_core::settings::{
     Bool, Choice, FILE, SectionReader, SettingType, Text, check_length, duration, list_or_one, optional_table, quote,
     section,
 };
-
-use super::certificate_files::{read_authorities, read_certificates};
-use crate::model::bounds::CERTIFICATES_PER_LISTENER_MAX;
-use crate::tls::{
+use evenkeel_core::tls::{
     Certificate, CertificateName, ClientCertificates, MinTlsVersion, TlsServer, TlsServerSettings, missing_name_advice,
 };
+
+use super::certificate_files::{read_authorities, read_certificates};
 
 const MIN_VERSION: Choice<MinTlsVersion> = Choice::new(&[("1.2", MinTlsVersion::Tls12), ("1.3", MinTlsVersion::Tls13)]);
 const HOST: Text<String> =

@@ -6,10 +6,10 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use evenkeel_core::model::bounds::ID_BYTES_MAX;
+use evenkeel_core::model::{NodeId, PoolName};
 
 use super::keys::CookieKeys;
-use crate::model::bounds::ID_BYTES_MAX;
-use crate::model::{NodeId, PoolName};
 
 const VERSION: u8 = 1;
 const TAG_BYTES: usize = 32;
@@ -62,10 +62,10 @@ fn signature_input(payload: &[u8], pool: &PoolName) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::keys::{ClusterKey, KeyRing};
     use proptest::prelude::*;
 
     use super::*;
-    use crate::keys::{ClusterKey, KeyRing};
 
     fn new_key() -> ClusterKey {
         ClusterKey::generate().unwrap()

@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use aws_lc_rs::hmac;
-
-use crate::keys::KeyRing;
+use evenkeel_core::keys::KeyRing;
 
 /// The keys that sign and verify session cookies. The first one signs, and all verify. They correspond to the cluster
 /// keys, and are rotated with them in the same three steps.

@@ -1,10 +1,11 @@
 //! Compatibility test of session cookies, which a client may present to a peer of any version.
 
+use evenkeel_core::keys::KeyRing;
+use evenkeel_core::model::{NodeId, PoolName};
+use evenkeel_testing::{Sample, check};
+
 use super::CookieKeys;
 use super::cookie::{sign_cookie, verify_cookie};
-use crate::keys::KeyRing;
-use crate::model::{NodeId, PoolName};
-use evenkeel_testing::{Sample, check};
 
 #[test]
 fn released_session_cookies_are_still_accepted() {

@@ -6,13 +6,14 @@
 use std::io::Write;
 use std::net::IpAddr;
 
+use evenkeel_core::balance::hash;
+use evenkeel_core::model::{HashKey, NodeKey, Pool, RegionChoice, SameSite, Sticky, StickyCookie, Strategy};
+use evenkeel_core::route::{path, query};
+use evenkeel_core::view::{Affinity, NodeView, PoolView, View};
+
 use super::cookie::{VerifiedCookie, sign_cookie, verify_cookie};
 use super::keys::CookieKeys;
-use crate::balance::hash;
 use crate::http::message::RequestHead;
-use crate::model::{HashKey, NodeKey, Pool, RegionChoice, SameSite, Sticky, StickyCookie, Strategy};
-use crate::route::{path, query};
-use crate::view::{Affinity, NodeView, PoolView, View};
 
 /// Maximum number of cookies with the same name that are verified, because each costs a signature. A browser sends one,
 /// or one for each path.

@@ -3,16 +3,17 @@
 use std::net::SocketAddr;
 use std::time::Instant;
 
+use evenkeel_core::model::NodeAddress;
+use evenkeel_core::peer_path::Carrier;
+use evenkeel_core::sys;
+use evenkeel_core::view::PickedNode;
+
 use crate::access_log::{AccessLogRecord, ExchangeEnd, ExchangeNote, LoggedRequest, TlsVersionName};
 use crate::http::access_log_record::tls_version;
 use crate::http::fields::Fields;
 use crate::listen::OpenListener;
-use crate::model::NodeAddress;
-use crate::peer_path::Carrier;
 use crate::relay::RelayedBytes;
 use crate::stream::Stream;
-use crate::sys;
-use crate::view::PickedNode;
 use crate::worker::Worker;
 
 /// The access log entry of one connection. Dropping it writes the line, whatever ended the connection.

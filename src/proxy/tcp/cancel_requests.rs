@@ -1,15 +1,16 @@
 //! Serves PostgreSQL clients that only want to cancel the query of another connection. Every server to which that
 //! connection may have gone gets the request. Limits of routes do not count it, and do not reject it.
 
+use evenkeel_core::model::ConnectionInfo;
+use evenkeel_core::route::RouteDecision;
+
 use super::routing::find_possible_pools;
 use crate::access_log::ExchangeEnd;
 use crate::deadline_timer::DeadlineTimer;
 use crate::listen::OpenListener;
 use crate::listener_counters::increment;
-use crate::model::ConnectionInfo;
 use crate::postgres::{self, FirstMessage, cancel_query, parse_first_message};
 use crate::request_limits::{UncountedRejection, refund_rate_limits};
-use crate::route::RouteDecision;
 use crate::settings::TcpSettings;
 use crate::stream::{BufferedStream, Stream};
 use crate::worker::Worker;

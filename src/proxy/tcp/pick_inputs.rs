@@ -3,16 +3,17 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::balance::hash;
+use evenkeel_core::balance::hash;
+use evenkeel_core::model::{HashKey, ListenerRole, PoolName, Sticky, Strategy};
+use evenkeel_core::sys;
+use evenkeel_core::view::{Affinity, PickContext, View};
+
 use crate::buffer::BufferPool;
 use crate::deadline_timer::DeadlineTimer;
 use crate::first_bytes::read_ahead;
-use crate::model::{HashKey, ListenerRole, PoolName, Sticky, Strategy};
 use crate::mqtt::{FirstPacket, parse_first_packet};
 use crate::stream::{BufferedStream, Stream};
-use crate::sys;
 use crate::upstream_target::UpstreamTarget;
-use crate::view::{Affinity, PickContext, View};
 use crate::worker::Worker;
 
 /// Maximum time for an MQTT client to send its client id. After that it is served without one.

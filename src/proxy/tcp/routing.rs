@@ -2,16 +2,16 @@
 
 use std::net::IpAddr;
 
+use evenkeel_core::geo::GeoCell;
+use evenkeel_core::model::{ListName, ListenerName, PoolName, RegionName, Scheme};
+use evenkeel_core::route::{ClientLists, Destination, RequestFacts, RequestTarget, RouteDecision, Undecrypted};
+use evenkeel_core::sys::{self, Rng};
+use evenkeel_core::view::{Regions, View};
 use jiff::Timestamp;
 
-use crate::geo::GeoCell;
 use crate::listen::OpenListener;
-use crate::model::{ListName, ListenerName, PoolName, RegionName, Scheme};
-use crate::route::{ClientLists, Destination, RequestFacts, RequestTarget, RouteDecision, Undecrypted};
 use crate::settings::Protocol;
-use crate::sys::{self, Rng};
 use crate::upstream_target::RouteAction;
-use crate::view::{Regions, View};
 
 /// The properties of a connection that routes match.
 struct ConnectionFacts<'a> {

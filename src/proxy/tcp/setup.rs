@@ -2,6 +2,13 @@
 
 use std::sync::Arc;
 
+use evenkeel_core::model::ConnectionInfo;
+use evenkeel_core::peer_path::Carrier;
+use evenkeel_core::rate_limit::ConcurrencyPermit;
+use evenkeel_core::route::RouteDecision;
+use evenkeel_core::sys;
+use evenkeel_core::view::PickedNode;
+
 use super::cancel_requests::{handle_cancel_request, reject_unless_cancel_request};
 use super::pick_inputs::TcpPickInputs;
 use super::routing::match_routes;
@@ -10,18 +17,12 @@ use crate::access_log::ExchangeEnd;
 use crate::first_bytes::read_ahead;
 use crate::listen::OpenListener;
 use crate::listener_counters::increment;
-use crate::model::ConnectionInfo;
-use crate::peer_path::Carrier;
 use crate::postgres::{self, FirstMessage, ServerConnection, parse_first_message, relay_encryption_requests};
-use crate::rate_limit::ConcurrencyPermit;
 use crate::relay::RelayedBytes;
 use crate::request_limits::try_limits;
-use crate::route::RouteDecision;
 use crate::settings::TcpSettings;
 use crate::stream::{BufferedStream, Stream};
-use crate::sys;
 use crate::upstream_target::RouteAction;
-use crate::view::PickedNode;
 use crate::worker::Worker;
 
 /// The node of a client, and what its routes have counted.

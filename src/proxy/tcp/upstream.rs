@@ -2,6 +2,11 @@
 
 use std::pin::{Pin, pin};
 
+use evenkeel_core::model::{ConnectionInfo, PoolName};
+use evenkeel_core::peer_path::CarryError;
+use evenkeel_core::sys;
+use evenkeel_core::view::{PickRequest, PickedNode};
+
 use super::pick_inputs::TcpPickInputs;
 use super::routing::client_region;
 use crate::access_log::ExchangeEnd;
@@ -15,14 +20,10 @@ use crate::deadline_timer::DeadlineTimer;
 use crate::http::retry::AttemptError;
 use crate::listen::OpenListener;
 use crate::listener_counters::increment;
-use crate::model::{ConnectionInfo, PoolName};
-use crate::peer_path::CarryError;
 use crate::pick::pick_or_wait;
 use crate::stream::{BufferedStream, Stream};
-use crate::sys;
 use crate::upstream_pool::NodeConnection;
 use crate::upstream_target::UpstreamTarget;
-use crate::view::{PickRequest, PickedNode};
 use crate::worker::Worker;
 
 /// A TCP client that waits for its node.

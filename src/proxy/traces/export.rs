@@ -1,12 +1,14 @@
 //! The thread that sends trace spans to a collector, and the bounded queue in front of it. Workers queue spans or drop
 //! them, and never wait.
 
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
+use evenkeel_core::model::bounds::TRACES_WAITING_MAX;
+use evenkeel_core::model::{Member, NodeAddress};
+use evenkeel_core::sys;
 use opentelemetry::trace::{SpanContext, SpanKind, Status, TraceFlags, TraceState};
 use opentelemetry::{InstrumentationScope, KeyValue};
 use opentelemetry_otlp::tonic_types::transport::ClientTlsConfig;
@@ -20,9 +22,6 @@ use tokio::time::{timeout, timeout_at};
 use super::SpanCounts;
 use super::span::{AttributeValue, Kind, Span};
 use crate::log_limit::LogThrottle;
-use crate::model::bounds::TRACES_WAITING_MAX;
-use crate::model::{Member, NodeAddress};
-use crate::sys;
 
 /// Number of trace spans from which on a batch is sent, as in the batches of OpenTelemetry.
 const BATCH_MAX: usize = 512;

@@ -20,9 +20,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Instant;
 
-use super::access_log::AccessLogRecord;
-use crate::model::{Member, NodeAddress};
+use evenkeel_core::model::{Member, NodeAddress};
 use export::TraceExporter;
+
+use super::access_log::AccessLogRecord;
 
 pub(crate) use request_trace::RequestTrace;
 pub use settings::{SamplingAuthority, Settings};

@@ -3,9 +3,10 @@
 
 use std::io;
 
+use evenkeel_core::model::{Member, NodeAddress};
+
 use super::SpanCounts;
 use super::span::Span;
-use crate::model::{Member, NodeAddress};
 
 #[derive(Debug)]
 pub(super) enum TraceExporter {}

@@ -3,13 +3,14 @@
 use std::num::{NonZeroU64, NonZeroU128};
 use std::time::Instant;
 
+use evenkeel_core::model::{NodeAddress, NodeId, PeerId, PoolName};
+use evenkeel_core::sys::{self, Rng};
+use evenkeel_core::view::PickedNode;
+
 use super::context::{PARENT, TraceContext};
 use super::{SamplingAuthority, Settings};
 use crate::access_log::SamplingRate;
 use crate::http::fields::Fields;
-use crate::model::{NodeAddress, NodeId, PeerId, PoolName};
-use crate::sys::{self, Rng};
-use crate::view::PickedNode;
 
 /// The header field with vendor-specific data of the trace. It is meaningless without the parent span.
 const STATE: &[u8] = b"tracestate";

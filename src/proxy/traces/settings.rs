@@ -1,9 +1,9 @@
 //! The settings of traces.
 
+use evenkeel_core::model::NodeAddress;
 use evenkeel_core::settings::{Choice, SettingType, Text, ValueError, parse_text, quote, section};
 
 use crate::access_log::SamplingRate;
-use crate::model::NodeAddress;
 
 const COLLECTOR: Text<NodeAddress> =
     Text::new("\"http://host:port\" or \"https://host[:port]\"", parse_collector, quote);

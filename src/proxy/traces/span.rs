@@ -6,10 +6,11 @@
 use std::num::{NonZeroU64, NonZeroU128};
 use std::time::{Instant, SystemTime};
 
+use evenkeel_core::model::RouteName;
+use evenkeel_core::route::host_of;
+
 use super::request_trace::{RequestTrace, TracedAttempt};
 use crate::access_log::{AccessLogRecord, ExchangeEnd, LoggedRequest};
-use crate::model::RouteName;
-use crate::route::host_of;
 
 /// Maximum length of an attribute that a client chose, in bytes.
 const TEXT_BYTES_MAX: usize = 1_024;

@@ -11,6 +11,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 use std::time::Duration;
 
+use evenkeel_core::model::ConnectionInfo;
+use evenkeel_core::rate_limit::{ConcurrencyLimitError, ConcurrencyPermit};
+use evenkeel_core::sys;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 use tokio::task::{JoinHandle, spawn_local};
@@ -20,12 +23,9 @@ use super::Worker;
 use crate::first_bytes::{Arrival, ForbiddenBytes, needs_first_bytes};
 use crate::listen::{Listeners, OpenListener};
 use crate::listener_counters::increment;
-use crate::model::ConnectionInfo;
-use crate::rate_limit::{ConcurrencyLimitError, ConcurrencyPermit};
 use crate::request_limits::{ProcessConnectionPermit, acquire_client_permit};
 use crate::settings::{Protocol, TcpSettings};
 use crate::stream::{BufferedStream, Stream};
-use crate::sys;
 use crate::{forward_proxy, http, tcp};
 
 /// Pause of an accept loop after an error, such as a lack of file descriptors.

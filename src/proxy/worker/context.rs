@@ -3,19 +3,19 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use evenkeel_core::geo::GeoCell;
+use evenkeel_core::login::Logins;
+use evenkeel_core::model::TrafficFailure;
+use evenkeel_core::rate_limit::Limiter;
+use evenkeel_core::tls::{NodeTlsCell, SharedTls};
+use evenkeel_core::view::ViewCell;
 use tokio::sync::{mpsc, watch};
 
-use crate::geo::GeoCell;
 use crate::listen::Listeners;
-use crate::login::Logins;
-use crate::model::TrafficFailure;
-use crate::rate_limit::Limiter;
 use crate::request_limits::ProcessConnectionLimit;
 use crate::settings::Settings;
 use crate::sticky::CookieKeysCell;
-use crate::tls::{NodeTlsCell, SharedTls};
 use crate::traces::Tracer;
-use crate::view::ViewCell;
 
 /// The data that all workers of a peer share.
 #[derive(Clone)]

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_core::sys;
 use tokio::runtime::LocalOptions;
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
@@ -15,7 +16,6 @@ use super::accept::WorkerListeners;
 use super::context::{TrafficPhase, WorkerContext};
 use super::moved_addresses::end_moved_connections;
 use crate::drains::DrainDeadlines;
-use crate::sys;
 
 /// Interval at which idle connections are checked.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);

@@ -4,6 +4,7 @@ use std::future::ready;
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::sys::{self, SharedSockets};
 use tokio::time::{sleep, timeout, timeout_at};
 
 use super::{PeerProcess, wait_stopped};
@@ -15,7 +16,6 @@ use crate::cli::run::successor::{Successor, report_active_requests};
 use crate::config::Setting;
 use crate::peer::{Handles, ReleasedPeer};
 use crate::start::{BoundSockets, FolderRelease, start_on};
-use crate::sys::{self, SharedSockets};
 
 /// Time after which this process tries again to restart, or to start its peer.
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(1);

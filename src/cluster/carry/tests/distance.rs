@@ -8,6 +8,8 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::{Duration, Instant};
 
+use evenkeel_core::peer_path::PeerPath;
+use evenkeel_core::sys::{self, Rng};
 use quinn::congestion::CubicConfig;
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, Endpoint, EndpointConfig, TokioRuntime, TransportConfig, UdpPoller};
@@ -20,8 +22,6 @@ use super::super::path::Path;
 use super::super::paths::WINDOW_BUDGET_BYTES;
 use super::super::stream::{StreamReader, StreamWriter, WINDOW_MIN, register};
 use super::{end, trust};
-use crate::peer_path::PeerPath;
-use crate::sys::{self, Rng};
 
 const ROUND_TRIP: Duration = Duration::from_millis(150);
 const MIB: u64 = 1024 * 1024;

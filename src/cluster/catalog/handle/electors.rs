@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use evenkeel_core::model::{Electors, PeerId, Term};
+use evenkeel_core::sys;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
@@ -10,10 +12,8 @@ use super::super::elector_planner::{ElectorPlanner, ElectorStep};
 use super::super::write::{Author, CatalogChange, ChangeElectorsError};
 use super::{CatalogHandle, LEADER_WAIT, RETRY_DELAY};
 use crate::election::{ElectionRequest, ElectionRequestError, ProposalError};
-use crate::model::{Electors, PeerId, Term};
 use crate::state::State;
 use crate::supervise::ChildSpec;
-use crate::sys;
 use crate::wire::ElectorsChange;
 
 /// Timeout of a change of electors at the leader.
@@ -207,13 +207,13 @@ fn describe_refusal(refused: &ElectionRequestError, peer: &PeerId) -> String {
 mod tests {
     use std::sync::Arc;
 
+    use evenkeel_core::model::{Member, RegionName};
     use tokio::sync::mpsc;
 
     use super::*;
     use crate::catalog::{AppliedCatalog, CatalogSetup};
     use crate::context::PeerContext;
     use crate::election::Leadership;
-    use crate::model::{Member, RegionName};
 
     #[tokio::test(start_paused = true)]
     async fn electors_cannot_be_changed_without_a_leader() {

@@ -1,12 +1,14 @@
 //! Requests to the leader, directly or through another peer.
 
+use std::time::{Duration, Instant};
+
+use evenkeel_core::model::PeerId;
+use evenkeel_core::sys;
+use tokio::time::sleep;
+
 use super::{CatalogHandle, DIRECT_WAIT, LEADER_WAIT, RETRY_DELAY};
 use crate::link::{CallError, Forwarded, PeerCall, PeerRequestError};
-use crate::model::PeerId;
-use crate::sys;
 use crate::wire::QueryResponse;
-use std::time::{Duration, Instant};
-use tokio::time::sleep;
 
 impl CatalogHandle {
     /// Sends a request to the leader and returns its response. If this peer is the leader, returns the result of the

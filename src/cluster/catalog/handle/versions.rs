@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_core::sys::spawn_blocking;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -13,7 +14,6 @@ use super::super::replicated_value::CatalogHistoryEntry;
 use super::super::versions::DesiredRequest;
 use super::CatalogHandle;
 use crate::link::LinkState;
-use crate::sys::spawn_blocking;
 
 /// Timeout for requests to other peers for an earlier revision of the catalog.
 const DESIRED_LIMIT: Duration = Duration::from_secs(2);

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use evenkeel_core::model::bounds::ALERT_NAMES_MAX;
+use evenkeel_core::model::{Alert, ReceiverName, Remedy};
 use serde::{Deserialize, Serialize};
 
 use super::super::json::JsonObject;
-use crate::model::bounds::ALERT_NAMES_MAX;
-use crate::model::{Alert, ReceiverName, Remedy};
 
 /// An alert, from its beginning until every receiver is notified that it is over.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
@@ -168,12 +168,13 @@ pub type ManagedAlerts = BTreeMap<String, ManagedAlert>;
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::model::{AlertCondition, AlertLevel, AlertSubject, Strategy};
+
     use super::super::super::replicated_value::CatalogBody;
     use super::super::super::write::{Author, CatalogChange};
     use super::*;
     use crate::catalog::write::CatalogWrite;
     use crate::catalog::{WriteEffect, parse_object};
-    use crate::model::{AlertCondition, AlertLevel, AlertSubject, Strategy};
 
     fn sample_body() -> CatalogBody {
         let desired =

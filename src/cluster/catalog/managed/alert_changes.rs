@@ -1,10 +1,11 @@
 //! Applies changes of alerts and silences to the managed state.
 
+use evenkeel_core::model::AlertSubject;
+use evenkeel_core::model::bounds::{ALERTS_MAX, SILENCES_MAX};
+
 use super::{AlertChange, ManagedAlert, ManagedSilence, ManagedState, SilenceChange};
 use crate::catalog::json::JsonObject;
 use crate::catalog::write::{CatalogWrite, CatalogWriteError};
-use crate::model::AlertSubject;
-use crate::model::bounds::{ALERTS_MAX, SILENCES_MAX};
 
 impl ManagedState {
     pub(in super::super) fn apply_alert_changes(

@@ -3,9 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use evenkeel_core::model::{DriverName, NodeAddress, PeerId};
 use serde::{Deserialize, Serialize};
-
-use crate::model::{DriverName, NodeAddress, PeerId};
 
 /// The container of a node, as a driver last located it at the address of the node.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]

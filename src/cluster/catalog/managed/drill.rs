@@ -1,10 +1,10 @@
 //! Failover drills of regions: the part of a region's traffic that goes elsewhere to test the other regions, and the
 //! results.
 
+use evenkeel_core::model::{DrillCounts, DrillOutcome, RegionName};
 use serde::{Deserialize, Serialize};
 
 use super::super::json::JsonObject;
-use crate::model::{DrillCounts, DrillOutcome, RegionName};
 
 /// The last drill of a region. While it is running, the region also has a shift.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]

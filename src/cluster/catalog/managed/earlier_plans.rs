@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use evenkeel_core::model::bounds::ATTEMPTS_MAX;
+use evenkeel_core::model::{Catalog, NodeId, PlanKind, PlanOutcome, PoolName, RegionName, ServerId};
 use serde::{Deserialize, Serialize};
 
 use super::super::json::JsonObject;
 use super::{Intent, ManagedState, PlanAttempt};
-use crate::model::bounds::ATTEMPTS_MAX;
-use crate::model::{Catalog, NodeId, PlanKind, PlanOutcome, PoolName, RegionName, ServerId};
 
 const DAY_MS: u64 = 24 * 3_600_000;
 

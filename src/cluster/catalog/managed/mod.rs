@@ -33,8 +33,11 @@ pub use shift::{ManagedShift, ShiftChange};
 pub use silence::{ManagedSilence, SilenceChange};
 pub use strategy_switch::StrategySwitch;
 
+use evenkeel_core::model::{
+    Catalog, Electors, Node, NodeId, PlanId, PlanKind, PlanStep, RegionName, RunState, ServerId,
+};
+
 use super::json::JsonObject;
-use crate::model::{Catalog, Electors, Node, NodeId, PlanId, PlanKind, PlanStep, RegionName, RunState, ServerId};
 
 /// Maximum number of drains, and of entries of the blacklist, whose discovered node or server is missing.
 const MISSING_MAX: usize = 256;

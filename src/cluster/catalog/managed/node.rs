@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use evenkeel_core::model::{
+    AdminState, DriverName, Node, NodeId, PeerId, PlanId, PoolName, RegionName, Revision, Server, ServerId,
+};
 use serde::{Deserialize, Serialize};
 
 use super::super::json::JsonObject;
-use crate::model::{
-    AdminState, DriverName, Node, NodeId, PeerId, PlanId, PoolName, RegionName, Revision, Server, ServerId,
-};
 
 pub(super) const DRAINING: &str = "draining";
 

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use evenkeel_core::model::{Catalog, NodeId, PeerId, PlanId, ServerId};
+
 use super::node::DRAINING;
 use super::{ContainerAddressChange, ManagedNode, ManagedServer, ManagedState, NodeContainer, NodeMove, StartedNode};
 use crate::catalog::json::JsonObject;
 use crate::catalog::write::CatalogWrite;
-use crate::model::{Catalog, NodeId, PeerId, PlanId, ServerId};
 
 impl ManagedState {
     /// Starts to drain a node. If it is already draining, only the timeout changes.

@@ -9,14 +9,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_core::model::{
+    AdminState, DriverName, FailoverMode, Node, NodeId, PeerId, PlanId, PlanKind, PlanOutcome, PlanStep,
+    PlanStepRecord, PoolName, RegionName, Revision, RunState, Server, ServerCandidate, ServerId,
+};
 use serde::{Deserialize, Serialize};
 
 use super::super::json::JsonObject;
 use super::NodeLoad;
-use crate::model::{
-    AdminState, DriverName, FailoverMode, Node, NodeId, PeerId, PlanId, PlanKind, PlanOutcome, PlanStep,
-    PlanStepRecord, PoolName, RegionName, Revision, RunState, Server, ServerCandidate, ServerId,
-};
 
 /// The committed record of a plan to move, start or stop a node.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]

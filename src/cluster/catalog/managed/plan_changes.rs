@@ -1,12 +1,13 @@
 //! Applies the start, the progress and the end of plans to the managed state.
 
+use evenkeel_core::model::bounds::{CANDIDATES_TOLD_MAX, INTENTS_MAX, MOVES_KEPT_MAX};
+use evenkeel_core::model::{
+    Catalog, NodeId, PlanId, PlanKind, PlanOutcome, PlanStep, PlanStepRecord, PoolName, RegionName, ServerId,
+};
+
 use super::plan::DesiredPlacement;
 use super::{Intent, ManagedState, NodeLoad, NodeMove, PlanAttempt, PlanChange, StartedNode};
 use crate::catalog::write::{CatalogWrite, CatalogWriteError};
-use crate::model::bounds::{CANDIDATES_TOLD_MAX, INTENTS_MAX, MOVES_KEPT_MAX};
-use crate::model::{
-    Catalog, NodeId, PlanId, PlanKind, PlanOutcome, PlanStep, PlanStepRecord, PoolName, RegionName, ServerId,
-};
 
 impl ManagedState {
     /// Returns the plan that is running in a region, if any.

@@ -1,9 +1,10 @@
 //! Applies changes of traffic shifts and drills to the managed state.
 
+use evenkeel_core::model::{Catalog, Drill, DrillCounts, DrillOutcome, RegionName, RetainedShare, Shift, ShiftKind};
+
 use super::{DrillChange, DrillEnd, ManagedDrill, ManagedShift, ManagedState, ShiftChange};
 use crate::catalog::json::JsonObject;
 use crate::catalog::write::{CatalogWrite, CatalogWriteError};
-use crate::model::{Catalog, Drill, DrillCounts, DrillOutcome, RegionName, RetainedShare, Shift, ShiftKind};
 
 impl ManagedState {
     pub(in super::super) fn apply_traffic_shift_change(

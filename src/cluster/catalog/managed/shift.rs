@@ -1,9 +1,9 @@
 //! Shifts: regions whose traffic goes to other regions, and how much of it has returned.
 
+use evenkeel_core::model::{RegionName, ShiftKind};
 use serde::{Deserialize, Serialize};
 
 use super::super::json::JsonObject;
-use crate::model::{RegionName, ShiftKind};
 
 /// A shift, which keeps traffic away from a region.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]

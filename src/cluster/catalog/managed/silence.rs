@@ -1,9 +1,9 @@
 //! Silences: while one is active, no notifications are sent for the alerts that it matches.
 
+use evenkeel_core::model::{AlertSubject, PoolName, RegionName};
 use serde::{Deserialize, Serialize};
 
 use super::super::json::JsonObject;
-use crate::model::{AlertSubject, PoolName, RegionName};
 
 /// A silence: while it is active, no notifications are sent for the alerts with the same pool, region and condition. A
 /// field that is not set matches all alerts.

@@ -5,11 +5,11 @@
 
 use std::time::Duration;
 
+use evenkeel_core::model::bounds::ALERTS_MAX;
+use evenkeel_core::model::{AlertSubject, Catalog};
 use serde::{Deserialize, Serialize};
 
 use super::ManagedState;
-use crate::model::bounds::ALERTS_MAX;
-use crate::model::{AlertSubject, Catalog};
 
 /// Time after the end of an alert within which the same alert counts as returned, in milliseconds.
 const RETURNS_WITHIN_MS: u64 = 3_600_000;
@@ -72,11 +72,11 @@ impl ManagedState {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::model::Alert;
     use serde_json::json;
 
     use super::*;
     use crate::catalog::{AlertChange, Author, CatalogChange, CatalogWrite};
-    use crate::model::Alert;
 
     const MINUTE_MS: u64 = 60_000;
 

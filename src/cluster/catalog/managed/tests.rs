@@ -1,9 +1,9 @@
+use evenkeel_core::model::PlanOutcome;
+use evenkeel_core::model::bounds::{ATTEMPTS_MAX, INTENTS_MAX};
 use serde_json::json;
 
 use super::super::write::{Author, CatalogChange, CatalogWrite, CatalogWriteError};
 use super::*;
-use crate::model::PlanOutcome;
-use crate::model::bounds::{ATTEMPTS_MAX, INTENTS_MAX};
 
 /// Earlier versions do not know the newer keys, so these keys may be missing and are not written while they are empty.
 #[test]
@@ -81,7 +81,7 @@ fn a_started_node_is_located_where_its_last_move_has_left_it() {
 
 #[test]
 fn records_of_containers_end_with_their_node() {
-    let mut pool = crate::model::Pool::new("exits".parse().unwrap());
+    let mut pool = evenkeel_core::model::Pool::new("exits".parse().unwrap());
     pool.nodes.push(Node::new("fr".parse().unwrap(), "172.18.0.2:80".parse().unwrap()));
     let catalog = Catalog::new(vec![pool]).unwrap();
     let container = NodeContainer {
@@ -134,7 +134,7 @@ fn a_new_plan_takes_the_place_of_the_oldest_abandoned_one() {
         let plans: JsonObject = plans.collect();
         serde_json::from_value(json!({ "nodes": {}, "intents": plans })).unwrap()
     };
-    let mut pool = crate::model::Pool::new("web".parse().unwrap());
+    let mut pool = evenkeel_core::model::Pool::new("web".parse().unwrap());
     pool.nodes.push(Node::new("web-1".parse().unwrap(), "10.0.0.1:80".parse().unwrap()));
     let catalog = Catalog::new(vec![pool]).unwrap();
     let intent = serde_json::from_value(plan("move", "web-1", "eu", "act")).unwrap();

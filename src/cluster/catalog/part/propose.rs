@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use evenkeel_core::model::{Electors, PeerId, Revision, ValueHash};
+use evenkeel_core::settings::Warning;
+use evenkeel_core::sys::{self, spawn_blocking};
 use tokio::sync::{mpsc, oneshot};
 
 use super::super::discovered::Discovered;
@@ -13,9 +16,6 @@ use super::super::write::{CatalogWriteError, KeyedWrite, WriteReceipt};
 use crate::election::{
     ClusterValue, CompletedWrite, ElectionRequest, ElectionRequestError, IdempotencyId, LeaderLease, ProposalError,
 };
-use crate::model::{Electors, PeerId, Revision, ValueHash};
-use crate::settings::Warning;
-use crate::sys::{self, spawn_blocking};
 
 /// A new version of the catalog that was proposed to the elector.
 pub(in crate::catalog) struct ProposedValue {

@@ -1,3 +1,5 @@
+use evenkeel_core::model::{Member, Preset, RegionName, Revision};
+use evenkeel_core::sys::Rng;
 use tempfile::TempDir;
 
 use super::super::replicated_value::WriteEffect;
@@ -5,11 +7,9 @@ use super::super::write::{Author, CatalogChange, CatalogWrite};
 use super::*;
 use crate::catalog::AppliedCatalog;
 use crate::election::{ElectionTiming, election_child};
-use crate::model::{Member, Preset, RegionName, Revision};
 use crate::part::Inbox;
 use crate::state::{State, StateCell};
 use crate::supervise::{ChildSpec, ChildStatusBoard, Supervisor};
-use crate::sys::Rng;
 
 /// A cluster with one peer. The test decides when the catalog part receives the values that the elector commits.
 struct Peer {

@@ -1,12 +1,13 @@
 //! The first step of a write: the checks and changes that need no valid catalog.
 
+use evenkeel_core::model::{Catalog, NodeId, ServerId};
+
 use super::super::discovered::Discovered;
 use super::super::json::JsonObject;
 use super::super::managed::ManagedState;
 use super::super::resource::{self, ResourceError, ResourceKind, ResourceName};
 use super::super::write::{CatalogChange, CatalogWrite, CatalogWriteError, InvalidSetting};
 use super::CatalogBody;
-use crate::model::{Catalog, NodeId, ServerId};
 
 impl CatalogBody {
     /// Returns the desired state and the changes on top of it, as the author of a write requests them.

@@ -1,12 +1,11 @@
 use std::sync::Arc;
 
+use evenkeel_core::model::{AdminState, NodeId, Revision};
+
 use super::*;
-use crate::catalog::ResourceKind;
 use crate::catalog::managed::ManagedNode;
 use crate::catalog::resource::PutMode;
-use crate::catalog::{AppliedCatalog, CatalogSource};
-use crate::model::NodeId;
-use crate::model::{AdminState, Revision};
+use crate::catalog::{AppliedCatalog, CatalogSource, ResourceKind};
 
 fn object(text: &str) -> JsonObject {
     json::parse_object(text.as_bytes()).unwrap()
@@ -276,7 +275,7 @@ fn changes_of_missing_nodes_are_rejected() {
 #[test]
 fn author_names_are_short_and_have_no_control_characters() {
     assert_eq!(Author::new(" alice\r\nX: y\0 ").as_str(), "alice??X: y?");
-    assert!(Author::new(&"ü".repeat(100)).as_str().len() <= crate::model::bounds::AUTHOR_BYTES_MAX);
+    assert!(Author::new(&"ü".repeat(100)).as_str().len() <= evenkeel_core::model::bounds::AUTHOR_BYTES_MAX);
 }
 
 #[test]

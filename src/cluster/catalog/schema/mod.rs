@@ -9,14 +9,13 @@ mod warnings;
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
-use serde_json::{Map, Value};
-
-use crate::model::{Catalog, CatalogError, CatalogParts, Route};
-use crate::settings::{
+use evenkeel_core::model::{Catalog, CatalogError, CatalogParts, Route};
+use evenkeel_core::settings::{
     DocumentError, DocumentReader, DocumentTable, Reference, SectionDescription, ValueOrigin, Warning, describe,
 };
+use serde_json::{Map, Value};
 
-pub use crate::settings::UnknownKeys;
+pub use evenkeel_core::settings::UnknownKeys;
 pub use warnings::{is_about_empty_pool, is_about_filled_pool, warn_of_missing_nodes, warn_of_shared_values};
 
 /// Top-level keys of a catalog document. They are also the sections of the settings file that belong to the catalog.

@@ -1,10 +1,10 @@
 //! Tests of the catalog schema: keys, defaults, bounds and error messages.
 
+use evenkeel_core::model::{HashKey, HostHeaderSource, NodeId, Strategy};
+use evenkeel_core::settings::ValueOrigin;
 use serde_json::json;
 
 use super::*;
-use crate::model::{HashKey, HostHeaderSource, NodeId, Strategy};
-use crate::settings::ValueOrigin;
 
 fn object(value: Value) -> Map<String, Value> {
     match value {
@@ -134,10 +134,10 @@ fn regions_servers_and_routes_are_read_without_warnings() {
     assert_eq!((second.address.to_string(), second.labels.len()), ("vpn-2.example:51820".into(), 0));
     let [api, rest] = catalog.routes() else { panic!("expected two routes") };
     assert_eq!((api.priority, api.enabled), (10, true));
-    assert_eq!(api.then, crate::model::Actions::to_pool("web".parse().unwrap()));
+    assert_eq!(api.then, evenkeel_core::model::Actions::to_pool("web".parse().unwrap()));
     assert_eq!((api.when.paths.len(), api.when.methods.len(), api.when.hosts.len()), (2, 1, 1));
     assert_eq!(api.when.listeners[0].as_str(), "web");
-    assert_eq!((rest.priority, rest.enabled, &rest.when), (100, false, &crate::model::Conditions::default()));
+    assert_eq!((rest.priority, rest.enabled, &rest.when), (100, false, &evenkeel_core::model::Conditions::default()));
 }
 
 #[test]

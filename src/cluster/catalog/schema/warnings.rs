@@ -3,9 +3,9 @@
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::model::{Catalog, CatalogParts, Pool, PoolName, RegionName, Scaling, Sticky};
-use crate::route::Table;
-use crate::settings::{DocumentReader, Warning};
+use evenkeel_core::model::{Catalog, CatalogParts, Pool, PoolName, RegionName, Scaling, Sticky};
+use evenkeel_core::route::Table;
+use evenkeel_core::settings::{DocumentReader, Warning};
 
 const NO_NODES: &str = "it has no nodes, so requests to it get 503 or a closed connection";
 

@@ -3,9 +3,10 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use evenkeel_core::model::{EntryHeader, PeerId};
+
 use crate::election::ballot::Ballot;
 use crate::election::machine::Election;
-use crate::model::{EntryHeader, PeerId};
 use crate::wire::ElectionMessage;
 
 /// The state of one peer: its process and its disk.

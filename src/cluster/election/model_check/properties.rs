@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
+use evenkeel_core::model::EntryHeader;
 use stateright::Property;
 
 use super::memo::Fault;
 use super::scenario::{Disk, STEP, electors};
 use super::space::{Space, State};
 use crate::election::ballot::Vote;
-use crate::model::EntryHeader;
 
 pub(super) const ONE_LEADER: &str = "a term has at most one leader";
 pub(super) const NEVER_BACK: &str = "term and vote never go back";

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use evenkeel_core::model::Electors;
+
 use crate::election::event::ElectorsChange;
 use crate::election::safety_rules::SafetyRules;
-use crate::model::Electors;
 
 /// The possible events, and their maximum numbers.
 #[derive(Clone, Debug)]

@@ -3,6 +3,8 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::{ClusterId, Electors, EntryHeader, MinElectionTimeout, PeerId, Revision, Term, ValueHash};
+use evenkeel_core::sys::{self, Rng};
 use stateright::{Model, Property};
 
 use super::memo::{Fault, Local, Memo, PeerStep, StepResult};
@@ -13,8 +15,6 @@ use crate::election::clock::ClockReading;
 use crate::election::event::{Event, Leadership, Output};
 use crate::election::machine::{Election, ElectionRole};
 use crate::election::settings::{ElectionTiming, Settings};
-use crate::model::{ClusterId, Electors, EntryHeader, MinElectionTimeout, PeerId, Revision, Term, ValueHash};
-use crate::sys::{self, Rng};
 use crate::wire::{BallotMemory, ElectionMessage, Message, VotePhase, VoteResult};
 
 const PEERS_MAX: usize = 5;
@@ -114,7 +114,7 @@ impl Space {
 
     fn start_peer(&self, peer: usize, restarts: u8, disk: &Ballot, clock: Option<u8>) -> Local {
         let timing = if self.is_timed() {
-            ElectionTiming::from_preset(crate::model::Preset::Lan).without_turns()
+            ElectionTiming::from_preset(evenkeel_core::model::Preset::Lan).without_turns()
         } else {
             ElectionTiming::without_delays()
         };
@@ -339,7 +339,7 @@ impl Space {
 
     fn initial_ballot(&self, disk: Disk) -> Ballot {
         let min_timeout = if self.is_timed() {
-            ElectionTiming::from_preset(crate::model::Preset::Lan).min_timeout
+            ElectionTiming::from_preset(evenkeel_core::model::Preset::Lan).min_timeout
         } else {
             MinElectionTimeout::default()
         };

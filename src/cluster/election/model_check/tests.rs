@@ -1,5 +1,7 @@
 //! Checks the scenarios, and that the checker finds a violation if a safety rule is disabled.
 
+use evenkeel_core::model::PeerId;
+use evenkeel_core::sys;
 use stateright::{Checker, HasDiscoveries, Model};
 
 use super::properties::*;
@@ -7,8 +9,6 @@ use super::scenario::*;
 use super::space::*;
 use crate::election::event::ElectorsChange;
 use crate::election::safety_rules::{SafetyRule, SafetyRules};
-use crate::model::PeerId;
-use crate::sys;
 
 /// Returns a scenario of three electors with a committed value. Two of them campaign.
 fn three_electors() -> Scenario {

@@ -1,11 +1,11 @@
 //! The connections to other peers, and the election messages on them.
 
 use bytes::Bytes;
+use evenkeel_core::model::PeerId;
 
 use super::{Elector, ElectorStep};
 use crate::election::event::Event;
 use crate::link::{Channel, LinkEvent, LinkState, MessageTarget, ReceivedMessage};
-use crate::model::PeerId;
 use crate::wire::{ElectionMessage, Message};
 
 impl Elector {

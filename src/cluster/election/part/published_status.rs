@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use evenkeel_core::sys;
+
 use super::Elector;
 use crate::election::event::Leadership;
 use crate::election::quorum::QuorumSize;
 use crate::election::status::ElectionStatus;
 use crate::gossip::ElectionReport;
-use crate::sys;
 
 impl Elector {
     pub(super) fn publish_status(&mut self) {

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use evenkeel_core::model::{Electors, PeerId, Revision, ValueHash};
+use evenkeel_core::sys;
 use tokio::sync::oneshot;
 
 use super::tasks::ElectionTaskResult;
 use super::{Elector, ElectorEvent, ElectorStep, now, send_reply};
 use crate::election::event::{ElectorsChange, Event, ProposalError};
 use crate::election::lease::LeaderLease;
-use crate::model::{Electors, PeerId, Revision, ValueHash};
-use crate::sys;
 
 /// A request of the rest of the peer to its elector.
 #[derive(Debug)]

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::{EntryHeader, Revision, ValueHash};
 use tokio::sync::oneshot;
 
 use super::request::ElectionRequestError;
@@ -11,7 +12,6 @@ use super::{Elector, ElectorStep, send_reply};
 use crate::election::completed_writes::ClusterValue;
 use crate::election::event::Event;
 use crate::election::store::ValuePin;
-use crate::model::{EntryHeader, Revision, ValueHash};
 
 /// Time after which the disk counts as hanging. A change that takes longer has failed for whoever made it.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(5);

@@ -1,3 +1,4 @@
+use evenkeel_core::model::{Member, Preset, RegionName, Revision};
 use tempfile::TempDir;
 
 use super::*;
@@ -5,7 +6,6 @@ use crate::catalog::AppliedCatalog;
 use crate::election::ballot::{Ballot, samples};
 use crate::election::completed_writes::ClusterValue;
 use crate::election::event::{Leadership, ProposalError};
-use crate::model::{Member, Preset, RegionName, Revision};
 use crate::state::{State, StateCell};
 use crate::supervise::{ChildStatusBoard, Supervisor};
 

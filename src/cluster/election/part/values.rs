@@ -4,6 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_core::model::{Electors, EntryHeader, PeerId, ValueHash};
+use evenkeel_core::sys::spawn_blocking;
 use tokio::sync::oneshot;
 
 use super::tasks::ElectionTaskResult;
@@ -12,8 +14,6 @@ use crate::election::completed_writes::ClusterValue;
 use crate::election::event::ElectorsChange;
 use crate::election::status::CommittedValue;
 use crate::link::PeerCall;
-use crate::model::{Electors, EntryHeader, PeerId, ValueHash};
-use crate::sys::spawn_blocking;
 use crate::wire::{Query, QueryResponse};
 
 /// Timeout for receiving a value from another peer. After it, the value is requested from the current leader at its
@@ -161,8 +161,9 @@ fn is_applied(change: &ElectorsChange, electors: &Electors) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::model::bounds::VALUE_BYTES_MAX;
+
     use super::*;
-    use crate::model::bounds::VALUE_BYTES_MAX;
 
     #[test]
     fn the_largest_value_arrives_from_another_continent_in_time() {

@@ -16,10 +16,10 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use evenkeel_core::model::bounds::GOSSIP_UNPACKED_BYTES_MAX;
 use zstd::bulk::Decompressor;
 
 use super::GossipMessageError;
-use crate::model::bounds::GOSSIP_UNPACKED_BYTES_MAX;
 
 /// Length of magic, version and kind in bytes.
 pub(super) const HEAD_BYTES: usize = 4;

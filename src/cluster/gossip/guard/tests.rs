@@ -6,11 +6,11 @@ use chitchat::transport::{Socket, Transport};
 use chitchat::{
     ChitchatConfig, ChitchatHandle, ChitchatMessage, Deserializable, FailureDetectorConfig, spawn_chitchat,
 };
+use evenkeel_core::sys;
 use proptest::prelude::*;
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::sys;
 
 const REMEMBERED: Duration = Duration::from_secs(140);
 
@@ -416,7 +416,7 @@ async fn messages_of_real_peers_pass_unchanged() {
     for peer in &peers {
         let chitchat = peer.chitchat();
         let mut chitchat = chitchat.lock().await;
-        for page in 0..crate::model::bounds::HEARD_PAGES_MAX {
+        for page in 0..evenkeel_core::model::bounds::HEARD_PAGES_MAX {
             let text: String = (0..1_500).map(|_| char::from(b'a' + (rng.bits() % 26) as u8)).collect();
             chitchat.self_node_state().set(format!("page.{page}"), text);
         }

@@ -44,14 +44,13 @@ mod tests {
     use async_trait::async_trait;
     use chitchat::transport::{Socket, Transport};
     use chitchat::{ChitchatMessage, Deserializable, spawn_chitchat};
+    use evenkeel_core::model::{Preset, RegionName};
+    use evenkeel_core::sys;
     use tokio::sync::{Mutex, mpsc};
     use tokio::time::sleep;
 
     use super::*;
     use crate::gossip::{GossipTiming, PeerSetup, fuzzing};
-    use crate::model::Preset;
-    use crate::model::RegionName;
-    use crate::sys;
 
     type Inbox = mpsc::Receiver<ChitchatMessage>;
 

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use chitchat::ChitchatId;
+use evenkeel_core::model::{Member, Members, PeerState};
+use evenkeel_core::view::Event;
 
 use super::super::peer_info::PeerRow;
 use super::super::reader::GossipUpdate;
 use super::{Gossip, GossipMemory, log_changes};
-use crate::model::{Member, Members, PeerState};
-use crate::view::Event;
 
 /// Time after its start in which a peer learns which other peers are alive.
 const STARTING_TIME: Duration = Duration::from_secs(10);

@@ -3,11 +3,12 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::PeerId;
+use evenkeel_core::model::bounds::{DIAL_ADDRESSES_MAX, DIALS_IN_FLIGHT_MAX};
+
 use super::{ConnectionToken, DialRefusal, LinkMachine, Output};
 use crate::link::LinkEvent;
 use crate::link::outbox::Outbox;
-use crate::model::PeerId;
-use crate::model::bounds::{DIAL_ADDRESSES_MAX, DIALS_IN_FLIGHT_MAX};
 use crate::wire::RejectReason;
 
 /// The backoff after the first failed dial. It doubles with each further failure.

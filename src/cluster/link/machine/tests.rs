@@ -1,9 +1,10 @@
+use evenkeel_core::model::ClusterId;
+use evenkeel_core::model::bounds::DIAL_ADDRESSES_MAX;
+use evenkeel_core::sys;
+
 use super::super::events::LinkEvent;
 use super::dialing::{BACKOFF_MOST, COUNTED_DIAL_TIME, OWN_ADDRESS_TIME};
 use super::*;
-use crate::model::ClusterId;
-use crate::model::bounds::DIAL_ADDRESSES_MAX;
-use crate::sys;
 use crate::wire::{AdvertisedAddress, SoftwareVersion};
 
 /// A link machine with its own clock.

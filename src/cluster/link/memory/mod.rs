@@ -11,13 +11,15 @@
 
 mod network_state;
 
-use crate::model::{ClusterId, PeerId};
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use evenkeel_core::model::{ClusterId, PeerId};
+use evenkeel_core::sys::{self, Rng};
+use network_state::NetworkState;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -27,9 +29,7 @@ use super::{
     Channel, Inboxes, Link, LinkEvents, LinkFuture, LinkTiming, LinksSnapshot, MessageTarget, PeerIdentity,
     PeerRequestError,
 };
-use crate::sys::{self, Rng};
 use crate::wire::AdvertisedAddress;
-use network_state::NetworkState;
 
 /// The properties of the path from one peer to another.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -14,11 +14,12 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use connection::{SimulatedConnection, SimulatedEnd};
+use evenkeel_core::model::{ClusterId, PeerId};
+use evenkeel_core::sys::{self, Rng};
+use packet::{CloseReason, SimulatedPacket};
 use tokio::sync::oneshot;
 use xxhash_rust::xxh3::Xxh3Default;
-
-use connection::{SimulatedConnection, SimulatedEnd};
-use packet::{CloseReason, SimulatedPacket};
 
 use super::super::events::LinkSubscribers;
 use super::super::machine::{ConnectionToken, LinkMachine};
@@ -26,8 +27,6 @@ use super::super::{
     Channel, InboxSenders, Inboxes, LinkEvents, LinkTiming, LinksSnapshot, MessageTarget, PeerRequestError,
 };
 use super::{NetworkPath, default_address};
-use crate::model::{ClusterId, PeerId};
-use crate::sys::{self, Rng};
 use crate::wire::Hello;
 
 /// The same timeouts as over QUIC, where that of a ping also includes the round-trip time.

@@ -6,6 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aws_lc_rs::hmac;
+use evenkeel_core::keys::ResetSecret;
+use evenkeel_core::model::bounds::{HANDSHAKES_MAX, PAUSES_EXCUSED_MAX, QUESTIONS_PER_PEER_MAX, STREAMS_PER_PEER_MAX};
+use evenkeel_core::sys;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{ClientConfig, Endpoint, EndpointConfig, IdleTimeout, ServerConfig, TokioRuntime, TransportConfig, VarInt};
 use quinn_proto::HashedConnectionIdGenerator;
@@ -13,9 +16,6 @@ use socket2::Type;
 
 use super::super::trust::{PeerTlsConfig, TrustError};
 use super::super::{Channel, LinkTiming};
-use crate::keys::ResetSecret;
-use crate::model::bounds::{HANDSHAKES_MAX, PAUSES_EXCUSED_MAX, QUESTIONS_PER_PEER_MAX, STREAMS_PER_PEER_MAX};
-use crate::sys;
 
 /// Size of the socket buffers. The kernel's default of 208 KiB drops packets when many peers send at once.
 const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;

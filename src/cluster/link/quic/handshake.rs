@@ -8,6 +8,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_core::model::bounds::{HANDSHAKES_MAX, HELLO_BYTES_MAX};
+use evenkeel_core::sys;
 use quinn::{Connection, ConnectionError, Incoming, RecvStream, SendStream};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
@@ -16,8 +18,6 @@ use super::super::machine::{ConnectionToken, DialRefusal, NewConnection};
 use super::super::tie_break::ConnectionSide;
 use super::state::{ConnectionVerdict, QuicState};
 use super::{close, transfer};
-use crate::model::bounds::{HANDSHAKES_MAX, HELLO_BYTES_MAX};
-use crate::sys;
 use crate::wire::{Hello, HelloResponse, RejectReason};
 
 /// Minimum timeout for a dial, including the hello and its response. The timeout is three times the idle timeout if

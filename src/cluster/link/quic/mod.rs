@@ -13,29 +13,28 @@ mod state;
 mod tests;
 mod transfer;
 
-use std::fmt;
-use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use std::{fmt, io};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use evenkeel_core::model::{ClusterId, ClusterName, PeerId};
+use evenkeel_core::sys;
+use state::{DialConfig, QuicCore, QuicState, run_timers};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+use transfer::ResponseTiming;
 
 use super::trust::PeerTlsConfig;
 use super::{
     Channel, InboxSenders, Inboxes, Link, LinkEvents, LinkFuture, LinksSnapshot, MessageTarget, PeerRequestError,
     Settings, TrustError, TrustSource,
 };
-use crate::model::{ClusterId, ClusterName, PeerId};
-use crate::sys;
 use crate::wire::AdvertisedAddress;
-use state::{DialConfig, QuicCore, QuicState, run_timers};
-use transfer::ResponseTiming;
 
 /// Time for all peers to acknowledge the close.
 const GOODBYE_LIMIT: Duration = Duration::from_secs(1);

@@ -2,13 +2,14 @@
 
 use std::fmt::Write as _;
 
+use evenkeel_core::keys::{ClusterKey, KeyRing};
+use evenkeel_core::model::PeerId;
+use evenkeel_testing::{Sample, check};
+
 use super::super::trust::derive_authority;
 use super::super::{Channel, Protocols};
 use super::close;
-use crate::keys::{ClusterKey, KeyRing};
-use crate::model::PeerId;
 use crate::wire::RejectReason;
-use evenkeel_testing::{Sample, check};
 
 const KEY: &str = "evenkeel-key-1:AQIDBAUGBwgJCgsMDQ4PEBESExQVFhcYGRobHB0eHyA";
 

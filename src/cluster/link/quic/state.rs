@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use evenkeel_core::sys::{self, Rng};
 use quinn::{ClientConfig, Connection, Endpoint};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot};
@@ -22,7 +23,6 @@ use super::super::trust::PeerTlsConfig;
 use super::super::{InboxSenders, LinkEvent, LinkTiming};
 use super::transfer::QuicConnection;
 use super::{close, handshake};
-use crate::sys::{self, Rng};
 use crate::wire::{Hello, RejectReason};
 
 /// Timeout for a ping, in addition to the round-trip time. A connection that does not respond in time counts as dead if

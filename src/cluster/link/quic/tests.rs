@@ -3,6 +3,9 @@ use std::net::UdpSocket;
 use std::sync::mpsc;
 use std::thread;
 
+use evenkeel_core::keys::{ClusterKey, KeyRing};
+use evenkeel_core::model::bounds::HELLO_BYTES_MAX;
+use evenkeel_core::sys::Rng;
 use quinn::{ClientConfig, Connection, ConnectionError, Endpoint, VarInt};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use tokio::sync::oneshot;
@@ -10,9 +13,6 @@ use tokio::sync::oneshot;
 use super::super::test_suite::{self, Peer, TestNetwork, pair, tests_of};
 use super::super::{AuthorityFiles, LinkEvent, LinkState, LinkTiming, PeerIdentity, Protocols};
 use super::*;
-use crate::keys::{ClusterKey, KeyRing};
-use crate::model::bounds::HELLO_BYTES_MAX;
-use crate::sys::Rng;
 use crate::wire::{Hello, RejectReason, SoftwareVersion};
 
 /// Runs each peer on its own thread and runtime, so that a killed peer sends no more packets.

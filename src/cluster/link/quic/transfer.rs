@@ -8,6 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use evenkeel_core::model::bounds::{PATIENT_QUESTIONS_PER_PEER_MAX, QUESTIONS_PER_PEER_MAX};
+use evenkeel_core::sys;
 use quinn::{Connection, ReadError, ReadExactError, ReadToEndError, RecvStream, SendStream, VarInt, WriteError};
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::JoinSet;
@@ -19,8 +21,6 @@ use super::super::{Channel, LinkTiming, PeerRequestError, ReceivedMessage};
 use super::close;
 use super::endpoint::priority;
 use super::state::QuicState;
-use crate::model::bounds::{PATIENT_QUESTIONS_PER_PEER_MAX, QUESTIONS_PER_PEER_MAX};
-use crate::sys;
 
 /// The first byte of a stream for a ping, and also its response.
 const PING: u8 = 0;

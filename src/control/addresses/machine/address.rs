@@ -12,6 +12,8 @@
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::PeerId;
+
 use super::{Effects, SILENCE_MAX, Service};
 use crate::addresses::choice::LivingPeers;
 use crate::addresses::claim::{Claim, Handover, HardwareAddress, Holding, MoveCause, Priority};
@@ -19,7 +21,6 @@ use crate::addresses::frame::FrameSighting;
 use crate::addresses::kernel::{KernelObservation, KernelOperation, LIFETIME};
 use crate::addresses::obstacle::{self, HoldError, MoveError};
 use crate::addresses::settings::FloatingAddress;
-use crate::model::PeerId;
 use crate::problems::{Now, Problem};
 
 /// Interval at which a holder renews the address, and announces it if that is needed.

@@ -1,12 +1,13 @@
 //! Simulates peers in one network, in steps of 50 ms.
 
+use Change::{CutLink, FailCommand, Freeze, Heal, Kill, Move, Pools, Start, Stranger, Thaw, Unplug, Wait};
+use evenkeel_core::sys;
+
 use super::*;
 use crate::addresses::claim::{HardwareAddress, MoveCause};
 use crate::addresses::frame::FrameSighting;
 use crate::addresses::kernel::LIFETIME;
 use crate::addresses::obstacle::HoldError;
-use crate::sys;
-use Change::{CutLink, FailCommand, Freeze, Heal, Kill, Move, Pools, Start, Stranger, Thaw, Unplug, Wait};
 
 const STEP: Duration = Duration::from_millis(50);
 const COMMAND_TIME: Duration = Duration::from_secs(3);

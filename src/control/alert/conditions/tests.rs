@@ -2,16 +2,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
+use evenkeel_core::model::{
+    Check, CheckKind, Health, Instance, Member, Members, NodeId, NodeKey, Observation, PostgresCheck, PostgresRole,
+    ReplicationState, ResourceUsage, Scaling, SpeedTestSettings,
+};
+use evenkeel_core::sys;
+use evenkeel_core::view::{Event, TrafficSums, ViewChanges, first_view};
 use serde_json::json;
 
 use super::*;
 use crate::alert::traffic::{PeerStatusReport, PoolTraffic, TrafficWindow};
-use crate::model::{
-    Check, CheckKind, Health, Instance, Member, Members, NodeId, NodeKey, Observation, PostgresCheck, PostgresRole,
-    ReplicationState, ResourceUsage, Scaling, SpeedTestSettings,
-};
-use crate::sys;
-use crate::view::{Event, TrafficSums, ViewChanges, first_view};
 
 const S: Duration = Duration::from_secs(1);
 /// 2026-11-21T16:00:00.250Z.
@@ -213,7 +213,7 @@ fn errors_of_earlier_requests_are_at_most_100_percent() {
 #[test]
 fn slow_responses_raise_an_alert_only_if_there_are_enough() {
     let now = sys::now();
-    let mut times = vec![0; crate::balance::response_times::BOUNDS_MS.len()];
+    let mut times = vec![0; evenkeel_core::balance::response_times::BOUNDS_MS.len()];
     *times.last_mut().unwrap() = 5;
     let traffic = PoolTraffic { times, ..PoolTraffic::default() };
     let report = ClusterReport { pools: [("db".parse().unwrap(), traffic)].into(), ..ClusterReport::default() };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::model::AlertSubject;
+use evenkeel_core::model::AlertSubject;
 
 /// The time after which the service resolves an alert that is not sent again.
 pub(super) const ENDS_AFTER: Duration = Duration::from_secs(300);

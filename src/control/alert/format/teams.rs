@@ -1,11 +1,11 @@
 //! Messages for Workflows webhooks of Microsoft Teams: an Adaptive Card. Teams accepts a body without a card with a
 //! success status, and shows nothing.
 
+use evenkeel_core::model::{AlertLevel, PoolName, RegionName};
 use serde_json::{Value, json};
 
 use super::super::notification::{Notice, NoticeState};
 use super::common::truncate;
-use crate::model::{AlertLevel, PoolName, RegionName};
 
 /// Maximum length of the text, in characters. Teams accepts messages of at most 28 KB.
 const TEXT_CHARS_MAX: usize = 2_000;

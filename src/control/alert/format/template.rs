@@ -2,9 +2,10 @@
 
 use std::fmt;
 
+use evenkeel_core::settings::find_nearest;
+
 use super::super::notification::{Notice, NoticeState};
 use super::common::{MessageContext, alert_key};
-use crate::settings::find_nearest;
 
 /// Maximum length of a template, in bytes.
 const BYTES_MAX: usize = 64 * 1024;
@@ -147,7 +148,7 @@ impl std::str::FromStr for BodyTemplate {
             let name = name.trim();
             let placeholder = PLACEHOLDERS.iter().find(|placeholder| placeholder.name == name);
             let placeholder = placeholder.ok_or_else(|| BodyTemplateError::UnknownPlaceholder {
-                name: crate::settings::shorten(name),
+                name: evenkeel_core::settings::shorten(name),
                 nearest: find_nearest(name, PLACEHOLDERS.iter().map(|placeholder| placeholder.name)),
             })?;
             parts.extend([TemplatePart::Text(before.to_owned()), TemplatePart::Value(*placeholder)]);

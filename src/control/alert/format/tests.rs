@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use evenkeel_core::model::AlertCondition;
 use serde_json::{Value, json};
 
 use super::*;
 use crate::alert::NoticeState;
-use crate::model::AlertCondition;
 
 const CONTEXT: MessageContext<'static> = MessageContext { cluster: "shop", now_ms: 1_795_277_804_000 };
 
@@ -160,7 +160,7 @@ fn pagerduty_trigger_and_resolve_have_the_same_dedup_key() {
     assert_eq!(resolve, expected);
     assert_eq!(trigger["dedup_key"], resolve["dedup_key"]);
     // PagerDuty accepts keys of up to 255 characters.
-    let name = "a".repeat(crate::model::bounds::ID_BYTES_MAX);
+    let name = "a".repeat(evenkeel_core::model::bounds::ID_BYTES_MAX);
     let longest = AlertCondition::ALL.map(AlertCondition::name).into_iter().max_by_key(|name| name.len()).unwrap();
     assert!(format!("{name}/{longest}:{name}:{name}").len() <= 255);
 }

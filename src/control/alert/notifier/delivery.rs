@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use evenkeel_cluster::catalog::{AlertChange, ManagedAlert, ManagedAlerts};
+use evenkeel_core::model::ReceiverName;
+use evenkeel_core::model::bounds::PATIENT_QUESTIONS_PER_PEER_MAX;
+use evenkeel_core::sys;
+
 use super::senders::{DeliveryError, deliver_notice};
 use super::{AlertEvent, AlertRunner, AlertStep};
 use crate::alert::notification::Notice;
-use crate::catalog::{AlertChange, ManagedAlert, ManagedAlerts};
-use crate::model::ReceiverName;
-use crate::model::bounds::PATIENT_QUESTIONS_PER_PEER_MAX;
-use crate::sys;
 
 /// The first pause before a failed notification is retried, and the longest one.
 const PAUSE_MIN: Duration = Duration::from_secs(2);

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use evenkeel_cluster::catalog::{AlertChange, CatalogChange, ManagedAlerts};
+use evenkeel_core::model::{PeerId, Term};
+
 use super::super::remedies::start_remedy;
 use super::super::traffic::{PeerStatusReport, TrafficWindow};
 use super::delivery::record_notifications;
 use super::{AlertEvent, AlertRunner, AlertStep};
-use crate::catalog::{AlertChange, CatalogChange, ManagedAlerts};
-use crate::model::{PeerId, Term};
 
 /// The interval at which the leader requests the status reports of all peers.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);

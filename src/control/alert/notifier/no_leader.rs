@@ -4,15 +4,16 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use evenkeel_cluster::catalog::{AppliedCatalog, ManagedAlert};
+use evenkeel_cluster::gossip::leader_known_elsewhere;
+use evenkeel_cluster::state::State;
+use evenkeel_core::model::{Alert, AlertCondition, AlertSubject, ReceiverName};
+use evenkeel_core::sys;
+
 use super::AlertRunner;
 use super::delivery::possibly_notified;
 use crate::alert::summary::summarize_end;
-use crate::catalog::{AppliedCatalog, ManagedAlert};
-use crate::gossip::leader_known_elsewhere;
-use crate::model::{Alert, AlertCondition, AlertSubject, ReceiverName};
 use crate::problems::{Now, no_leader};
-use crate::state::State;
-use crate::sys;
 
 /// The time without a leader after which that is an alert. Elections take less.
 const LEADERLESS_AFTER: Duration = Duration::from_secs(15);
@@ -96,11 +97,11 @@ fn no_leader_alert(state: &State, now: Instant) -> Alert {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_cluster::catalog::{CatalogBody, CatalogSource, Etag, ManagedState};
+    use evenkeel_core::model::{AlertPolicy, Catalog, CatalogParts, Revision};
     use serde_json::json;
 
     use super::*;
-    use crate::catalog::{CatalogBody, CatalogSource, Etag, ManagedState};
-    use crate::model::{AlertPolicy, Catalog, CatalogParts, Revision};
 
     /// Returns the receivers that are notified of the end of the alert at second 60.
     fn notified_of_end(told: &[&str], untold: &[&str], notify: &[&str], silenced_until_ms: u64) -> Vec<ReceiverName> {

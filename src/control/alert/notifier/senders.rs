@@ -4,10 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_core::model::{Member, Members, PeerId, ReceiverName};
+use evenkeel_core::sys::command::TIMEOUT_MAX;
+
 use crate::alert::handle::{AlertHandle, NoticeOutcome, NoticeRequest};
 use crate::alert::notification::Notice;
-use crate::model::{Member, Members, PeerId, ReceiverName};
-use crate::sys::command::TIMEOUT_MAX;
 
 /// The timeout of a notification that another peer sends. It is longer than that of any receiver: a command that takes
 /// long must not run again and again. A peer that fails closes the link much sooner.

@@ -1,14 +1,14 @@
 use std::num::NonZeroU32;
 
+use evenkeel_cluster::catalog::ManagedState;
+use evenkeel_core::model::{AdminState, Capacity, Catalog, CatalogParts, Node, Region, Revision};
+use evenkeel_core::sys;
 use serde_json::json;
 
 use super::*;
 use crate::alert::conditions::tests::{first_view_of, view_of_outage, with_inputs};
 use crate::alert::conditions::{build_alert, evaluate_conditions};
 use crate::alert::traffic::{ClusterReport, PoolTraffic};
-use crate::catalog::ManagedState;
-use crate::model::{AdminState, Capacity, Catalog, CatalogParts, Node, Region, Revision};
-use crate::sys;
 
 /// Returns a catalog with a pool `web` of nodes `web-0`, `web-1` and so on, in these regions.
 fn catalog(regions: &[Option<&str>], queue: u32) -> Catalog {

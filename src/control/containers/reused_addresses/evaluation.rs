@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Instant;
 
-use crate::catalog::NodeContainer;
-use crate::driver::{
+use evenkeel_cluster::catalog::NodeContainer;
+use evenkeel_cluster::gossip::ContainerReport;
+use evenkeel_core::model::bounds::LOCATED_CONTAINERS_MAX;
+use evenkeel_core::model::{AdminState, NodeId, NodeKey, Pool};
+use evenkeel_core::view::{NodeView, View};
+use evenkeel_driver::{
     AddressProblem, ConnectionHistory, ContainerDriver, ContainerLocations, ContainerPresence, ContainerSigns,
     LocatedContainers, RestartWatch,
 };
-use crate::gossip::ContainerReport;
-use crate::model::bounds::LOCATED_CONTAINERS_MAX;
-use crate::model::{AdminState, NodeId, NodeKey, Pool};
-use crate::view::{NodeView, View};
 
 /// All that this peer knows about containers at one moment.
 #[derive(Debug)]
@@ -170,11 +170,11 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
+    use evenkeel_core::model::{Catalog, FailoverDriver, FailoverPolicy, Member, Members, Node, RegionName};
+    use evenkeel_core::{sys, view};
+    use evenkeel_driver::{ContainerAddresses, ContainerLocation};
+
     use super::*;
-    use crate::driver::{ContainerAddresses, ContainerLocation};
-    use crate::model::{Catalog, FailoverDriver, FailoverPolicy, Member, Members, Node, RegionName};
-    use crate::sys;
-    use crate::view;
 
     /// Nodes `fr` and `de`, whose published ports an engine may swap, and node `jp` without a container.
     struct Peer {

@@ -5,9 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::{Members, PeerId};
+
 use crate::failover::handle::FailoverHandle;
 use crate::failover::report::{PeerReport, TrafficTally};
-use crate::model::{Members, PeerId};
 
 /// Time for which a peer's failover report counts.
 const REPORT_COUNTS_FOR: Duration = Duration::from_secs(8);

@@ -1,17 +1,17 @@
 use std::pin::Pin;
 
+use evenkeel_cluster::catalog::{CatalogBody, CatalogHandle, CatalogSetup, CatalogSource};
+use evenkeel_cluster::election::Leadership;
+use evenkeel_cluster::supervise::{ChildStatusBoard, Supervisor};
+use evenkeel_core::model::{Electors, EventKind, Member, NodeKey, NodeSpeed, RegionName, Revision};
+use evenkeel_core::sys::Rng;
+use evenkeel_core::tls::ClientConfigs;
+use evenkeel_driver::{Driver, Effect, EffectError, EffectResult, Executor, NodeUsage};
 use serde_json::json;
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::catalog::{CatalogBody, CatalogHandle, CatalogSetup, CatalogSource};
-use crate::driver::{Driver, Effect, EffectError, EffectResult, Executor, NodeUsage};
-use crate::election::Leadership;
 use crate::failover::{FailoverHandle, OperationAction, failover_child};
-use crate::model::{Electors, EventKind, Member, NodeKey, NodeSpeed, RegionName, Revision};
-use crate::supervise::{ChildStatusBoard, Supervisor};
-use crate::sys::Rng;
-use crate::tls::ClientConfigs;
 
 /// A driver whose only node always uses 95 % of its CPU. No health check measures that.
 #[derive(Debug)]

@@ -3,12 +3,12 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use evenkeel_cluster::supervise::{ChildSpec, next_change};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::super::handle::FailoverHandle;
 use super::super::operation::{Operation, OperationAction};
-use crate::supervise::{ChildSpec, next_change};
 
 /// Interval at which a peer looks for waiting requests while a pool is asleep.
 const WAKE_INTERVAL: Duration = Duration::from_millis(100);

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use evenkeel_core::model::{PeerId, PlanOutcome};
+use evenkeel_driver::{ContainerAddresses, DriverAction};
 use serde_json::json;
 
 use super::moves::{outcomes, start_world};
 use super::world::{World, hand, node, sibling};
-use crate::driver::{ContainerAddresses, DriverAction};
 use crate::failover::operation::{OperationAction, OperationError, OperationResponse};
-use crate::model::{PeerId, PlanOutcome};
 
 fn only_at(address: &str) -> ContainerAddresses {
     ContainerAddresses { networks: Vec::new(), published: vec![address.parse().unwrap()] }
@@ -81,7 +81,7 @@ fn a_container_that_users_no_longer_use_keeps_running() {
     world.sibling_containers.insert("us-1".to_owned(), only_at("192.0.2.77:80"));
     let mut desired = world.body.desired.clone();
     desired["pool"][0]["node"][0]["address"] = json!("192.0.2.77:80");
-    world.write(crate::catalog::CatalogChange::Apply { desired }).unwrap();
+    world.write(evenkeel_cluster::catalog::CatalogChange::Apply { desired }).unwrap();
     world.run(Duration::from_secs(60));
     assert_eq!(world.body.managed.containers[&node("us-1")].executor, sibling());
     assert_eq!((world.stopped_copies.len(), former_peers(&world)), (0, Vec::new()));

@@ -1,10 +1,10 @@
 use std::time::Duration;
 
+use evenkeel_cluster::catalog::{CatalogChange, DrillChange, ResourceKind, ResourceName, ShiftChange};
+use evenkeel_core::model::{DrillEvent, DrillOutcome, EventKind, ShiftKind};
 use serde_json::{Value, json};
 
 use super::world::World;
-use crate::catalog::{CatalogChange, DrillChange, ResourceKind, ResourceName, ShiftChange};
-use crate::model::{DrillEvent, DrillOutcome, EventKind, ShiftKind};
 
 /// Four nodes in three regions, and this drill of region `us`. Time starts on Tuesday, 2023-11-14, at 22:13:20.
 fn start_world(drill: &Value) -> World {
@@ -29,7 +29,7 @@ fn nightly_drill() -> Value {
 
 /// The drills that have ended.
 fn ended_drills(world: &World) -> Vec<DrillEvent> {
-    let drill_of = |event: &crate::model::Event| match &event.happened {
+    let drill_of = |event: &evenkeel_core::model::Event| match &event.happened {
         EventKind::DrillEnded(drill) => Some(drill.clone()),
         _ => None,
     };

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use evenkeel_core::sys::Rng;
+use evenkeel_driver::DriverAction;
 use serde_json::{Value, json};
 
 use super::world::{TICK_INTERVAL, World};
-use crate::driver::DriverAction;
-use crate::sys::Rng;
 
 const COUNTRIES: [&str; 4] = ["fr", "de", "jp", "br"];
 const SERVERS: usize = 4;

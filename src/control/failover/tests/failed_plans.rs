@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use evenkeel_cluster::catalog::CatalogChange;
+use evenkeel_core::model::{PlanOutcome, PlanStep};
+use evenkeel_driver::DriverAction;
 use serde_json::json;
 
 use super::moves::{outcomes, start_world};
 use super::world::{World, node};
-use crate::catalog::CatalogChange;
-use crate::driver::DriverAction;
 use crate::failover::operation::{OperationAction, OperationError, OperationResponse};
-use crate::model::{PlanOutcome, PlanStep};
 
 /// Starts a world in which a server has failed, and the driver can neither move its node nor move it back.
 fn start_world_with_failing_rollback() -> World {

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use evenkeel_core::model::PlanOutcome;
+use evenkeel_core::model::bounds::ATTEMPTS_MAX;
+use evenkeel_driver::DriverAction;
 use serde_json::{Value, json};
 
 use super::world::{World, node};
-use crate::driver::DriverAction;
 use crate::failover::operation::{OperationAction, OperationError, OperationResponse};
-use crate::model::PlanOutcome;
-use crate::model::bounds::ATTEMPTS_MAX;
 
 /// Number of regions. Each one has a node on its first server, and another server. The first region also has a third
 /// server, with a node of another pool.

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use evenkeel_cluster::catalog::CatalogChange;
+use evenkeel_core::model::PlanOutcome;
+use evenkeel_driver::DriverAction;
 use serde_json::{Value, json};
 
 use super::world::{World, node};
-use crate::catalog::CatalogChange;
-use crate::driver::DriverAction;
 use crate::failover::operation::{Operation, OperationAction, OperationError, OperationResponse};
-use crate::model::PlanOutcome;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 

@@ -1,12 +1,12 @@
 use std::time::Duration;
 
+use evenkeel_cluster::catalog::CatalogChange;
+use evenkeel_core::model::{EventKind, PlanOutcome, PlanStep};
+use evenkeel_driver::{ContainerAddresses, DriverAction, NetworkAddress};
 use serde_json::{Value, json};
 
 use super::world::{World, node};
-use crate::catalog::CatalogChange;
-use crate::driver::{ContainerAddresses, DriverAction, NetworkAddress};
 use crate::failover::operation::{Operation, OperationAction, OperationError, OperationResponse};
-use crate::model::{EventKind, PlanOutcome, PlanStep};
 
 /// Two nodes on servers of their own, and three more servers, one of them in another region.
 pub(super) fn start_world(failover: &Value) -> World {
@@ -371,7 +371,7 @@ fn a_plan_rolls_back_without_its_servers_and_is_canceled_by_a_blacklist() {
     world.until("the plan is rolled back", |world| outcomes(world) == [PlanOutcome::RolledBack]);
     let undo = world.hand.effects.iter().find(|effect| effect.action == DriverAction::Undo).unwrap();
     let address_of =
-        |server: &Option<crate::driver::EffectServer>| server.as_ref().map(|server| server.address.clone());
+        |server: &Option<evenkeel_driver::EffectServer>| server.as_ref().map(|server| server.address.clone());
     assert_eq!(
         (address_of(&undo.from), address_of(&undo.to)),
         (Some("192.0.2.1:80".to_owned()), Some("192.0.2.3:80".to_owned()))

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use evenkeel_cluster::catalog::CatalogChange;
+use evenkeel_core::model::{EventKind, PlanOutcome, RegionName};
 use serde_json::json;
 
 use super::moves::{outcomes, start_world};
 use super::world::{World, node};
-use crate::catalog::CatalogChange;
 use crate::failover::operation::{Operation, OperationAction, OperationError, OperationResponse};
-use crate::model::{EventKind, PlanOutcome, RegionName};
 
 const MISPLACED: &str = "server \"s-3\" is in region \"uk\", and the node in region \"us\"";
 

@@ -1,12 +1,12 @@
 use std::time::Duration;
 
+use evenkeel_cluster::catalog::{CatalogChange, ShiftChange};
+use evenkeel_core::model::{PlanOutcome, PlanStep, ShiftKind};
+use evenkeel_driver::DriverAction;
 use serde_json::{Value, json};
 
 use super::world::{World, node};
-use crate::catalog::{CatalogChange, ShiftChange};
-use crate::driver::DriverAction;
 use crate::failover::operation::{Operation, OperationAction, OperationError, OperationResponse};
-use crate::model::{PlanOutcome, PlanStep, ShiftKind};
 
 fn start_world(scaling: &Value) -> World {
     World::new(&catalog(scaling))

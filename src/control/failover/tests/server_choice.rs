@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use evenkeel_cluster::catalog::CatalogChange;
+use evenkeel_core::model::{EventKind, PlanOutcome};
 use serde_json::json;
 
 use super::moves::{outcomes, start_world};
 use super::world::{World, node};
-use crate::catalog::CatalogChange;
 use crate::failover::operation::{Operation, OperationAction, OperationError, OperationResponse};
-use crate::model::{EventKind, PlanOutcome};
 
 #[test]
 fn a_node_does_not_return_to_a_server_that_it_left_as_a_remedy() {

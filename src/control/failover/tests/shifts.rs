@@ -1,11 +1,11 @@
 use std::time::Duration;
 
+use evenkeel_cluster::catalog::{CatalogChange, ShiftChange};
+use evenkeel_core::model::{EventKind, Node, Pool, RegionName, ShiftKind};
 use serde_json::json;
 
 use super::world::World;
-use crate::catalog::{CatalogChange, ShiftChange};
 use crate::failover::can_shift;
-use crate::model::{EventKind, Node, Pool, RegionName, ShiftKind};
 
 fn start_world() -> World {
     let node = |id: &str, region: &str, ip: &str| json!({ "id": id, "address": format!("{ip}:80"), "region": region });
@@ -29,7 +29,7 @@ fn set_lost(world: &mut World, is_lost: bool) {
 
 /// The shift events: the change, the percentage of traffic that stays in the region, and the second.
 fn shift_events(world: &World) -> Vec<(&'static str, u8, u64)> {
-    let shift_event = |event: &crate::model::Event| {
+    let shift_event = |event: &evenkeel_core::model::Event| {
         let shift = match &event.happened {
             EventKind::ShiftBegun(shift) => ("begun", shift.stays_percent),
             EventKind::ShiftTurned(shift) => ("turned", shift.stays_percent),

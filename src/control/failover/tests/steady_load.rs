@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use evenkeel_cluster::catalog::{AlertChange, CatalogChange};
+use evenkeel_core::balance::score::HealthScore;
+use evenkeel_core::model::{Alert, AlertCondition, AlertLevel, AlertPolicy, AlertSubject, Remedy, ResourceUsage};
+use evenkeel_driver::DriverAction;
 use serde_json::{Value, json};
 
 use super::world::{TICK_INTERVAL, World};
-use crate::balance::score::HealthScore;
-use crate::catalog::{AlertChange, CatalogChange};
-use crate::driver::DriverAction;
 use crate::failover::operation::{Operation, OperationAction};
 use crate::failover::trigger::REMEDY;
-use crate::model::{Alert, AlertCondition, AlertLevel, AlertPolicy, AlertSubject, Remedy, ResourceUsage};
 
 /// Time between two evaluations.
 const STEP: Duration = Duration::from_secs(10);

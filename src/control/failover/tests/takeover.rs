@@ -1,13 +1,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use evenkeel_cluster::catalog::CatalogChange;
+use evenkeel_core::model::{FailoverMode, PlanId, PlanOutcome, PlanStep, Term};
+use evenkeel_driver::{DriverAction, Effect, EffectNode, ExecutorResponse};
 use serde_json::json;
 
 use super::world::{World, node};
-use crate::catalog::CatalogChange;
-use crate::driver::{DriverAction, Effect, EffectNode, ExecutorResponse};
 use crate::failover::operation::{OperationAction, OperationError, OperationResponse};
-use crate::model::{FailoverMode, PlanId, PlanOutcome, PlanStep, Term};
 
 fn start_world() -> World {
     let server = |id: &str, ip: &str| json!({ "id": id, "region": "us", "address": format!("{ip}:80") });

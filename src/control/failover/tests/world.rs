@@ -4,21 +4,21 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use evenkeel_cluster::catalog::{Author, CatalogBody, CatalogChange, CatalogWrite, JsonObject, WriteEffect};
+use evenkeel_cluster::election::IdempotencyId;
+use evenkeel_core::model::{
+    AdminState, Catalog, DrainProgress, DriverName, Event, EventKind, NodeId, PeerId, PlanId, RegionName, ServerId,
+    Term, Verdict,
+};
+use evenkeel_core::report::Traffic;
+use evenkeel_core::sys::{self, Rng};
+use evenkeel_driver::{ContainerAddresses, DriverAction, Effect, EffectResult, ExecutorResponse};
 use serde_json::Value;
 
-use crate::catalog::{Author, CatalogBody, CatalogChange, CatalogWrite, JsonObject, WriteEffect};
-use crate::driver::{ContainerAddresses, DriverAction, Effect, EffectResult, ExecutorResponse};
-use crate::election::IdempotencyId;
 use crate::failover::facts::{ExecutorFacts, Facts, NodeFacts, RegionFacts, RequestCounts};
 use crate::failover::machine::Machine;
 use crate::failover::operation::{Operation, OperationAction, OperationResponse};
 use crate::failover::output::{FailoverWrite, FailoverWriteError, Input, Output, ProbeMethod};
-use crate::model::{
-    AdminState, Catalog, DrainProgress, DriverName, Event, EventKind, NodeId, PeerId, PlanId, RegionName, ServerId,
-    Term, Verdict,
-};
-use crate::report::Traffic;
-use crate::sys::{self, Rng};
 
 /// The time between two ticks of the leader.
 pub(super) const TICK_INTERVAL: Duration = Duration::from_millis(250);

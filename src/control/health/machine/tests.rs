@@ -2,9 +2,10 @@
 
 use std::fmt::Write as _;
 
+use evenkeel_core::model::{PostgresRole, TcpCheck};
+use evenkeel_core::sys;
+
 use super::*;
-use crate::model::{PostgresRole, TcpCheck};
-use crate::sys;
 
 /// The reason of a check that started after the suspicion.
 const AFTER_SUSPICION: CheckReason = CheckReason { suspicion: true, hint: false };

@@ -8,11 +8,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
+use evenkeel_core::model::NodeKey;
+use evenkeel_driver::{AddressProblem, ContainerDriver};
+
 use super::{HealthMonitor, MonitoredNode};
-use crate::driver::{AddressProblem, ContainerDriver};
 use crate::health::check_addresses::CheckResult;
 use crate::health::machine::{CheckFailure, Finding};
-use crate::model::NodeKey;
 
 /// Returns the result of a check of such a node.
 fn problem_finding(problem: &AddressProblem) -> Finding {

@@ -4,10 +4,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Instant;
 
+use evenkeel_core::sys::{NameError, ResolvedName};
+
 use super::HealthMonitor;
 use crate::health::dns::{AddressChange, NameQuery};
 use crate::health::saved_names::SavedHostAddresses;
-use crate::sys::{NameError, ResolvedName};
 
 impl HealthMonitor {
     /// Returns a name that is due for resolution. Its query is in progress until [`HealthMonitor::on_name_resolved`] or

@@ -9,12 +9,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Instant;
 
+use evenkeel_core::model::{AdminState, Catalog, Check, Host, Node, NodeId, NodeKey, Observation, Pool, Transport};
+use evenkeel_core::view::observers::ObservedNode;
+
 use super::output::disabled_observation;
 use super::{FirstRoundStatus, HealthMonitor, MonitoredNode, NodeCheck, SavedNodeState};
 use crate::health::dns::NameQuery;
 use crate::health::machine::CheckState;
-use crate::model::{AdminState, Catalog, Check, Host, Node, NodeId, NodeKey, Observation, Pool, Transport};
-use crate::view::observers::ObservedNode;
 
 impl HealthMonitor {
     /// Adds the nodes of the first catalog. `saved`: their state from before a restart.

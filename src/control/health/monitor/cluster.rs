@@ -3,13 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use super::*;
-use crate::health::machine::SuspicionCause;
-use crate::model::{
+use evenkeel_core::model::{
     Check, CheckKind, Health, Member, Node, NodeHealthReport, NodeKey, PeerId, Pool, RegionName, TcpCheck, Verdict,
 };
-use crate::sys;
-use crate::view::{Event, LocalStatus, NodeView, View, ViewChanges, first_view};
+use evenkeel_core::sys;
+use evenkeel_core::view::{Event, LocalStatus, NodeView, View, ViewChanges, first_view};
+
+use super::*;
+use crate::health::machine::SuspicionCause;
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);

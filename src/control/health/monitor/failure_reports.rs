@@ -2,11 +2,12 @@
 
 use std::time::Instant;
 
+use evenkeel_core::model::{NodeId, NodeKey, PeerId};
+use evenkeel_core::view::observers::ALL_MAX;
+
 use super::{HealthMonitor, NodeCheck};
 use crate::health::hints::Hint;
 use crate::health::machine::SuspicionCause;
-use crate::model::{NodeId, NodeKey, PeerId};
-use crate::view::observers::ALL_MAX;
 
 impl HealthMonitor {
     /// Checks a node that another peer saw fail. The hint alone proves nothing. If this peer cannot connect either,

@@ -11,15 +11,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::bounds::NODES_MAX;
+use evenkeel_core::model::{
+    Health, Instance, NodeAddress, NodeId, NodeKey, Observation, ObserverPolicy, PoolName, ServiceRank,
+};
+use evenkeel_core::view::observers::ObservedNode;
+
 use super::families::FamilyChoice;
 use super::{HealthMonitor, MonitoredNode};
 use crate::health::aggregate::combine_machines;
 use crate::health::machine::CheckState;
-use crate::model::bounds::NODES_MAX;
-use crate::model::{
-    Health, Instance, NodeAddress, NodeId, NodeKey, Observation, ObserverPolicy, PoolName, ServiceRank,
-};
-use crate::view::observers::ObservedNode;
 
 /// Maximum time for which a machine that is missing in the DNS response is still used because no other one is up.
 const MISSING_MAX: Duration = Duration::from_secs(30);

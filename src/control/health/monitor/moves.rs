@@ -7,9 +7,10 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::Health;
+
 use super::instances::missing_address_lifetime;
 use super::{FormerAddresses, HealthMonitor, MonitoredNode};
-use crate::model::Health;
 
 /// Maximum time between two checks of a node that still uses its former addresses.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -4,8 +4,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::{Check, CheckKind, Transport};
+
 use crate::health::machine::{CheckReason, CheckState};
-use crate::model::{Check, CheckKind, Transport};
 
 /// Minimum time from the end of a check to the start of the next one, regardless of suspicions and hints.
 pub(super) const PAUSE_MIN: Duration = Duration::from_millis(100);

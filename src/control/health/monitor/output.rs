@@ -2,10 +2,11 @@
 //! changed twice in the meantime gives one output with its latest state, so the queue cannot grow without limit,
 //! however slowly it is emptied.
 
+use evenkeel_core::model::Observation;
+use evenkeel_core::view::Event;
+
 use super::{FirstRoundStatus, HealthMonitor};
 use crate::health::aggregate::{CheckObservation, combine_observations};
-use crate::model::Observation;
-use crate::view::Event;
 
 impl HealthMonitor {
     /// Returns whether [`HealthMonitor::take_output`] has an output.

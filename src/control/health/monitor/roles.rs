@@ -2,9 +2,10 @@
 
 use std::time::Instant;
 
+use evenkeel_core::model::{CheckKind, NodeId};
+
 use super::HealthMonitor;
 use super::node_check::DatabaseStatus;
-use crate::model::{CheckKind, NodeId};
 
 impl HealthMonitor {
     /// Checks databases more often while their pool has no primary. `primary_missing_since` returns since when the pool

@@ -1,10 +1,11 @@
 //! Tests the health monitor in virtual time with simulated results, without connections.
 
+use evenkeel_core::model::{AdminState, Check, CheckKind, Health, Member, Node, Pool, RegionName, Revision, TcpCheck};
+use evenkeel_core::sys::{self, NameError, ResolvedName};
+use evenkeel_core::view::Event;
+
 use super::*;
 use crate::health::machine::SuspicionCause;
-use crate::model::{AdminState, Check, CheckKind, Health, Member, Node, Pool, RegionName, Revision, TcpCheck};
-use crate::sys::{self, NameError, ResolvedName};
-use crate::view::Event;
 
 mod address_problems;
 mod change;
@@ -531,7 +532,7 @@ fn here_and_elsewhere() -> (NodeId, NodeId) {
     let many = members(&MANY);
     let here = |node: &NodeId| {
         let node = Node::new(node.clone(), "10.0.0.1:80".parse().unwrap());
-        ObservedNode::new(&node, crate::model::ObserverPolicy::Divided).is_observed_here(&many)
+        ObservedNode::new(&node, evenkeel_core::model::ObserverPolicy::Divided).is_observed_here(&many)
     };
     let nodes: Vec<NodeId> = (0..50).map(|number| id(&format!("n{number}"))).collect();
     let find = |is_here| nodes.iter().find(|node| here(node) == is_here).unwrap().clone();

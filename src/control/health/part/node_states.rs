@@ -1,12 +1,14 @@
 //! Reads and changes the state that the view has of each node.
 
+use std::collections::HashMap;
+use std::time::Instant;
+
+use evenkeel_core::model::NodeKey;
+use evenkeel_core::view::{PoolView, ViewCell};
+
 use super::HealthChecks;
 use crate::health::machine::SuspicionChange;
 use crate::health::monitor::SavedNodeState;
-use crate::model::NodeKey;
-use crate::view::{PoolView, ViewCell};
-use std::collections::HashMap;
-use std::time::Instant;
 
 /// Returns the observation and the addresses that the view has of each node.
 pub(super) fn saved_node_states(view: &ViewCell) -> HashMap<NodeKey, SavedNodeState> {

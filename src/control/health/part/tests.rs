@@ -5,27 +5,26 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Mutex as Locked;
 
+use evenkeel_cluster::catalog::AppliedCatalog;
+use evenkeel_cluster::link::memory::{MemoryLink, SimulatedNetwork};
+use evenkeel_cluster::link::{Channel, Inboxes, Link, LinkEvent, LinkTiming, MessageTarget, PeerIdentity};
+use evenkeel_cluster::supervise::{ChildStatusBoard, Supervisor};
+use evenkeel_core::model::bounds::CHECKS_IN_FLIGHT_MAX;
+use evenkeel_core::model::{
+    Check, CheckKind, CheckTarget, Health as Vote, HttpCheck, Member, Node, NodeKey, Observation, Pool, RegionName,
+    TcpCheck,
+};
+use evenkeel_core::probe::{CheckFuture, ProbeError, ProbeReport, ProbeSuccess, SimulatedNodes};
+use evenkeel_core::sys::Rng;
+use evenkeel_core::tls::ClientConfigs;
+use evenkeel_core::view::{self, Event as ViewEvent, View, ViewCell, ViewChanges};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::*;
-use crate::catalog::AppliedCatalog;
 use crate::health::CheckBackend;
 use crate::health::hints::Hint;
-use crate::link::memory::{MemoryLink, SimulatedNetwork};
-use crate::link::{Channel, Inboxes, Link, LinkEvent, LinkTiming, MessageTarget, PeerIdentity};
-use crate::model::bounds::CHECKS_IN_FLIGHT_MAX;
-use crate::model::{
-    Check, CheckKind, CheckTarget, Health as Vote, HttpCheck, Member, Node, NodeKey, Observation, Pool, RegionName,
-    TcpCheck,
-};
-use crate::probe::{CheckFuture, SimulatedNodes};
-use crate::probe::{ProbeError, ProbeReport, ProbeSuccess};
-use crate::supervise::{ChildStatusBoard, Supervisor};
-use crate::sys::Rng;
-use crate::tls::ClientConfigs;
-use crate::view::{self, Event as ViewEvent, View, ViewCell, ViewChanges};
 
 /// The longest wait for a condition. Only a failure reaches it.
 const TIMEOUT: Duration = Duration::from_secs(30);

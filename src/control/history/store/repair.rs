@@ -5,11 +5,12 @@ use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use evenkeel_core::model::bounds::HISTORY_DAMAGED_MAX;
+use evenkeel_core::report::format_count;
+
 use super::windows::{Window, WindowId, WindowIndex, describe_window, folder_name, format_time};
 use super::{HistoryStore, disk_usage, read_key};
 use crate::history::db::{Db, DbError};
-use crate::model::bounds::HISTORY_DAMAGED_MAX;
-use crate::report::format_count;
 
 /// Prefix of the folders of damaged windows.
 const DAMAGED: &str = "damaged-";

@@ -3,9 +3,10 @@ use std::fs::OpenOptions;
 use std::io::{Seek, SeekFrom, Write};
 use std::time::Duration;
 
+use evenkeel_core::sys::Rng;
+
 use super::*;
 use crate::history::series::SampleInterval;
-use crate::sys::Rng;
 
 const HOUR: u64 = 3_600_000;
 

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use evenkeel_core::model::bounds::HISTORY_OPEN_MAX;
+
 use crate::history::db::Db;
 use crate::history::series::{RecordSeries, Retention};
-use crate::model::bounds::HISTORY_OPEN_MAX;
 
 /// The time by which records may be later than the begin of the next window, because a clock was set back.
 const OVERLAP_MS: u64 = 60_000;

@@ -1,12 +1,13 @@
 use std::path::Path;
 
+use evenkeel_core::model::PeerEvent;
+use evenkeel_core::sys;
+
 use super::super::encoding::tests::sample;
 use super::super::query::{HistoryKind, HistoryQuery, Resolution};
 use super::super::series::Retention;
 use super::super::timeline::{merge_samples, widen_totals_query};
 use super::*;
-use crate::model::PeerEvent;
-use crate::sys;
 
 const MINUTE: u64 = 60_000;
 const DAY: u64 = 24 * 60 * MINUTE;

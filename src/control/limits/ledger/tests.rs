@@ -5,12 +5,13 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
+use evenkeel_cluster::link::PeerCall;
+use evenkeel_core::model::{ConnectionLimit, Ipv6Prefix, LimitKeySource, LimitPolicy, RateLimit};
+use evenkeel_core::rate_limit::{CounterScope, LimitKey};
+use evenkeel_core::sys;
+
 use super::*;
 use crate::limits::LimitsRequest;
-use crate::link::PeerCall;
-use crate::model::{ConnectionLimit, Ipv6Prefix, LimitKeySource, LimitPolicy, RateLimit};
-use crate::rate_limit::{CounterScope, LimitKey};
-use crate::sys;
 
 const ROUTE: CounterScope<'_> = CounterScope::Route(7);
 const PER: LimitKeySource = LimitKeySource::Client(Ipv6Prefix::DEFAULT);

@@ -4,19 +4,19 @@
 
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::{EndpointResult, LatencyResult, SpeedTarget, SpeedTestSettings};
+use evenkeel_core::sys;
+use evenkeel_driver::{MeasurementKind, MeasurementRequest, MeasurementResult, NO_CONNECTION};
 use tokio::task::JoinSet;
 
 use super::context::{MeasurementFuture, NodeTestContext};
 use super::latency::ENDPOINT_LIMIT;
 use super::targets::ResolvedTargets;
 use super::{NodeTestPlan, NodeTestResults};
-use crate::driver::{MeasurementKind, MeasurementRequest, MeasurementResult, NO_CONNECTION};
-use crate::model::{EndpointResult, LatencyResult, SpeedTarget, SpeedTestSettings};
 use crate::speed_test::connect::ConnectionPath;
 use crate::speed_test::progress::{ProgressSender, SpeedTestStage};
 use crate::speed_test::statistics::{compute_mbps, to_ms};
 use crate::speed_test::transfer::TransferStats;
-use crate::sys;
 
 impl NodeTestResults {
     /// Measures from inside the container of the node, with the programs that are installed there.

@@ -4,12 +4,13 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use crate::driver::{MeasurementRequest, MeasurementResult};
-use crate::model::{Host, NodeId, Transport};
+use evenkeel_core::model::{Host, NodeId, Transport};
+use evenkeel_core::sys;
+use evenkeel_core::tls::{InnerProtocol, NodeTls};
+use evenkeel_driver::{MeasurementRequest, MeasurementResult};
+
 use crate::speed_test::address::{AddressOrigin, AllowedTargets, reaches_listener};
 use crate::speed_test::connect::TlsParameters;
-use crate::sys;
-use crate::tls::{InnerProtocol, NodeTls};
 
 /// The future that a [`ContainerMeasurer`] function returns.
 pub type MeasurementFuture = Pin<Box<dyn Future<Output = Result<MeasurementResult, String>> + Send>>;

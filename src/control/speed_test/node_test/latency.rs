@@ -4,16 +4,16 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::{EndpointResult, LatencyResult};
+use evenkeel_core::sys;
 use tokio::task::JoinSet;
 
 use super::context::NodeTestContext;
 use super::targets::ResolvedTargets;
 use super::{NodeTestPlan, NodeTestResults, connection_path};
-use crate::model::{EndpointResult, LatencyResult};
 use crate::speed_test::connect::{ConnectionPath, TestConnectError};
 use crate::speed_test::statistics::to_ms;
 use crate::speed_test::transfer::{TransferRequest, measure_request};
-use crate::sys;
 
 /// Number of connections that a speed test opens to each endpoint. The shortest time counts, because longer ones are
 /// caused by queues or by this machine.

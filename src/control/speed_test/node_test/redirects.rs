@@ -2,10 +2,11 @@
 
 use std::time::Instant;
 
+use evenkeel_core::http_client::complete_url;
+use evenkeel_core::model::{SpeedTarget, SpeedTestSettings, Transport};
+
 use super::NodeTestPlan;
 use super::targets::ResolvedTargets;
-use crate::http_client::complete_url;
-use crate::model::{SpeedTarget, SpeedTestSettings, Transport};
 use crate::speed_test::address::AllowedTargets;
 use crate::speed_test::connect::ConnectionPath;
 use crate::speed_test::progress::{ProgressSender, SpeedTestStage};

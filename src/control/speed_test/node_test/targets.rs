@@ -4,12 +4,12 @@
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 
+use evenkeel_core::model::{Host, NodeAddress};
+use evenkeel_core::sys::NameResolver;
 use tokio::task::JoinSet;
 
 use super::context::NodeTestContext;
-use crate::model::{Host, NodeAddress};
 use crate::speed_test::address::AddressOrigin;
-use crate::sys::NameResolver;
 
 /// Resolved addresses of the targets of a speed test. Each name is resolved once, and all connections of the test use
 /// the addresses found then.
@@ -64,11 +64,12 @@ impl ResolvedTargets<'_> {
 mod tests {
     use std::sync::{Arc, Mutex};
 
+    use evenkeel_core::tls::{ClientConfigs, NodeTls};
+    use evenkeel_testing::start_name_server;
+
     use super::*;
     use crate::speed_test::address::AllowedTargets;
     use crate::speed_test::node_test::ContainerMeasurer;
-    use crate::tls::{ClientConfigs, NodeTls};
-    use evenkeel_testing::start_name_server;
 
     fn test_context(allowed: AllowedTargets) -> NodeTestContext {
         let tls = NodeTls::from(ClientConfigs::trusting([]).unwrap());

@@ -1,16 +1,18 @@
 //! Answers the requests of clients and other peers, and keeps the slots that the leader grants.
 
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use evenkeel_cluster::election::Leadership;
+use evenkeel_cluster::state::State;
+use evenkeel_core::model::{Electors, PeerId, PeerState};
+
 use super::running_test::running_test_time_left;
 use super::{SpeedStep, SpeedTests};
-use crate::election::Leadership;
-use crate::model::{Electors, PeerId, PeerState};
 use crate::speed_test::handle::{ANSWER_LIMIT, SpeedPartRequest};
 use crate::speed_test::messages::{SpeedTestRequest, SpeedTestResponse};
 use crate::speed_test::queue::{TestRequest, TestStatus};
 use crate::speed_test::slots::{SlotResponse, SpeedTestSlots};
-use crate::state::State;
-use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
 
 fn round_up_to_ms(time: Duration) -> u64 {
     // Rounded up, so that the time does not end too early.

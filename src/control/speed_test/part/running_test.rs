@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use evenkeel_cluster::link::{Channel, MessageTarget, ReceivedMessage};
+use evenkeel_cluster::part::catch_panic;
+use evenkeel_cluster::wire::SpeedMessage;
+use evenkeel_core::model::{NodeKey, NodeSpeed, SpeedTestPath, SpeedTestResult, Term};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::{SpeedEvent, SpeedStep, SpeedTests};
-use crate::link::{Channel, MessageTarget, ReceivedMessage};
-use crate::model::{NodeKey, NodeSpeed, SpeedTestPath, SpeedTestResult, Term};
-use crate::part::catch_panic;
 use crate::speed_test::assignment::plan_node_test;
 use crate::speed_test::node_test::context::NodeTestContext;
 use crate::speed_test::node_test::{NodeTestPlan, run_node_test};
@@ -18,7 +19,6 @@ use crate::speed_test::queue::TestRequest;
 use crate::speed_test::results::result_target;
 use crate::speed_test::slots::TestTarget;
 use crate::speed_test::thread::run_on_own_thread;
-use crate::wire::SpeedMessage;
 
 /// The error of a speed test that was canceled because no client waits for it anymore.
 const NOBODY_WAITS: &str = "canceled, because no client is waiting for the result";

@@ -1,13 +1,15 @@
 //! Keeps the schedule of speed tests in line with the catalog, the peers and the settings.
 
-use super::SpeedTests;
-use crate::model::NodeKey;
-use crate::speed_test::assignment::list_regular_tests;
-use crate::state::State;
-use crate::view::View;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use evenkeel_cluster::state::State;
+use evenkeel_core::model::NodeKey;
+use evenkeel_core::view::View;
+
+use super::SpeedTests;
+use crate::speed_test::assignment::list_regular_tests;
 
 impl SpeedTests {
     /// Updates the schedule of speed tests after a change of the catalog, of the peers or of the settings. Removes

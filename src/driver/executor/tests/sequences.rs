@@ -1,11 +1,11 @@
 //! Tests an executor with random requests of several leaders: in any order, repeated, and with crashes in between.
 
+use evenkeel_core::model::PlanId;
+use evenkeel_core::sys::Rng;
 use proptest::prelude::*;
 use tokio::runtime::Builder;
 
 use super::*;
-use crate::model::PlanId;
-use crate::sys::Rng;
 
 /// An event in the life of an executor.
 #[derive(Clone, Debug)]

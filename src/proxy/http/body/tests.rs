@@ -1,5 +1,6 @@
+use evenkeel_core::model::bounds::HEAD_FIELDS_MAX;
+
 use super::*;
-use crate::model::bounds::HEAD_FIELDS_MAX;
 
 /// The data, the trailers, and the number of consumed bytes.
 type Decoded = (Vec<u8>, Vec<u8>, usize);

@@ -10,11 +10,11 @@ mod codec;
 use std::fmt;
 use std::str::FromStr;
 
+use evenkeel_core::model::bounds::{COMPRESSED_TYPES_MAX, COMPRESSIONS_PER_WORKER_MAX};
 use evenkeel_core::settings::{BYTES, Choice, ListOf, SectionReader, SettingType, Text, defaults, integer, section};
 
 use super::fields::{self, Fields, KnownField};
 use super::message::{Length, Method, RequestHead, ResponseHead};
-use crate::model::bounds::{COMPRESSED_TYPES_MAX, COMPRESSIONS_PER_WORKER_MAX};
 
 pub(crate) use codec::{Codec, CodecLimiter};
 

@@ -5,11 +5,12 @@
 
 use std::io::Write;
 
+use evenkeel_core::model::bounds::{CHUNK_EXTENSION_BYTES_MAX, HEAD_FIELDS_MAX, TRAILER_BYTES_MAX};
+
 use super::error::{ProtocolError, Tolerance};
 use crate::http::body::{DecodeStep, add_trailer};
 use crate::http::fields::{Fields, is_field_value, is_token};
 use crate::http::head_writer::HeadWriter;
-use crate::model::bounds::{CHUNK_EXTENSION_BYTES_MAX, HEAD_FIELDS_MAX, TRAILER_BYTES_MAX};
 
 /// Maximum number of digits in a chunk size, not counting leading zeros. 15 hexadecimal digits permit sizes up to 2^60
 /// bytes.

@@ -7,6 +7,9 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use evenkeel_core::model::ConnectionInfo;
+use evenkeel_core::sys;
+
 use super::head::{self, HeadScanner, ScanResult};
 use crate::http::client_connection::{ClientConnection, ConnectionAction, ConnectionContext};
 use crate::http::handle_request::handle_request;
@@ -18,10 +21,8 @@ use crate::http::tunnel::relay_tunnel;
 use crate::http::{access_log_record, h2};
 use crate::listen::OpenListener;
 use crate::listener_counters::increment;
-use crate::model::ConnectionInfo;
 use crate::settings::HttpSettings;
 use crate::stream::{AbortOnClose, BufferedStream, Stream};
-use crate::sys;
 use crate::worker::Worker;
 
 /// Maximum time until the next request on a new connection, or after a response, while the peer is draining.

@@ -2,8 +2,9 @@
 
 use std::fmt;
 
+use evenkeel_core::model::Pool;
+
 use crate::http::message::RequestError;
-use crate::model::Pool;
 
 /// The errors that are tolerated in an HTTP message. Each level includes the previous ones.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]

@@ -2,13 +2,13 @@
 
 use std::mem::MaybeUninit;
 
+use evenkeel_core::model::bounds::{HEAD_BYTES_MAX, HEAD_FIELDS_MAX, HOST_BYTES_MAX, TARGET_BYTES_MAX};
 use httparse::{Header, Status};
 
 use super::error::{ProtocolError, Tolerance};
 use super::framing;
 use crate::http::fields::{Fields, KnownField, is_field_value, is_token, is_token_byte, list_elements};
 use crate::http::message::{Method, RequestError, RequestHead};
-use crate::model::bounds::{HEAD_BYTES_MAX, HEAD_FIELDS_MAX, HOST_BYTES_MAX, TARGET_BYTES_MAX};
 
 /// Maximum number of empty lines that are ignored before a request line (RFC 9112 section 2.2 recommends at least one).
 const LEADING_EMPTY_LINES_MAX: usize = 4;

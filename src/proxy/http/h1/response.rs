@@ -9,6 +9,8 @@
 
 use std::mem::MaybeUninit;
 
+use evenkeel_core::model::Pool;
+use evenkeel_core::model::bounds::HEAD_FIELDS_MAX;
 use httparse::{ParserConfig, Status};
 
 use super::error::{ProtocolError, Tolerance};
@@ -16,8 +18,6 @@ use super::framing;
 use super::head::{HeadScanner, ScanResult, copy_fields, downgrade_to_http11};
 use crate::http::fields::{KnownField, is_field_value, is_token, list_elements};
 use crate::http::message::{RequestHead, ResponseHead};
-use crate::model::Pool;
-use crate::model::bounds::HEAD_FIELDS_MAX;
 
 /// The highest valid status code (RFC 9110 section 15).
 const STATUS_MAX: u16 = 599;

@@ -1,8 +1,9 @@
 //! A received head or trailer section, with the checks of RFC 9113 section 8.2 and 8.3.
 
+use evenkeel_core::model::bounds::HEAD_BYTES_MAX;
+
 use crate::buffer;
 use crate::http::fields::{Fields, KnownField, is_field_value, is_token};
-use crate::model::bounds::HEAD_BYTES_MAX;
 
 /// Maximum decoded size of a header block in bytes. A few bytes can name a long field again and again.
 const DECODED_BYTES_MAX: usize = 8 * HEAD_BYTES_MAX;

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::ConnectionInfo;
+use evenkeel_core::sys;
 use tokio::time::timeout;
 
 use super::frame::ErrorCode;
@@ -18,10 +20,8 @@ use crate::deadline_timer::DeadlineTimer;
 use crate::http::origin::RequestOrigin;
 use crate::listen::OpenListener;
 use crate::listener_counters::increment;
-use crate::model::ConnectionInfo;
 use crate::settings::HttpSettings;
 use crate::stream::{BufferedStream, Stream};
-use crate::sys;
 use crate::worker::Worker;
 
 /// The start of the HTTP/2 preface, which has the form of an HTTP/1.1 head (RFC 9113 section 3.4).

@@ -7,8 +7,9 @@
 
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::bounds::{H2_IDLE_FRAMES_MAX, H2_IDLE_FRAMES_PER_RESPONSE_FRAME, H2_IDLE_FRAMES_PER_S};
+
 use super::frame::ErrorCode;
-use crate::model::bounds::{H2_IDLE_FRAMES_MAX, H2_IDLE_FRAMES_PER_RESPONSE_FRAME, H2_IDLE_FRAMES_PER_S};
 
 /// Time after which a client that cancels a request has waited for it. Together with the limit of streams, this bounds
 /// the rate of such requests.
@@ -58,7 +59,7 @@ mod tests {
 
     #[test]
     fn the_allowance_grows_with_time_and_with_sent_frames_up_to_its_maximum() {
-        let (mut allowance, start) = (IdleFrameAllowance::new(), crate::sys::now());
+        let (mut allowance, start) = (IdleFrameAllowance::new(), evenkeel_core::sys::now());
         for (seconds, sent, expected) in [(0, 0, 1_000), (0, 3, 12), (2, 0, 200), (2, 0, 0), (3_600, 9, 1_000)] {
             (0..sent).for_each(|_| allowance.raise_for_sent_frame());
             let now = start + Duration::from_secs(seconds);

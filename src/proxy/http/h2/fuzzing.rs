@@ -1,10 +1,11 @@
 //! The fuzz target for HTTP/2 frames.
 
+use evenkeel_core::sys::{self, Rng};
+
 use super::frame::{self, flag, kind};
 use super::head;
 use super::session::{Role, Session};
 use crate::http::message::{RequestHead, ResponseHead};
-use crate::sys::{self, Rng};
 
 /// Checks that frames from a client or from a node have the same effect whether they arrive at once or byte by byte.
 pub(crate) fn check_frames(bytes: &[u8]) {
@@ -15,7 +16,7 @@ pub(crate) fn check_frames(bytes: &[u8]) {
 
 /// Returns the output of a session that gets these frames after the settings, in pieces of `piece_length` bytes.
 fn receive(role: Role, frames: &[u8], piece_length: usize) -> Vec<u8> {
-    let (mut session, now) = (Session::new(role, crate::model::bounds::H2_STREAMS_MAX), sys::now());
+    let (mut session, now) = (Session::new(role, evenkeel_core::model::bounds::H2_STREAMS_MAX), sys::now());
     let mut input = if role == Role::Server { frame::PREFACE.to_vec() } else { Vec::new() };
     frame::write(kind::SETTINGS, 0, 0, &[], &mut input);
     assert_eq!(session.receive(&std::mem::take(&mut input), now).map(drop), Ok(()));

@@ -7,24 +7,23 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
+use evenkeel_core::model::ConnectionInfo;
+use evenkeel_core::sys;
 use tokio::task::JoinSet;
 
 use super::block::HeaderBlock;
 use super::head;
 use super::stream::H2Stream;
-use crate::http::access_log_record;
 use crate::http::client_connection::{ClientConnection, ConnectionAction, ConnectionContext};
-use crate::http::grpc;
 use crate::http::handle_request::handle_request;
 use crate::http::origin::RequestOrigin;
 use crate::http::reply::{Reply, send_reply};
 use crate::http::tunnel::relay_tunnel;
+use crate::http::{access_log_record, grpc};
 use crate::listen::OpenListener;
 use crate::listener_counters::increment;
-use crate::model::ConnectionInfo;
 use crate::settings::Protocol;
 use crate::stream::{BufferedStream, Stream};
-use crate::sys;
 use crate::worker::Worker;
 
 /// The handlers of one HTTP/2 connection. Dropping this aborts their requests.

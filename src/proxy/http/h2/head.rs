@@ -3,6 +3,9 @@
 //! `block.rs` has already checked the names, the pseudo-header fields and connection-specific fields. This module
 //! applies the rules of HTTP/1.1 to everything that a node or a route could read in two ways.
 
+use evenkeel_core::model::bounds::{HEAD_FIELDS_MAX, TARGET_BYTES_MAX};
+use evenkeel_core::sys::Rng;
+
 use super::block::{HeaderBlock, Pseudo};
 use super::websocket;
 use crate::http::fields::{Field, KnownField};
@@ -10,8 +13,6 @@ use crate::http::h1::error::{ProtocolError, Tolerance};
 use crate::http::h1::{framing, head as h1};
 use crate::http::message::{Length, Method, RequestError, RequestHead, ResponseHead};
 use crate::http::status_reply::reason_phrase;
-use crate::model::bounds::{HEAD_FIELDS_MAX, TARGET_BYTES_MAX};
-use crate::sys::Rng;
 
 /// Parses the head of a request into `head`, which gets the memory of its fields.
 pub(super) fn parse_request(

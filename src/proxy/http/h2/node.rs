@@ -10,13 +10,13 @@ use std::rc::{Rc, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
+use evenkeel_core::model::bounds::H2_STREAMS_MAX;
 use socket2::SockRef;
 use tokio::task::spawn_local;
 
 use super::session::{Role, Session};
 use super::stream::H2Stream;
 use super::transport::{FrameSocket, Transport};
-use crate::model::bounds::H2_STREAMS_MAX;
 use crate::stream::{BufferedStream, Stream};
 use crate::worker::Worker;
 

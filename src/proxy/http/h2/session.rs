@@ -11,13 +11,14 @@ mod slot;
 use std::collections::VecDeque;
 use std::task::Waker;
 
+use evenkeel_core::model::bounds::{
+    H2_CONNECTION_WINDOW_BYTES, H2_OUTPUT_BYTES_MAX, H2_STREAM_WINDOW_BYTES, H2_STREAMS_MAX, HEAD_BYTES_MAX,
+};
+
 use super::block::HeaderBlock;
 use super::floods::IdleFrameAllowance;
 use super::frame::{self, ErrorCode, U31_MAX, WINDOW_DEFAULT, kind, setting};
 use super::hpack;
-use crate::model::bounds::{
-    H2_CONNECTION_WINDOW_BYTES, H2_OUTPUT_BYTES_MAX, H2_STREAM_WINDOW_BYTES, H2_STREAMS_MAX, HEAD_BYTES_MAX,
-};
 pub(super) use slot::Slot;
 pub(crate) use slot::StreamError;
 

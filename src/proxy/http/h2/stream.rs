@@ -7,6 +7,7 @@ use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
+use evenkeel_core::model::bounds::H2_SEND_BUFFER_BYTES;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep_until};
 
@@ -19,7 +20,6 @@ use crate::http::fields::{Fields, KnownField};
 use crate::http::h1::error::ProtocolError;
 use crate::http::head_writer::HeadWriter;
 use crate::http::message::{RequestHead, ResponseHead};
-use crate::model::bounds::H2_SEND_BUFFER_BYTES;
 
 /// One HTTP/2 stream. If it is dropped before both messages are complete, it is reset.
 #[derive(Debug)]

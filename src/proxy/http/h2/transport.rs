@@ -12,6 +12,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use evenkeel_core::sys;
 use tokio::io::AsyncWrite;
 use tokio::time::timeout;
 
@@ -19,7 +20,6 @@ use super::frame::ErrorCode;
 use super::session::Session;
 use crate::buffer::{BufferPool, BufferSize};
 use crate::stream::{BufferedStream, Stream};
-use crate::sys;
 
 /// Maximum time for writing the last frames of a connection, and for the other side to close it too.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -7,9 +7,9 @@
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use evenkeel_core::sys::Rng;
 
 use crate::http::message::{RequestHead, ResponseHead};
-use crate::sys::Rng;
 
 /// The constant that the WebSocket protocol appends to the key of a handshake (RFC 6455 section 1.3).
 const GUID: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";

@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use evenkeel_core::login::Identity;
+use evenkeel_core::route::host_of;
+use evenkeel_core::sys;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::visit::Visit;
 use crate::http::fields::Fields;
-use crate::login::Identity;
-use crate::route::host_of;
-use crate::sys;
 
 /// Beginning of the names of all cookies of logins. With `__Host-`, browsers let no other host set or read them.
 const PREFIX: &str = "__Host-evenkeel-";

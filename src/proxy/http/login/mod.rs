@@ -16,7 +16,12 @@ mod replies;
 mod token;
 mod visit;
 
-use std::ops::ControlFlow::{self, Break, Continue};
+use std::ops::ControlFlow;
+use std::ops::ControlFlow::{Break, Continue};
+
+use evenkeel_core::login::{Identity, UserKind, parse_basic};
+use evenkeel_core::model::Login;
+use evenkeel_core::route::path::without_query;
 
 use super::client_connection::{ClientConnection, ConnectionContext};
 use super::exchange::Exchange;
@@ -24,9 +29,6 @@ use super::message::RequestHead;
 use super::reply::Reply;
 use super::status_reply::StatusReply;
 use crate::listener_counters::increment;
-use crate::login::{Identity, UserKind, parse_basic};
-use crate::model::Login;
-use crate::route::path::without_query;
 pub(super) use cookies::remove_own_cookies;
 pub(super) use preflight::reduce_to_cors;
 pub(super) use token::route_with_claims;

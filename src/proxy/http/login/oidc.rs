@@ -2,6 +2,12 @@
 
 use std::time::Duration;
 
+use evenkeel_core::login::{CodeVerifier, Identity, LoginAttempt, OidcProvider};
+use evenkeel_core::model::bounds::PROVIDERS_MAX;
+use evenkeel_core::model::{Ipv6Prefix, Login, ProviderName, sanitize_line};
+use evenkeel_core::rate_limit::LimitKey;
+use evenkeel_core::route::path::without_query;
+use evenkeel_core::sys;
 use serde::{Deserialize, Serialize};
 
 use super::cookies::{COOKIE_BYTES_MAX, LoginSession, SESSION, delete_cookie, is_younger};
@@ -9,12 +15,6 @@ use super::replies;
 use super::visit::{OWN_PATHS, Visit, form_value};
 use crate::http::reply::Reply;
 use crate::http::status_reply::StatusReply;
-use crate::login::{CodeVerifier, Identity, LoginAttempt, OidcProvider};
-use crate::model::bounds::PROVIDERS_MAX;
-use crate::model::{Ipv6Prefix, Login, ProviderName, sanitize_line};
-use crate::rate_limit::LimitKey;
-use crate::route::path::without_query;
-use crate::sys;
 
 /// Name of the cookie of a login that has begun. Its state follows, so that several tabs can log in at once.
 const PENDING: &str = "state.";

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use evenkeel_core::login::{Identity, PasswordError, UserKind, parse_basic};
+use evenkeel_core::model::Login;
+use evenkeel_core::sys;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use zeroize::Zeroizing;
@@ -15,9 +18,6 @@ use crate::http::client_connection::ClientConnection;
 use crate::http::message::Length;
 use crate::http::reply::Reply;
 use crate::http::status_reply::StatusReply;
-use crate::login::{Identity, PasswordError, UserKind, parse_basic};
-use crate::model::Login;
-use crate::sys;
 
 const FORM_BYTES_MAX: u64 = 16 * 1024;
 /// Time for which a form can be sent.

@@ -1,13 +1,14 @@
 //! The pages, redirects and errors of logins. The name of a user is the only text of others in a page.
 
+use evenkeel_core::login::Identity;
+use evenkeel_core::model::sanitize_line;
+use evenkeel_core::route::host_of;
+
 use super::visit::{OWN_PATHS, Visit};
 use crate::http::fields::Fields;
 use crate::http::local_reply::{AuthorizationResponse, LocalReply};
 use crate::http::reply::Reply;
 use crate::http::status_reply::StatusReply;
-use crate::login::Identity;
-use crate::model::sanitize_line;
-use crate::route::host_of;
 
 pub(super) const NO_PROVIDER: StatusReply =
     StatusReply { status: 503, reason: "the login is not set up at this load balancer", retry_after_s: None };

@@ -1,5 +1,8 @@
 //! Bearer tokens of requests: their claims for routes, and their user for logins.
 
+use evenkeel_core::login::{Identity, TokenError};
+use evenkeel_core::model::ProviderName;
+
 use super::replies;
 use super::visit::Visit;
 use crate::http::client_connection::ConnectionContext;
@@ -7,8 +10,6 @@ use crate::http::exchange::Exchange;
 use crate::http::fields::Fields;
 use crate::http::reply::Reply;
 use crate::http::route_request::route_request;
-use crate::login::{Identity, TokenError};
-use crate::model::ProviderName;
 
 /// Routes a request again, with the claims of its token. A token that is not valid has none.
 pub(in crate::http) async fn route_with_claims(context: &ConnectionContext<'_>, exchange: &mut Exchange) {

@@ -2,11 +2,12 @@
 
 use std::net::IpAddr;
 
+use evenkeel_core::login::Logins;
+use evenkeel_core::route::query::{decode_form_value, parameter_values};
+
 use crate::http::client_connection::ConnectionContext;
 use crate::http::exchange::Exchange;
 use crate::http::message::{Method, RequestHead};
-use crate::login::Logins;
-use crate::route::query::{decode_form_value, parameter_values};
 use crate::worker::Worker;
 
 /// Beginning of the paths at which logins are finished or ended, on every host.

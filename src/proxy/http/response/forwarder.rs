@@ -5,6 +5,8 @@ use std::io::ErrorKind;
 use std::task::{Context, Poll};
 use std::time::Instant;
 
+use evenkeel_core::sys;
+use evenkeel_core::view::PickedNode;
 use tokio::io::empty;
 
 use crate::access_log::ExchangeEnd;
@@ -21,8 +23,6 @@ use crate::http::upload::reply_for_body_error;
 use crate::http::upstream_connection::UpstreamConnection;
 use crate::request_limits::is_node_in_demand;
 use crate::stream::{AbortOnClose, BufferedStream, Stream};
-use crate::sys;
-use crate::view::PickedNode;
 
 /// The result of forwarding a response.
 pub(super) enum ForwardingResult {

@@ -2,10 +2,11 @@
 
 use std::borrow::Cow;
 
+use evenkeel_core::model::{Actions, FinalAction, Rewrite, Route};
+use evenkeel_core::route::{RouteDecision, Table, host_of, path, readings};
+use evenkeel_core::sys::Rng;
+
 use super::{HttpRequestFacts, apply_rewrite, resolve_dot_segments};
-use crate::model::{Actions, FinalAction, Rewrite, Route};
-use crate::route::{RouteDecision, Table, host_of, path, readings};
-use crate::sys::Rng;
 
 /// Returns true if a common reading of a request meets a protection that `decision` lacks. The node gets `target`.
 /// `rng` is as it was before the decision, so that shares are drawn alike. Leaves `facts` with one of the readings.

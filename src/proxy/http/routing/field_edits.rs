@@ -1,12 +1,13 @@
 //! The fields that routes add to a message head and remove from it.
 
+use evenkeel_core::model::{Actions, FieldChanges, FieldValue, SecurityHeaders};
+use evenkeel_core::route::{RouteDecision, render};
+
 use super::{HttpRequestFacts, RoutingResult};
 use crate::http::fields::eq_ignore_case_and_separator;
 use crate::http::head_writer::HeadWriter;
 use crate::http::message::RequestHead;
 use crate::listen::OpenListener;
-use crate::model::{Actions, FieldChanges, FieldValue, SecurityHeaders};
-use crate::route::{RouteDecision, render};
 use crate::settings::HttpSettings;
 
 /// The changes that routes make to the fields of a message head, in order. A later route overrides the fields that an
@@ -119,14 +120,15 @@ fn removes_field(changes: &FieldChanges, name: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::model::{Conditions, Route};
+    use evenkeel_core::route::Table;
+    use evenkeel_core::sys::Rng;
+
     use super::*;
     use crate::http::local_reply::LocalReply;
     use crate::http::status_reply::StatusReply;
     use crate::listen;
-    use crate::model::{Conditions, Route};
-    use crate::route::Table;
     use crate::settings::{ListenerSettings, Protocol};
-    use crate::sys::Rng;
 
     #[test]
     fn a_route_can_replace_the_allow_field_of_a_local_reply() {

@@ -1,11 +1,12 @@
 //! Records the result of a request in the statistics of its node.
 
+use evenkeel_core::sys;
+
 use super::{RequestSender, SendResult, UploadState};
 use crate::http::grpc;
 use crate::http::invalid_responses::log_tolerated_response;
 use crate::http::retry::AttemptError;
 use crate::listener_counters::increment;
-use crate::sys;
 
 impl RequestSender<'_, '_> {
     /// Updates the statistics of the node and the state of the client connection.

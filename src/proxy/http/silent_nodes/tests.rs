@@ -1,7 +1,8 @@
 mod hanging;
 
+use evenkeel_core::sys;
+
 use super::*;
-use crate::sys;
 
 const MS: Duration = Duration::from_millis(1);
 const STEP: u64 = 5;

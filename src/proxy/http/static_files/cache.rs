@@ -9,6 +9,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::FolderName;
+use evenkeel_core::sys;
 use rustix::process::{Resource, getrlimit};
 use tokio::sync::{OnceCell, Semaphore};
 use tokio::task::spawn_local;
@@ -17,8 +19,6 @@ use tokio::time::{sleep, timeout};
 use super::folder::FolderEntry;
 use super::reader::on_disk_thread;
 use crate::StaticFolder;
-use crate::model::FolderName;
-use crate::sys;
 
 /// Time after which the cache is emptied, and so a changed file is served.
 const LIFETIME: Duration = Duration::from_secs(1);

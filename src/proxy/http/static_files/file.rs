@@ -7,12 +7,12 @@ use std::sync::LazyLock;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::{Duration, UNIX_EPOCH};
 
+use evenkeel_core::model::bounds::RELAY_BUFFER_BYTES;
+use evenkeel_core::sys;
 use httpdate::HttpDate;
 use rustix::fs::{AtFlags, FsWord, StatxFlags, fstatfs, statx};
 
 use crate::http::compress::CompressionAlgorithm;
-use crate::model::bounds::RELAY_BUFFER_BYTES;
-use crate::sys;
 
 /// Maximum size of a file that is read completely when it is opened.
 const SMALL_BYTES_MAX: usize = RELAY_BUFFER_BYTES;

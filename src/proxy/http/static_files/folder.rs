@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use cap_std::ambient_authority;
 use cap_std::fs::{Dir, OpenOptions, OpenOptionsExt};
+use evenkeel_core::model::sanitize_line;
+use evenkeel_core::route::path;
+use evenkeel_core::sys::closed_folder;
 use rustix::fs::OFlags;
 use rustix::io::Errno;
 
 use super::file::StaticFile;
 use crate::http::compress::CompressionAlgorithm;
-use crate::model::sanitize_line;
-use crate::route::path;
-use crate::sys::closed_folder;
 
 /// The only name with a leading dot that is served, and only at the root of a folder (RFC 8615). Other hidden files are
 /// not accessible.

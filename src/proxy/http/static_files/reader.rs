@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use evenkeel_core::sys;
 use rustix::io::{ReadWriteFlags, preadv2};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::sync::Semaphore;
 
 use super::file::{FileContent, StaticFile};
 use crate::stream::Framed;
-use crate::sys;
 
 /// Runs work that may wait for a disk on a blocking thread, as soon as `threads` has a permit for it.
 pub(super) async fn on_disk_thread<T: Send + 'static>(

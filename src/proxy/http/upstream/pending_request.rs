@@ -5,6 +5,10 @@ use std::ops::ControlFlow::{Break, Continue};
 use std::pin::pin;
 use std::time::Duration;
 
+use evenkeel_core::peer_path::CarryError;
+use evenkeel_core::sys;
+use evenkeel_core::view::{AttemptedNodes, PickRequest, PickedNode, UnavailableError};
+
 use super::{NextAttempt, PoolOutcome};
 use crate::attempts::{Attempts, RetryDecision};
 use crate::client_disconnect::run_until_disconnect;
@@ -19,11 +23,8 @@ use crate::http::reply::Reply;
 use crate::http::retry::{AttemptError, RetryTarget};
 use crate::http::status_reply::StatusReply;
 use crate::listener_counters::increment;
-use crate::peer_path::CarryError;
 use crate::pick::{NoNodeError, pick_next_now, pick_now, pick_or_wait};
-use crate::sys;
 use crate::upstream_target::UpstreamTarget;
-use crate::view::{AttemptedNodes, PickRequest, PickedNode, UnavailableError};
 
 /// Minimum and maximum pause before a request is sent again. There is no pause if nothing was sent and a healthy node
 /// is available.

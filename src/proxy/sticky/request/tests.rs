@@ -4,11 +4,12 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_core::keys::{ClusterKey, KeyRing};
+use evenkeel_core::model::{AdminState, Catalog, Check, CheckKind, Member, Members, Node, PoolName, RegionName};
+use evenkeel_core::sys;
+use evenkeel_core::view::first_view;
+
 use super::*;
-use crate::keys::{ClusterKey, KeyRing};
-use crate::model::{AdminState, Catalog, Check, CheckKind, Member, Members, Node, PoolName, RegionName};
-use crate::sys;
-use crate::view::first_view;
 
 const NOW_S: u64 = 1_700_000_000;
 const CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::new(203, 0, 113, 7));

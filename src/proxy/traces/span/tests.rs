@@ -1,9 +1,10 @@
 use std::time::Duration;
 
+use evenkeel_core::sys::{self, Rng};
+
 use super::*;
 use crate::access_log::{ExchangeNote, SamplingRate, TlsVersionName};
 use crate::http::fields::Fields;
-use crate::sys::{self, Rng};
 use crate::traces::{SamplingAuthority, Settings};
 
 fn attribute<'s>(span: &'s Span, name: &str) -> Option<&'s AttributeValue> {

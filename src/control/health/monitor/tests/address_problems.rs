@@ -1,5 +1,6 @@
+use evenkeel_driver::ContainerDriver;
+
 use super::*;
-use crate::driver::ContainerDriver;
 
 fn all_with(problem: &AddressProblem, nodes: &[NodeKey]) -> Arc<BTreeMap<NodeKey, AddressProblem>> {
     Arc::new(nodes.iter().map(|node| (*node, problem.clone())).collect())

@@ -1,7 +1,8 @@
 //! Changes the catalog of a running health monitor.
 
+use evenkeel_core::model::HttpCheck;
+
 use super::*;
-use crate::model::HttpCheck;
 
 fn http() -> Check {
     Check::of(CheckKind::Http(HttpCheck::of("/")))

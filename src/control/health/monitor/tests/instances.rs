@@ -258,7 +258,7 @@ fn a_machine_without_votes_is_checked_by_everyone_who_knows_it() {
     // The observers of a node depend on its id and address.
     let name = (0..50).map(|number| format!("{elsewhere}-{number}")).find(|name| {
         let node = Node::new(id(name), "web.test:80".parse().unwrap());
-        !ObservedNode::new(&node, crate::model::ObserverPolicy::Divided).is_observed_here(&members(&MANY))
+        !ObservedNode::new(&node, evenkeel_core::model::ObserverPolicy::Divided).is_observed_here(&members(&MANY))
     });
     let nodes = catalog(tcp(), &[(&name.unwrap(), "web.test:80")]);
     let mut fixture = Fixture::with_peers(&nodes, HashMap::new(), &MANY);

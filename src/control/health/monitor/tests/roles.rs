@@ -1,7 +1,8 @@
 //! Tests how soon the monitor finds the primary of a database.
 
+use evenkeel_core::model::{PostgresCheck, PostgresRole, ReplicationState};
+
 use super::*;
-use crate::model::{PostgresCheck, PostgresRole, ReplicationState};
 
 const NODES: [(&str, &str); 2] = [("a", "10.0.0.1:5432"), ("b", "10.0.0.2:5432")];
 const PRIMARY: Option<PostgresRole> = Some(PostgresRole::Primary);

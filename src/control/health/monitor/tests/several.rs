@@ -1,7 +1,8 @@
 //! Tests nodes with several checks.
 
+use evenkeel_core::model::{Checks, PostgresCheck, PostgresRole, ReplicationState, ResourceUsage};
+
 use super::*;
-use crate::model::{Checks, PostgresCheck, PostgresRole, ReplicationState, ResourceUsage};
 
 fn check(name: &str, port: u16, critical: bool) -> Check {
     let port = std::num::NonZeroU16::new(port);

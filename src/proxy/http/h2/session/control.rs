@@ -2,12 +2,13 @@
 
 use std::time::Instant;
 
+use evenkeel_core::model::bounds::H2_STREAMS_MAX;
+
 use super::receive::Effect;
 use super::{Phase, Role, SHUTDOWN_PING, Session, StreamError};
 use crate::http::h1::error::ProtocolError;
 use crate::http::h2::floods::WAITED_AFTER;
 use crate::http::h2::frame::{ErrorCode, Frame, PAYLOAD_BYTES_MAX, U31_MAX, flag, kind, setting};
-use crate::model::bounds::H2_STREAMS_MAX;
 
 impl Session {
     pub(super) fn receive_window_update(&mut self, frame: Frame<'_>) -> Result<Effect, ErrorCode> {

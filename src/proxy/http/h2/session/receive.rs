@@ -3,13 +3,14 @@
 
 use std::time::Instant;
 
+use evenkeel_core::model::bounds::{H2_CONNECTION_WINDOW_BYTES, HEAD_BYTES_MAX, INTERIM_ANSWERS_MAX};
+
 use super::{Phase, Role, Session, StreamError};
 use crate::http::h1::error::ProtocolError;
 use crate::http::h1::framing;
 use crate::http::h2::block::HeaderBlock;
 use crate::http::h2::floods::IdleFrameAllowance;
 use crate::http::h2::frame::{ErrorCode, Frame, PREFACE, flag, kind};
-use crate::model::bounds::{H2_CONNECTION_WINDOW_BYTES, HEAD_BYTES_MAX, INTERIM_ANSWERS_MAX};
 
 /// Maximum size of an encoded header block in bytes. Up to this size, a head that is too large fails only its request.
 const BLOCK_BYTES_MAX: usize = 4 * HEAD_BYTES_MAX;

@@ -1,10 +1,11 @@
 //! Adds the frames of messages to the output of a connection, as far as flow control and the limits of memory permit.
 
+use evenkeel_core::model::bounds::{H2_OUTPUT_BYTES_MAX, H2_SEND_BUFFER_BYTES, H2_STREAM_WINDOW_BYTES};
+
 use super::slot::QueuedFrames;
 use super::{Session, StreamError};
 use crate::http::h2::frame::{FLAGS_AT, PAYLOAD_BYTES_MAX, flag, kind};
 use crate::http::h2::hpack;
-use crate::model::bounds::{H2_OUTPUT_BYTES_MAX, H2_SEND_BUFFER_BYTES, H2_STREAM_WINDOW_BYTES};
 
 impl Session {
     /// Returns the id of a stream on which a message can go on.

@@ -5,9 +5,10 @@ use std::io;
 use std::task::{Context, Waker};
 use std::time::Instant;
 
+use evenkeel_core::model::bounds::H2_STREAM_WINDOW_BYTES;
+
 use crate::http::h1::error::ProtocolError;
 use crate::http::h2::block::HeaderBlock;
-use crate::model::bounds::H2_STREAM_WINDOW_BYTES;
 
 /// Maximum capacity in bytes of the buffer for received data that a slot keeps for its next stream.
 const KEPT_BYTES_MAX: usize = 2 * 1024;

@@ -1,14 +1,15 @@
+use evenkeel_core::model::Scheme;
+use evenkeel_core::model::bounds::H2_SEND_BUFFER_BYTES;
+
 use super::*;
 use crate::http::h2::frame::{Frame, flag};
 use crate::http::head_writer::HeadWriter;
-use crate::model::Scheme;
-use crate::model::bounds::H2_SEND_BUFFER_BYTES;
 
 /// Passes the output of one side to the other, and returns the type and the flags of its frames.
 fn deliver(from: &mut Session, to: &mut Session) -> Vec<(u8, u8)> {
     let mut bytes = Vec::new();
     from.take_output(&mut bytes);
-    assert_eq!(to.receive(&bytes, crate::sys::now()), Ok(bytes.len()));
+    assert_eq!(to.receive(&bytes, evenkeel_core::sys::now()), Ok(bytes.len()));
     let mut rest = bytes.strip_prefix(frame::PREFACE).unwrap_or(&bytes);
     std::iter::from_fn(|| Frame::take(&mut rest).unwrap()).map(|frame| (frame.kind, frame.flags)).collect()
 }
