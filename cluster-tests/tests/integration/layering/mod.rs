@@ -65,7 +65,7 @@ const RUNTIME_FREE: &[&str] = &[
 /// Other files in these folders that may use the runtime, because they wait for a part.
 const RUNTIME_ALLOWED: &[&str] = &[
     "catalog/file.rs",
-    "catalog/handle.rs",
+    "catalog/handle/mod.rs",
     "catalog/handle/electors.rs",
     "catalog/handle/leader_calls.rs",
     "catalog/handle/versions.rs",
