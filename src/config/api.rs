@@ -1,16 +1,19 @@
 //! `[api]`: address, TLS and users of the API.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use evenkeel_core::model::bounds::API_USERS_MAX;
-use evenkeel_core::model::{LISTEN_ADDRESS, port_for_hint};
-use evenkeel_core::settings::{SectionReader, SettingType, Text, ValueError, list, optional_table, quote, section};
-use evenkeel_core::sys::Obstacle;
+use evenkeel_core::model::{Cidr, LISTEN_ADDRESS, PoolName, UserName, port_for_hint};
+use evenkeel_core::settings::{
+    Choice, FILE, ListOf, SectionReader, SettingType, Text, ValueError, list, optional_table, parse_text, quote,
+    section,
+};
+use evenkeel_core::sys::{self, NamedFile, Obstacle};
 use evenkeel_proxy::ListenerTls;
 
-use super::api_user::read_user;
-use crate::api::access::{User, UserList};
+use crate::api::access::{Credential, PasswordHash, RegisterScope, TokenHash, User, UserList, UserRole};
 use crate::api::{InsecureSettingsError, ListenAddress, Settings};
 
 /// Maximum length of the path of a Unix socket in Linux, in bytes (`sockaddr_un`, without the final NUL).
@@ -74,4 +77,79 @@ pub(super) fn read_api(s: &mut SectionReader<'_>) -> Option<Settings> {
             s.error("listen", error.to_string(), hint);
         })
         .ok()
+}
+
+const PASSWORD: Text<PasswordHash> = Text::secret("an Argon2id hash, as printed by `evenkeel passwd`", parse_text);
+const TOKEN: Text<TokenHash> = Text::secret("the SHA-256 hash of a token, as printed by `evenkeel token`", parse_text);
+
+const MOMENT: Text<SystemTime> = Text::new(
+    "a date, \"2027-06-01\" (begins at 00:00 UTC), or a time, \"2027-06-01T12:00:00Z\"",
+    |text| parse_time_or_date(text).ok_or_else(|| ValueError::new("it is neither a date nor a time")),
+    |at| jiff::Timestamp::try_from(*at).map(|at| quote(&at)).unwrap_or_default(),
+);
+
+/// Parses a time, or a date, which stands for 00:00 UTC on that day.
+pub(crate) fn parse_time_or_date(text: &str) -> Option<SystemTime> {
+    let of_day = |day: jiff::civil::Date| day.to_zoned(jiff::tz::TimeZone::UTC).ok().map(|at| at.timestamp());
+    let at = text.parse::<jiff::Timestamp>().ok().or_else(|| text.parse().ok().and_then(of_day));
+    at.map(SystemTime::from)
+}
+
+const REGISTER: &str = "role = \"register\"";
+/// Maximum number of address ranges of a user.
+const RANGES_MAX: usize = 64;
+
+section! {
+    /// The keys of `[[api.user]]`.
+    struct UserKeys {
+        /// Name of the user. Changes by this user appear under it in the log and in the history of the catalog.
+        name: UserName = UserName::SETTING.required("ada").unique(),
+        /// Role of the user. `viewer`: read. `operator`: also drain, move and check nodes, shift traffic away from
+        /// regions, scale pools, run speed tests, silence alerts and test their receivers. `admin`: also change the
+        /// catalog and the electors, and restart the peer. `register`: only register instances in `pool`.
+        role: UserRole = Choice::new(&UserRole::ALL).required("viewer"),
+        /// Hash of the password (HTTP Basic authentication).
+        password_hash: Option<PasswordHash> = PASSWORD.optional("none"),
+        /// File with the hash of the password on its first line, instead of `password_hash`.
+        password_hash_file: Option<PathBuf> = FILE.optional("`password_hash`"),
+        /// Hash of a token (Bearer authentication), instead of a password.
+        token_sha256: Option<TokenHash> = TOKEN.optional("none"),
+        /// File with the hash of the token on its first line, instead of `token_sha256`.
+        token_sha256_file: Option<PathBuf> = FILE.optional("`token_sha256`"),
+        /// Time at which the user's access ends.
+        expires: Option<SystemTime> = MOMENT.optional("never"),
+        /// The pool in which the user registers instances.
+        pool: PoolName = (PoolName::SETTING.required("web").refers_to(&["pool"]))
+            .only_with(REGISTER, role.map(|role| role == UserRole::Register)),
+        /// Ranges in which an instance may register another address than the one from which it connects.
+        addresses: Vec<Cidr> = (ListOf(Cidr::SETTING, RANGES_MAX).default_empty())
+            .only_with(REGISTER, role.map(|role| role == UserRole::Register)),
+    }
+}
+
+pub(super) fn read_user(s: &mut SectionReader<'_>) -> Option<User> {
+    let keys = UserKeys::read(s)?;
+    let hint = "write one of password_hash, password_hash_file, token_sha256 and token_sha256_file; `evenkeel passwd` \
+        and `evenkeel token` print the values";
+    let credential = match (keys.password_hash, keys.password_hash_file, keys.token_sha256, keys.token_sha256_file) {
+        (Some(hash), None, None, None) => Credential::Password(hash),
+        (None, Some(file), None, None) => {
+            Credential::Password(NamedFile::new("password_hash_file", &file).parse_first_line(s, parse_text)?)
+        }
+        (None, None, Some(hash), None) => Credential::Token(hash),
+        (None, None, None, Some(file)) => {
+            Credential::Token(NamedFile::new("token_sha256_file", &file).parse_first_line(s, parse_text)?)
+        }
+        (None, None, None, None) => return s.reject("", "the user has neither a password nor a token", hint),
+        _ => return s.reject("", "the user has more than one password or token", hint),
+    };
+    if keys.expires.is_some_and(|at| at <= sys::wall_now()) {
+        s.warn("expires", format!("this time has passed, so {} cannot log in anymore", keys.name));
+    }
+    let registers =
+        (keys.role == UserRole::Register).then_some(RegisterScope { pool: keys.pool, ranges: keys.addresses });
+    if registers.is_some() && matches!(credential, Credential::Password(_)) {
+        return s.reject("role", "this role needs a token", "create one with `evenkeel token --role register`");
+    }
+    Some(User { name: keys.name, role: keys.role, credential, expires_at: keys.expires, registers })
 }

@@ -4,13 +4,17 @@
 //! the catalog, but not the other sections of their files, so there is no warning about a part that another peer may
 //! have.
 
+use std::collections::HashSet;
+
 use evenkeel_core::model::{
-    AlertPolicy, FailoverDriver, Pool, RegionStrategy, RegionWeight, Remedy, Sticky, Strategy, Weight,
+    AlertPolicy, FailoverDriver, FinalAction, ListName, Pool, RegionStrategy, RegionWeight, Remedy, Route, Sticky,
+    Strategy, Weight,
 };
 use evenkeel_core::settings::DocumentReader;
+use evenkeel_proxy::Protocol;
 
 use super::finding::MissingPart;
-use super::{client_regions, limits, listener_parts, node_identity, node_regions};
+use super::{client_regions, listener_parts, node_identity, node_regions};
 use crate::peer::Settings;
 
 /// Warns of settings in the catalog that need others of this peer, and the other way round.
@@ -20,7 +24,7 @@ pub(super) fn warn_of_parts_that_catalog_needs(reader: &mut DocumentReader, peer
         node_regions::find_problems(peer),
         node_identity::find_problems(peer),
         listener_parts::find_problems(peer),
-        limits::find_list_problems(peer),
+        find_list_problems(peer),
     ];
     found.into_iter().flatten().for_each(|part| reader.warn(&part.key, part.message));
 }
@@ -29,7 +33,7 @@ pub(super) fn warn_of_parts_that_catalog_needs(reader: &mut DocumentReader, peer
 pub(super) fn warn_of_missing_peer_parts(reader: &mut DocumentReader, peer: &Settings) {
     warn_of_parts_that_catalog_needs(reader, peer);
     listener_parts::find_missing_fallbacks(peer).for_each(|part| reader.warn(&part.key, part.message));
-    limits::warn_of_limits(reader, peer);
+    warn_of_limits(reader, peer);
     let has_listeners = !peer.proxy.listeners.is_empty();
     if !peer.catalog.pools().is_empty() && !has_listeners && peer.dns.as_ref().is_none_or(|dns| dns.listen.is_empty()) {
         reader.warn("", "there is no listener, so this peer accepts no traffic");
@@ -97,4 +101,53 @@ fn find_unused_weights(peer: &Settings) -> Vec<MissingPart> {
         found.extend(weighted.map(|region| MissingPart::new("region", region.name.as_str(), "weight", message)));
     }
     found
+}
+
+/// Finds routes with a list that this peer does not have, or that blocks clients only at some of its listeners.
+pub(super) fn find_list_problems(peer: &Settings) -> Vec<MissingPart> {
+    let routes: Vec<&Route> =
+        peer.catalog.routes().iter().filter(|route| route.enabled && !route.when.lists().is_empty()).collect();
+    let relays = || peer.proxy.listeners.iter().filter(|listener| !matches!(listener.protocol, Protocol::Http(_)));
+    let mut in_use = HashSet::new();
+    for Route { when, .. } in &routes {
+        in_use.extend(when.listeners.iter().flat_map(|name| when.lists().into_iter().map(move |list| (name, list))));
+    }
+    let describe = |Route { when, then, .. }: &Route| {
+        let is_missing = |name: &&ListName| peer.lists.iter().all(|list| list.name != **name);
+        if let Some(name) = when.lists().into_iter().find(is_missing) {
+            return Some(format!(
+                "this peer has no [[list]] with the name \"{name}\", and a list that no peer reads is empty; correct \
+                 the name, or add the list"
+            ));
+        }
+        let open = relays().find(|relay| when.lists().iter().any(|list| !in_use.contains(&(&relay.name, *list))));
+        let blocks =
+            matches!(then.end, Some(FinalAction::Refuse(_))) && when.listeners.is_empty() && !when.needs_http();
+        Some(format!(
+            "it applies only to HTTP listeners, so it blocks nobody at listener \"{}\"; name all listeners that it is \
+             for in `listener`",
+            open.filter(|_| blocks)?.name
+        ))
+    };
+    routes
+        .iter()
+        .filter_map(|route| Some(MissingPart::new("route", route.name.as_str(), "when", describe(route)?)))
+        .collect()
+}
+
+/// Suggests once that the limits of a cluster count over all peers.
+pub(super) fn warn_of_limits(reader: &mut DocumentReader, peer: &Settings) {
+    let routes = peer.catalog.routes().iter().filter(|route| route.enabled && peer.cluster.is_some());
+    let mut keys = routes.flat_map(limit_keys);
+    if let Some(key) = keys.find(|key| !reader.is_written(&format!("{key}.count"))) {
+        let message = "each peer counts for itself, so all together let more through; add count = \"cluster\" to each \
+                       limit, or count = \"peer\" if that is intended";
+        reader.warn(&key, message);
+    }
+}
+
+/// Returns the full names of the limits of a route.
+fn limit_keys(Route { name, then, .. }: &Route) -> impl Iterator<Item = String> {
+    let limits = [("rate_limit", then.rate_limit.is_some()), ("connection_limit", then.connection_limit.is_some())];
+    limits.into_iter().filter(|(_, is_set)| *is_set).map(move |(key, _)| format!("route \"{name}\" then.{key}"))
 }

@@ -6,10 +6,8 @@
 
 mod addresses;
 mod api;
-mod api_user;
 mod catalog_part;
 mod catalog_warnings;
-mod client;
 mod client_regions;
 mod cluster;
 mod compat;
@@ -22,14 +20,11 @@ mod finding;
 pub(crate) mod fuzzing;
 mod geoip;
 mod hosts;
-mod launch;
-mod limits;
 mod listener_parts;
 mod loaded;
 mod missing_parts;
 mod node_identity;
 mod node_regions;
-mod old_names;
 mod optional_parts;
 mod overrides;
 mod peer;
@@ -43,31 +38,28 @@ mod sections;
 mod settings;
 mod short_forms;
 mod sources;
-mod state_folder;
 #[cfg(test)]
 mod tests;
 mod tls_profile;
 mod traffic;
 
-pub(crate) use api_user::parse_time_or_date;
+pub(crate) use api::parse_time_or_date;
 pub(crate) use catalog_part::{FileKind, read_catalog_sections};
 pub(crate) use catalog_warnings::find_catalog_warnings;
-pub(crate) use client::{os_user_name, secret_variable, user_file_path};
 pub use evenkeel_core::settings::{DocumentError, DocumentFault, Setting, ValueOrigin, Warning};
-pub(crate) use launch::PREDECESSOR_VARIABLE;
 pub use loaded::{LoadedSettings, SettingsError};
-#[doc(hidden)]
-pub use old_names::*;
+pub(crate) use overrides::PREDECESSOR_VARIABLE;
+pub(crate) use overrides::{os_user_name, secret_variable, user_file_path};
 pub use settings::Settings;
-pub use sources::{Environment, MachineDefaults, SettingsFlags, SettingsSources};
-pub use state_folder::StateFolder;
+pub use sources::{Environment, MachineDefaults, SettingsFlags, SettingsSources, StateFolder};
 
 use std::path::Path;
 use std::sync::Arc;
 
 use evenkeel_core::settings::{DocumentReader, parse_toml};
-use optional_parts::OptionalParts;
-use sections::FileSections;
+
+use self::optional_parts::OptionalParts;
+use self::sections::FileSections;
 
 /// Loads the settings from all sources. The error lists all keys that are invalid.
 pub fn load(sources: &SettingsSources) -> Result<LoadedSettings, SettingsError> {
@@ -138,3 +130,12 @@ fn read_text_as(
         None => Err(SettingsError { faults: reader.faults.sort_by_origin(), warnings, files: reader.files }),
     }
 }
+
+pub use DocumentError as Faults;
+pub use DocumentFault as Fault;
+pub use LoadedSettings as Loaded;
+pub use MachineDefaults as Machine;
+pub use SettingsError as Refused;
+pub use SettingsFlags as Flags;
+pub use SettingsSources as Sources;
+pub use ValueOrigin as Origin;

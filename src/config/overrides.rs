@@ -1,13 +1,16 @@
 //! Environment variables and flags that override keys of the settings file.
+//!
+//! Other variables are no settings: those for commands, and those from the process that has started this one.
 
 use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 
 use evenkeel_core::settings::{DocumentFault, DocumentReader, DocumentTable, ValueContent, ValueOrigin, find_nearest};
+use zeroize::Zeroizing;
 
+use super::compat;
 use super::descriptions::descriptions;
-use super::launch::PREDECESSOR_VARIABLE;
 use super::sources::{Environment, FILE_VARIABLE, SettingsSources};
-use super::{client, compat};
 
 /// Returns the environment variables that set a key of a section, the weakest first. Keys in lists have none, nor have
 /// those of `[alerts]`, which are the same for all peers, and of `[geoip]`.
@@ -80,10 +83,63 @@ fn is_for_peer(name: &str) -> bool {
         return false;
     }
     let Some(rest) = name.strip_prefix("EVENKEEL_") else { return false };
-    let of_client = client::VARIABLES.contains(&rest);
+    let of_client = VARIABLES.contains(&rest);
     let of_tests = rest == "SOAK" || rest.starts_with("TEST_");
     let port_of_service =
         rest == "PORT" || rest.ends_with("_PORT") || rest.starts_with("PORT_") || rest.contains("_PORT_");
     let of_kubernetes = port_of_service || rest == "SERVICE_HOST" || rest.ends_with("_SERVICE_HOST");
     !of_client && !of_tests && !of_kubernetes
+}
+
+/// Names of the environment variables for commands that send requests to a peer, without the prefix `EVENKEEL_`.
+pub(super) const VARIABLES: [&str; 8] =
+    ["API", "CONTEXT", "USER", "PASSWORD", "PASSWORD_FILE", "TOKEN", "TOKEN_FILE", "CA_FILE"];
+
+/// Returns the name of the user who runs this process, from the environment.
+pub(crate) fn os_user_name() -> Option<String> {
+    let environment = Environment::of_process();
+    environment.get("LOGNAME").or_else(|| environment.get("USER")).map(str::to_owned)
+}
+
+/// Returns a secret from the environment variable `EVENKEEL_` + `name`.
+pub(crate) fn secret_variable(name: &str) -> Option<Zeroizing<String>> {
+    Environment::of_process().get(&format!("EVENKEEL_{name}")).map(|secret| Zeroizing::new(secret.to_owned()))
+}
+
+/// Returns the path of a file in this user's configuration folder (XDG Base Directory Specification); `None` if there
+/// is no such folder.
+pub(crate) fn user_file_path(name: &str) -> Option<PathBuf> {
+    let environment = Environment::of_process();
+    // Relative paths must be ignored.
+    let absolute = |name: &str| environment.get(name).map(PathBuf::from).filter(|path| path.is_absolute());
+    let folder = absolute("XDG_CONFIG_HOME").or_else(|| Some(absolute("HOME")?.join(".config")))?;
+    Some(folder.join("evenkeel").join(name))
+}
+
+/// Environment variable with the id of the process that this one replaces.
+pub(crate) const PREDECESSOR_VARIABLE: &str = "EVENKEEL_PREDECESSOR";
+
+impl Environment {
+    /// Returns true if this process replaces another one, or has the variable from a process that did.
+    pub(crate) fn has_predecessor_variable(&self) -> bool {
+        self.get(PREDECESSOR_VARIABLE).is_some()
+    }
+
+    /// Returns the address of the socket for notifications to systemd; `None`: systemd expects none.
+    pub(crate) fn notify_socket(&self) -> Option<&str> {
+        self.get("NOTIFY_SOCKET")
+    }
+
+    /// Returns the path of the socket for commands, in the folder that systemd or a container provides; `None`: there
+    /// is no such folder.
+    pub(crate) fn command_socket(&self) -> Option<PathBuf> {
+        // systemd separates several folders with colons.
+        let folder = self.get("RUNTIME_DIRECTORY")?.split(':').next()?;
+        Some(Path::new(folder).join("commands.sock"))
+    }
+
+    /// Returns true if systemd has started the process with the id `process` as the main process of a service.
+    pub(crate) fn is_service(&self, process: u32) -> bool {
+        self.get("SYSTEMD_EXEC_PID").and_then(|id| id.parse().ok()) == Some(process)
+    }
 }

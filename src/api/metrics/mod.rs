@@ -17,10 +17,10 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, text};
 use prometheus_client::registry::Registry;
 
+use self::writer::{EncodeResult, MetricsWriter};
 use super::error::ApiError;
 use super::list::QueryParams;
 use super::state::ApiState;
-use writer::{EncodeResult, MetricsWriter};
 
 /// Media type of OpenMetrics 1.0, which Prometheus reads.
 const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";

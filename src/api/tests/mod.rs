@@ -51,7 +51,7 @@ mod health;
 mod metrics;
 mod serving;
 
-use cluster::in_cluster;
+use self::cluster::in_cluster;
 
 fn node(id: &str, port: u16) -> Node {
     Node::new(id.parse::<NodeId>().unwrap(), std::net::SocketAddr::from(([10, 0, 0, 1], port)).into())

@@ -8,14 +8,14 @@ mod reporting;
 
 use clap::Subcommand;
 
+use self::cluster::ClusterCommand;
+use self::local::LocalCommand;
+use self::operation::OperationCommand;
+use self::reporting::ReportingCommand;
 use super::check::{self, CheckArgs};
 use super::outcome::CliError;
 use super::restart::{self, RestartArgs};
 use super::run::{self, RunArgs};
-use cluster::ClusterCommand;
-use local::LocalCommand;
-use operation::OperationCommand;
-use reporting::ReportingCommand;
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Command {

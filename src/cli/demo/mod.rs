@@ -11,20 +11,20 @@ mod peer;
 use std::io::{self, Write};
 use std::time::Duration;
 
-use changes::ChangeReporter;
 use clap::Args;
 use evenkeel_cluster::gossip::Seed;
 use evenkeel_core::model::{PeerId, Term, Verdict};
 use evenkeel_core::sys;
 use evenkeel_core::telemetry::log;
-use folder::TemporaryFolder;
-use keys::{KeyAction, KeyPresses};
-use leader::LeaderReporter;
-use node::SampleNode;
-use peer::DemoPeer;
 use tokio::runtime;
 use tokio::time::MissedTickBehavior;
 
+use self::changes::ChangeReporter;
+use self::folder::TemporaryFolder;
+use self::keys::{KeyAction, KeyPresses};
+use self::leader::LeaderReporter;
+use self::node::SampleNode;
+use self::peer::DemoPeer;
 use super::outcome::CliError;
 use super::signals::StopSignals;
 

@@ -20,6 +20,8 @@ use evenkeel_core::sys::{self, SharedSockets};
 use evenkeel_core::telemetry::log;
 use tokio::runtime;
 
+use self::predecessor::Predecessor;
+use self::process::PeerProcess;
 use super::file_watcher::file_stamp;
 use super::outcome::CliError;
 use super::reload::{SettingsReloader, load_settings};
@@ -29,8 +31,6 @@ use crate::peer::Handles;
 use crate::start::{BoundSockets, start_on};
 use crate::{RunningPeer, StartError};
 pub(super) use launcher::{is_launcher, run_launcher};
-use predecessor::Predecessor;
-use process::PeerProcess;
 
 /// Maximum time to wait until a text is printed.
 const PRINT_TIMEOUT: Duration = Duration::from_secs(1);

@@ -13,11 +13,11 @@ use ratatui::crossterm::event::{self, Event, KeyCode, KeyEventKind, KeyModifiers
 use tokio::runtime;
 use tokio::time::sleep;
 
+use self::data::{ClusterSnapshot, fetch_snapshot};
+use self::layout::Screen;
 use super::client::block_on;
 use super::options::RequestArgs;
 use super::outcome::{CliError, print_result};
-use data::{ClusterSnapshot, fetch_snapshot};
-use layout::Screen;
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\

@@ -7,9 +7,7 @@
 //! message types of chitchat, and only `part` has effects. `announcer.rs` selects what this peer publishes.
 
 mod announcer;
-mod budget;
 mod connection_counts;
-mod distances;
 mod exact_values;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzzing;
@@ -31,11 +29,9 @@ mod reader;
 mod released;
 mod reported_containers;
 mod request_rates;
-mod rounds;
 mod seeds;
 mod settings;
 mod speed_test_pages;
-mod static_values;
 mod transport;
 mod value_budget;
 mod value_pages;

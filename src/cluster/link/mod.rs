@@ -12,7 +12,6 @@
 
 mod call;
 mod events;
-mod log_limit;
 mod machine;
 pub mod memory;
 mod outbox;

@@ -21,10 +21,10 @@ use std::time::Duration;
 
 use tokio::sync::{Mutex, watch};
 
+use self::table::{Clocks, Reader};
 pub use exchange::{Delivery, SecretsRequest};
 pub use files::{SavedSecrets, load_secrets};
 pub use secret::{Secret, SecretChange, SecretOrigin, SecretScope};
-use table::{Clocks, Reader};
 pub use table::{DEREGISTERED_PREFIX, SecretTable, USER_PREFIX};
 
 use evenkeel_core::model::PeerId;

@@ -25,9 +25,9 @@ use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, ActorStatu
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 
+use self::restarts::{RestartDecision, RestartPolicy};
 pub(crate) use board::ChildMeter;
 pub use board::{ChildState, ChildStatus, ChildStatusBoard};
-use restarts::{RestartDecision, RestartPolicy};
 pub use task::next_change;
 
 /// Earlier name of [`AddChildError`], for programs that embed a peer.

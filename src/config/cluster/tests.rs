@@ -331,3 +331,19 @@ fn flags_and_environment_can_define_the_cluster() {
     let error = load("", &sources).expect_err("the listen address is missing").to_string();
     assert!(error.contains("cluster.listen") && error.contains("it is missing"), "{error}");
 }
+
+#[test]
+fn a_wildcard_listen_address_is_replaced_by_the_outgoing_address() {
+    let own: IpAddr = "10.0.0.7".parse().unwrap();
+    for (listen, own, advertised) in [
+        ("0.0.0.0:7945", Some(own), Some("10.0.0.7:7945")),
+        ("0.0.0.0:7945", None, None),
+        ("[::]:7945", Some(own), Some("10.0.0.7:7945")),
+        ("0.0.0.0:0", Some(own), None),
+        ("10.0.0.1:7945", Some(own), Some("10.0.0.1:7945")),
+    ] {
+        let found = default_advertise(listen.parse().unwrap(), |family| own.filter(|_| family.is_ipv4()));
+        let found = found.map(|address| address.get().to_string());
+        assert_eq!(found.as_deref(), advertised, "{listen} {own:?}");
+    }
+}

@@ -22,7 +22,6 @@
 mod changes;
 mod conditions;
 mod current;
-mod events;
 mod format;
 mod handle;
 mod machine;
@@ -31,7 +30,6 @@ mod notifier;
 mod receiver;
 #[cfg(test)]
 mod released;
-mod remedies;
 mod reply;
 mod resend;
 mod secret;

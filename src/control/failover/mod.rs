@@ -13,7 +13,6 @@
 //! forwards requests of operators to the leader. Everything that outlasts a leader is in the catalog
 //! (`catalog/managed/`). `view/shifts.rs` keeps the traffic away from a shifted region.
 
-mod address_check;
 mod condition_timers;
 mod constraint;
 mod container_addresses;
@@ -45,7 +44,6 @@ mod scale;
 mod server_ranking;
 mod shift;
 mod started_nodes;
-mod stop_forecast;
 mod surplus;
 #[cfg(test)]
 mod tests;
@@ -59,7 +57,7 @@ use evenkeel_core::model::bounds::OPERATIONS_WAITING_MAX;
 use evenkeel_core::tls::NodeTlsCell;
 use evenkeel_driver::Executor;
 
-pub use address_check::AddressCheck;
+pub use effect_runner::AddressCheck;
 pub use events::events_between;
 pub use facts::{ExecutorFacts, Facts, NodeFacts, RegionFacts, RequestCounts};
 pub use handle::{FailoverHandle, OrderRequest};

@@ -14,12 +14,10 @@
 //! gone, and `role_changes.rs` for new PostgreSQL primaries.
 
 mod aggregate;
-mod carried_checks;
 mod check_addresses;
 mod dead_nodes;
 mod dns;
 mod far_regions;
-mod hint_messages;
 mod hints;
 mod machine;
 mod machines;
@@ -35,7 +33,6 @@ mod replication_lag;
 mod role_changes;
 mod saved_names;
 mod schedule;
-mod setup;
 
 pub use check_addresses::CheckBackend;
 pub use dead_nodes::dead_nodes_child;
@@ -43,7 +40,6 @@ pub use far_regions::far_regions_child;
 pub use manual::{ManualCheckReport, ManualCheckResult, ManualChecker, NodeFilter, RoleReport};
 pub use node_checker::{ContainerMonitor, ContainerUsageResult, NodeChecker};
 pub use outliers::outliers_child;
-pub use part::health_child;
+pub use part::{HealthSetup, health_child};
 pub use role_changes::role_changes_child;
 pub use saved_names::{HOST_ADDRESSES, SavedHostAddresses};
-pub use setup::HealthSetup;

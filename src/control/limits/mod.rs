@@ -16,7 +16,6 @@ mod ledger;
 mod list_format;
 mod list_source;
 mod part;
-mod places;
 #[cfg(test)]
 mod released;
 

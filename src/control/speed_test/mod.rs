@@ -29,11 +29,9 @@ mod queue;
 mod released;
 mod results;
 mod schedule;
-mod settings;
 mod setup;
 mod slots;
 mod statistics;
-mod thread;
 mod transfer;
 
 use evenkeel_cluster::catalog::CatalogHandle;
@@ -50,8 +48,7 @@ pub use matrix::{RegionLink, compute_region_links};
 pub use node_test::{ContainerMeasurer, MeasurementFuture};
 pub use progress::{SpeedTestProgress, SpeedTestStage};
 pub use results::select_latest_results;
-pub use settings::Settings;
-pub use setup::SpeedSetup;
+pub use setup::{Settings, SpeedSetup};
 pub use slots::TestTarget;
 
 /// Creates the speed tests of a peer: their handle, and the child that runs them. `messages` are those of other peers.

@@ -2,12 +2,14 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
+use evenkeel_core::settings::{Never, SettingType, defaults, duration, inline, section};
 use evenkeel_core::tls::NodeTlsCell;
 use evenkeel_driver::MeasurementRequest;
 use tokio::sync::watch;
 
-use super::settings::Settings;
+use super::address::AllowedTargets;
 use crate::containers::ContainerEngines;
 use crate::history::History;
 
@@ -34,5 +36,23 @@ impl SpeedSetup {
             measure.path.starts_with('/').then_some(()).ok_or_else(|| "it is no path of a server".to_owned())?;
             settings.borrow().allowed.allows(&measure.server.host, measure.target(), &listens())
         }));
+    }
+}
+
+section! {
+    /// Settings for speed tests in the configuration of a peer.
+    #[derive(Clone, Debug, PartialEq)]
+    pub struct Settings {
+        /// Addresses that speed tests may reach beyond the public internet.
+        allowed: AllowedTargets = inline(AllowedTargets::read),
+        /// Time between two speed tests to a peer in each region, ± 10 %. Each test sends a million bytes, with at most
+        /// 100 Mbit/s.
+        peers_every: Option<Duration> = Never(duration("1m", "30d")).default("1h"),
+    }
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        defaults(Self::read)
     }
 }

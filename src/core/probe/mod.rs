@@ -27,10 +27,10 @@ pub use error::{ProbeError, ProbePhase};
 pub use report::{ProbeReport, ProbeSuccess};
 pub use simulation::{CheckFuture, SimulatedNodes};
 
+use self::report::ProbeMeasurements;
 use crate::model::{Check, CheckKind, CheckTarget, TcpCheck, Transport};
 use crate::sys;
 use crate::tls::NodeTls;
-use report::ProbeMeasurements;
 
 /// The outcome of a health check, and the time at which it was known.
 type CheckOutcome = (Result<ProbeSuccess, ProbeError>, Instant);

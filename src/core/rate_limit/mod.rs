@@ -25,13 +25,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use self::concurrency::{ConcurrencyTable, CountSlot};
+use self::gcra::Gcra;
+use self::rate_table::RateTable;
+use self::shared::SharedLimits;
 use crate::model::bounds::LIMITER_BYTES_MAX;
 use crate::model::{ConnectionLimit, FieldName, Ipv6Prefix, LimitKeySource, RateLimit};
-
-use concurrency::{ConcurrencyTable, CountSlot};
-use gcra::Gcra;
-use rate_table::RateTable;
-use shared::SharedLimits;
 
 pub use concurrency::ConcurrencyLimitError;
 pub use outbox::{Offense, RateCounts, SharedKey};

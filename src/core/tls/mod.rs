@@ -14,7 +14,6 @@ mod client;
 mod issuers;
 mod missing_name;
 mod nodes;
-mod offer;
 mod pem;
 mod server;
 mod shared;

@@ -30,7 +30,6 @@ mod peer_load;
 mod peer_reports;
 mod pending_changes;
 mod pick;
-mod pool_builder;
 mod rebalance;
 mod region_strategy;
 mod regions;

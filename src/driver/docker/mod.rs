@@ -14,7 +14,6 @@ mod container_watch;
 mod create;
 mod labeled;
 mod probe;
-mod registry_login;
 mod settings;
 mod template;
 #[cfg(test)]
@@ -27,17 +26,17 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use client::{DockerClient, DockerError, NodeScope};
-use container::{Container, ContainerDetails, ContainerPhase, NodeContainers, PreviousContainer, StartProgress};
-use create::ContainerTexts;
 use evenkeel_core::model::{NodeId, PoolName};
 use evenkeel_core::sys::{self, NameResolver};
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use tokio::time::{sleep, timeout};
-use usage::UsageSamples;
-use wire::DockerTransport;
 
+use self::client::{DockerClient, DockerError, NodeScope};
+use self::container::{Container, ContainerDetails, ContainerPhase, NodeContainers, PreviousContainer, StartProgress};
+use self::create::ContainerTexts;
+use self::usage::UsageSamples;
+use self::wire::DockerTransport;
 use super::container_measurement::{MeasurementRequest, MeasurementResult};
 use super::effect::{Driver, DriverAction, Effect, EffectError, EffectResult, NodeUsage};
 use super::location::ContainerLocation;

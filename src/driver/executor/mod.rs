@@ -30,11 +30,11 @@ use std::time::{Duration, Instant};
 
 use evenkeel_core::model::{DriverName, NodeId, Term, sanitize_line};
 use evenkeel_core::sys::{self, Rng};
-use nodes::{ExecutorNodeState, ExecutorNodeStates, FenceState, NODES_REMEMBERED_MAX, UNDELIVERED_MAX};
-use running_effect::{EffectKey, RequestCaller, RunningEffect};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use tokio::time::timeout;
 
+use self::nodes::{ExecutorNodeState, ExecutorNodeStates, FenceState, NODES_REMEMBERED_MAX, UNDELIVERED_MAX};
+use self::running_effect::{EffectKey, RequestCaller, RunningEffect};
 use super::container_measurement::{MeasurementGuard, MeasurementRequest};
 use super::describe::DriverQueries;
 use super::effect::{Driver, DriverAction, Drivers, Effect, EffectError, EffectResult};

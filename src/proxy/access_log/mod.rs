@@ -8,7 +8,6 @@
 //! last of them.
 
 mod destination;
-mod escape;
 mod fields;
 mod format;
 mod output;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use evenkeel_core::model::{ProxyHeaderError, ProxyVersion};
 
 use super::client_hello::HANDSHAKE_RECORD;
-use super::proxy_header::count_rejection;
+use super::count_rejection;
 use super::read_ahead::read_ahead;
 use crate::deadline_timer::DeadlineTimer;
 use crate::listen::OpenListener;

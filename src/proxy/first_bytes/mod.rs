@@ -11,20 +11,17 @@
 pub(crate) mod client_hello;
 mod forbidden;
 mod handshake;
-mod proxy_header;
 mod read_ahead;
 
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-pub(crate) use forbidden::ForbiddenBytes;
-pub(crate) use read_ahead::read_ahead;
-
-use client_hello::find_server_name;
-use evenkeel_core::model::{ConnectionInfo, ProxyHeaderError, ProxyVersion};
+use evenkeel_core::model::{ConnectionInfo, ProxyHeader, ProxyHeaderError, ProxyVersion};
 use evenkeel_core::rate_limit::ConcurrencyPermit;
 use evenkeel_core::sys;
-use read_ahead::ReadAheadError;
 
+use self::client_hello::find_server_name;
+use self::read_ahead::ReadAheadError;
 use crate::deadline_timer::DeadlineTimer;
 use crate::listen::OpenListener;
 use crate::listener_counters::increment;
@@ -33,6 +30,9 @@ use crate::settings::{ListenerSettings, Protocol};
 use crate::stream::{BufferedStream, Stream};
 use crate::tcp::routing::find_passthrough;
 use crate::worker::Worker;
+
+pub(crate) use forbidden::ForbiddenBytes;
+pub(crate) use read_ahead::read_ahead;
 
 /// Maximum time for the PROXY header and the ClientHello at a `tcp` listener without TLS.
 const TCP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -83,7 +83,7 @@ impl Arrival {
         match read.await {
             Ok(()) => {}
             Err(ArrivalError::Header(error)) => {
-                proxy_header::count_rejection(worker, listener, self.info.client, error);
+                count_rejection(worker, listener, self.info.client, error);
                 return None;
             }
             Err(ArrivalError::Timeout) => {
@@ -109,7 +109,7 @@ impl Arrival {
     ) -> Result<(), ArrivalError> {
         let (settings, timeout) = (listener.settings(), time_until(deadline));
         if settings.trusts(self.info.client.ip()) {
-            let named = proxy_header::read_header(worker, &mut self.client, timer, timeout).await;
+            let named = read_header(worker, &mut self.client, timer, timeout).await;
             if let Some(info) = named.map_err(|error| error.map_or(ArrivalError::Closed, ArrivalError::Header))? {
                 *permit = acquire_client_permit(&worker.shared.limiter, settings, info.client.ip()).map_err(|_| {
                     increment(&listener.counts.connections_refused);
@@ -177,4 +177,34 @@ enum ArrivalError {
 
 fn time_until(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(sys::now())
+}
+
+/// Consumes the header of a trusted proxy, and returns the connection that it names. `Err(None)`: the proxy has closed
+/// the connection without a byte, as its health checks may do.
+async fn read_header(
+    worker: &Worker,
+    stream: &mut BufferedStream<Stream>,
+    timer: &mut DeadlineTimer,
+    timeout: Duration,
+) -> Result<Option<ConnectionInfo>, Option<ProxyHeaderError>> {
+    let header = match read_ahead(stream, timer, &worker.buffers, timeout, ProxyHeader::parse).await {
+        Ok(parsed) => parsed?,
+        Err(_) if !stream.input.is_empty() => return Err(Some(ProxyHeaderError::Malformed)),
+        Err(error) => return Err((error == ReadAheadError::Timeout).then_some(ProxyHeaderError::Missing)),
+    };
+    stream.input.consume(header.length);
+    Ok(header.connection)
+}
+
+/// Counts and logs a connection that is closed because of its header.
+fn count_rejection(worker: &Worker, listener: &OpenListener, sender: SocketAddr, error: ProxyHeaderError) {
+    let failures = &listener.failures;
+    increment(match error {
+        ProxyHeaderError::Missing => &failures.proxy_headers_missing,
+        ProxyHeaderError::Untrusted => &failures.proxy_headers_untrusted,
+        ProxyHeaderError::Malformed => &failures.proxy_headers_malformed,
+    });
+    if let Some(times) = worker.proxy_headers_rejected.count_and_take_if_due(sys::now()) {
+        tracing::warn!(listener = %listener.settings().name, %sender, %error, times, "Closed a connection");
+    }
 }

@@ -6,8 +6,10 @@
 //!
 //! The client gets its response only when the destination is reached, so that any number of exits can be tried before.
 //! `error.rs` has the responses for both protocols if it is not.
+//!
+//! A route may also let this peer reach the destination itself. Clients choose names and what they resolve to, so each
+//! address is checked, and the connection goes to one of the checked ones.
 
-mod direct;
 mod error;
 mod exits;
 #[cfg(any(test, fuzzing))]
@@ -19,16 +21,21 @@ mod plain;
 mod request;
 mod socks;
 
+use std::net::IpAddr;
 use std::pin::pin;
 use std::time::Duration;
 
-use error::ProxyError;
-use evenkeel_core::model::ConnectionInfo;
+use evenkeel_core::http_client::{connect_to_any, resolve};
+use evenkeel_core::model::{AddressKind, Cidr, ConnectionInfo, NodeAddress, unwrap_embedded_ipv4};
 use evenkeel_core::rate_limit::ConcurrencyPermit;
-use evenkeel_core::sys;
-use exits::ExitSearch;
+use evenkeel_core::sys::{self, is_local_address};
 use tokio::time::timeout;
 
+use self::error::ProxyError;
+use self::exits::ExitSearch;
+use self::login::authenticate;
+use self::outbound::Outbound;
+use self::request::{ProxyClient, ProxyRequest};
 use crate::access_log::ExchangeEnd;
 use crate::client_disconnect::run_until_disconnect;
 use crate::deadline_timer::DeadlineTimer;
@@ -38,16 +45,14 @@ use crate::listener_counters::increment;
 use crate::relay::{RelayLimits, RelayedBytes, relay};
 use crate::request_limits::check_limits;
 use crate::settings::ForwardProxySettings;
-use crate::stream::AbortOnClose;
+use crate::stream::{AbortOnClose, Stream};
 use crate::tcp::access_log_record::ConnectionLogGuard;
 use crate::tcp::count_relay_end;
 use crate::tcp::routing::match_proxy_routes;
 use crate::upstream_target::RouteAction;
 use crate::worker::Worker;
+
 pub(crate) use http::parse_destination;
-use login::authenticate;
-use outbound::Outbound;
-use request::{ProxyClient, ProxyRequest};
 
 /// Time in which a client has to send its request, with its login.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -135,7 +140,7 @@ async fn reach_destination(
     let reaching = async {
         match action.ok_or(ProxyError::NO_EXIT)? {
             RouteAction::Forward(target) => ExitSearch { worker, listener, info, request }.open(&target).await,
-            RouteAction::Direct(allowed) => direct::connect(worker, &request.destination.address, allowed).await,
+            RouteAction::Direct(allowed) => connect(worker, &request.destination.address, allowed).await,
             RouteAction::Refuse(status) => Err(ProxyError::forbidden(status, "blocked by a routing rule")),
             RouteAction::Redirect(_) | RouteAction::Answer(_) | RouteAction::Files(_) => {
                 Err(ProxyError::forbidden(403, "blocked by a routing rule"))
@@ -143,4 +148,39 @@ async fn reach_destination(
         }
     };
     Ok((timeout(settings.tunnel_timeout, reaching).await.unwrap_or(Err(ProxyError::TIMEOUT))?, permits))
+}
+
+const FORBIDDEN: ProxyError = ProxyError::forbidden(403, "the address is not public, or belongs to a peer");
+
+/// Connects to a public address of the destination, or to one in `allowed`.
+async fn connect(worker: &Worker, to: &NodeAddress, allowed: &[Cidr]) -> Result<Outbound, ProxyError> {
+    let mut addresses = resolve(&to.host, &worker.names).await.map_err(|_| ProxyError::UNREACHABLE)?;
+    addresses.retain(|ip| may_reach(*ip, allowed, |ip| (worker.shared.is_peer)(ip) || is_local_address(ip)));
+    if addresses.is_empty() {
+        return Err(FORBIDDEN);
+    }
+    let stream = connect_to_any(addresses, to.port).await.map_err(|_| ProxyError::UNREACHABLE)?;
+    let _ = stream.set_nodelay(true);
+    Ok(Outbound::new(Stream::Plain(stream)))
+}
+
+fn may_reach(ip: IpAddr, allowed: &[Cidr], is_peer: impl Fn(IpAddr) -> bool) -> bool {
+    allowed.iter().any(|range| range.contains(ip))
+        || (AddressKind::from_ip(ip) == AddressKind::Public && !is_peer(unwrap_embedded_ipv4(ip)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_public_and_allowed_addresses_are_reached() {
+        let (allowed, peer) = (["10.1.0.0/16".parse().unwrap()], IpAddr::from([203, 0, 113, 9]));
+        let reached = ["203.0.113.7", "2001:db8::1", "10.1.0.1", "64:ff9b::203.0.113.7"];
+        let others = "127.0.0.1 0.0.0.0 ::1 :: 169.254.0.1 fe80::1 10.2.0.1 172.16.0.1 192.168.0.1 100.64.0.1 fd00::1 \
+            224.0.0.1 255.255.255.255 ::ffff:127.0.0.1 64:ff9b::10.2.0.1 2002:7f00:1:: 203.0.113.9 64:ff9b::203.0.113.9";
+        for ip in others.split(' ').chain(reached) {
+            assert_eq!(may_reach(ip.parse().unwrap(), &allowed, |ip| ip == peer), reached.contains(&ip), "{ip}");
+        }
+    }
 }

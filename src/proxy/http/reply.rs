@@ -1,13 +1,15 @@
 //! The reply to a request, and the one place that sends it.
+//!
+//! The errors with which this peer itself responds are logged, each reason at a limited rate in each worker.
 
 use evenkeel_core::sys;
 
 use super::body::{Decoder, Encoder};
 use super::body_reader::{DRAIN_BYTES_MAX, drain_body};
-use super::client_connection::{ClientConnection, ConnectionAction};
+use super::client_connection::{ClientConnection, ConnectionAction, ConnectionContext};
 use super::encoded_message::EncodedMessage;
 use super::exchange::{Exchange, Replay, UpstreamRequest, count_response};
-use super::failure_log::log_failure;
+use super::failed_at::FailedAt;
 use super::h2::websocket;
 use super::local_reply::LocalReply;
 use super::message::Length;
@@ -166,4 +168,23 @@ async fn switch_protocols(connection: &mut ClientConnection<'_>, upstream: Upstr
         return record_disconnect(connection);
     }
     ConnectionAction::Tunnel(Box::new(upstream.connection.stream), upstream.picked)
+}
+
+/// Logs a reply of this peer if it reports a failure.
+fn log_failure(context: &ConnectionContext<'_>, reply: StatusReply, failed_at: Option<&FailedAt>) {
+    if !reply.is_failure() {
+        return;
+    }
+    let StatusReply { status, reason, .. } = reply;
+    let due = context.worker.requests_failed.borrow_mut().entry(reason).or_default().count_and_take_if_due(sys::now());
+    if let Some(times) = due {
+        tracing::warn!(
+            listener = %context.listener.settings().name,
+            pool = failed_at.map(|at| tracing::field::display(&at.pool)),
+            node = failed_at.and_then(|at| at.node.as_ref()).map(tracing::field::display),
+            error = failed_at.and_then(|at| at.error.as_ref()).map(tracing::field::display),
+            times,
+            "A request failed with {status}: {reason}. See docs/manual/messages.md."
+        );
+    }
 }

@@ -8,11 +8,12 @@ use evenkeel_core::model::{FinalAction, FixedResponse};
 use super::body_buffer::{exceeds_max_body, read_body_ahead};
 use super::client_connection::{ClientConnection, ConnectionContext};
 use super::exchange::Exchange;
-use super::fallback::forward_with_fallback;
 use super::local_reply::LocalReply;
 use super::reply::Reply;
+use super::retry::RetryTarget;
 use super::route_request::{redirect_location, route_request};
 use super::status_reply::StatusReply;
+use super::upstream::{PoolOutcome, forward_with_retries};
 use super::{external_auth, forward, health_endpoint, login, rate_limit, static_files};
 use crate::listener_counters::increment;
 use crate::upstream_target::{RouteAction, UpstreamTarget};
@@ -142,4 +143,35 @@ async fn answer_without_node<'r>(
 fn reject<T>(context: &ConnectionContext<'_>, reply: StatusReply) -> ControlFlow<Reply, T> {
     increment(&context.listener.counts.requests_refused);
     Break(reply.into())
+}
+
+/// Forwards a request to its pool and, if that fails, to the fallback pool. There is no reply if nothing was sent and
+/// the pool no longer exists.
+async fn forward_with_fallback(
+    connection: &mut ClientConnection<'_>,
+    target: &UpstreamTarget<'_>,
+) -> ControlFlow<Reply> {
+    connection.exchange.routed.is_forwarded = true;
+    let fallback_target = target.fallback.map(|fallback| UpstreamTarget::new(&fallback.pool));
+    let (mut current, mut first) = (target, None);
+    loop {
+        match forward_with_retries(connection, current, first.take()).await {
+            PoolOutcome::Reply(reply) => return Break(reply),
+            PoolOutcome::FallBack(next) => first = Some(next),
+            PoolOutcome::Failed(failure, reply) => {
+                let ClientConnection { context, exchange, .. } = &*connection;
+                let is_replayable = exchange.replay.is_replayable();
+                let is_unsent = failure.is_unsent() && is_replayable && std::ptr::eq(current, target);
+                if is_unsent && context.worker.was_pool_replaced(context.listener, &target.pool) {
+                    return Continue(());
+                }
+                let is_for = current.fallback.is_some_and(|fallback| fallback.is_for(reply.status));
+                if !is_for || failure.permitted_retry(&exchange.request.method, is_replayable) == RetryTarget::No {
+                    return Break(reply.into());
+                }
+            }
+        }
+        // The fallback pool has none of its own, so it is the last one.
+        current = fallback_target.as_ref().unwrap_or(current);
+    }
 }

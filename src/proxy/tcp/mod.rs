@@ -10,13 +10,13 @@ pub(crate) mod routing;
 mod setup;
 pub(crate) mod upstream;
 
-use access_log_record::ConnectionLogGuard;
-use cancel_requests::handle_cancel_request;
 use evenkeel_core::balance::NodeActivity;
 use evenkeel_core::sys;
-use setup::{ConnectedNode, route_and_connect};
-use upstream::WaitingClient;
 
+use self::access_log_record::ConnectionLogGuard;
+use self::cancel_requests::handle_cancel_request;
+use self::setup::{ConnectedNode, route_and_connect};
+use self::upstream::WaitingClient;
 use super::access_log::ExchangeEnd;
 use super::deadline_timer::DeadlineTimer;
 use super::drains::count_closed_by_drain;

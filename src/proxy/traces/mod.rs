@@ -21,8 +21,8 @@ use std::sync::atomic::AtomicU64;
 use std::time::Instant;
 
 use evenkeel_core::model::{Member, NodeAddress};
-use export::TraceExporter;
 
+use self::export::TraceExporter;
 use super::access_log::AccessLogRecord;
 
 pub(crate) use request_trace::RequestTrace;

@@ -9,7 +9,6 @@
 mod accept;
 pub(crate) mod context;
 mod main_loop;
-mod moved_addresses;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -19,14 +18,14 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant, SystemTime};
 
-use context::{TrafficPhase, WorkerContext};
 use evenkeel_core::balance::NodeActivity;
 use evenkeel_core::model::{AdminState, ListenerRole, PoolName, TrafficFailure};
 use evenkeel_core::sys::{self, NameResolver, Rng};
 use evenkeel_core::view::{ConnectionClosure, NodeView, PickContext, PickedNode, PoolView, View, ViewCache};
-use moved_addresses::ConnectionTasks;
 use tokio::sync::{Notify, Semaphore};
 
+use self::context::{TrafficPhase, WorkerContext};
+use self::main_loop::ConnectionTasks;
 use super::buffer::BufferPool;
 use super::http::compress::CodecLimiter;
 use super::http::static_files::FileCache;

@@ -23,7 +23,7 @@ use crate::{RunningPeer, StartError};
 
 mod restart;
 
-use restart::RETRY_INTERVAL;
+use self::restart::RETRY_INTERVAL;
 
 /// Time for systemd to close stored sockets.
 const REMOVAL_MAX: Duration = Duration::from_secs(2);

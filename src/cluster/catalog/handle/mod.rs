@@ -2,27 +2,30 @@
 //! to the leader.
 
 mod electors;
-mod leader_calls;
-mod versions;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use evenkeel_core::model::bounds::WRITES_WAITING_MAX;
 use evenkeel_core::model::{PeerId, Revision, Term, ValueHash};
 use evenkeel_core::sys::{self, Rng, spawn_blocking};
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::applied::AppliedCatalog;
+use super::applied::{AppliedCatalog, CatalogSource};
+use super::json::{self, Etag, JsonObject};
 use super::part::{CatalogEvent, CatalogPart, CatalogSetup, WriteRequest};
+use super::replicated_value::CatalogHistoryEntry;
+use super::versions::DesiredRequest;
 use super::write::{Author, CatalogChange, CatalogWrite, CatalogWriteError, KeyedWrite, WriteOutcome, WriteReceipt};
 use crate::context::PeerContext;
 use crate::election::{ElectionRequest, IdempotencyId};
-use crate::link::CallError;
+use crate::link::{CallError, Forwarded, LinkState, PeerCall, PeerRequestError};
 use crate::part::Inbox;
 use crate::supervise::ChildSpec;
-use crate::wire::WireError;
+use crate::wire::{QueryResponse, WireError};
 
 /// Timeout of a write to the catalog, including all retries.
 const WRITE_LIMIT: Duration = Duration::from_secs(5);
@@ -227,5 +230,120 @@ impl CatalogHandle {
     /// Waits until this peer applies this revision of the catalog or a later one.
     pub async fn wait_applied(&self, revision: u64) {
         self.context.state.wait_for(|state| state.applied.revision().map(Revision::get) >= Some(revision)).await;
+    }
+}
+
+impl CatalogHandle {
+    /// Sends a request to the leader and returns its response. If this peer is the leader, returns the result of the
+    /// future `local_response`, which is `None` if this peer cannot handle the request now. Waits for a leader if there
+    /// is none.
+    pub async fn call_leader<C: PeerCall>(
+        &self,
+        request: &C,
+        limit: Duration,
+        local_response: impl Future<Output = Option<C::Response>>,
+    ) -> Result<C::Response, CallError> {
+        self.call_leader_until(sys::now() + LEADER_WAIT, request, limit, local_response).await
+    }
+
+    async fn call_leader_until<C: PeerCall>(
+        &self,
+        deadline: Instant,
+        request: &C,
+        limit: Duration,
+        local_response: impl Future<Output = Option<C::Response>>,
+    ) -> Result<C::Response, CallError> {
+        loop {
+            let leader = self.known_leader(DIRECT_WAIT).await;
+            if leader.as_ref() == Some(&self.context.own.id) {
+                return local_response.await.ok_or(CallError::Link(PeerRequestError::NotTaken));
+            }
+            match self.call_remote_leader(leader.as_ref(), request, limit).await {
+                Err(CallError::NoLeader) if sys::now() < deadline => sleep(RETRY_DELAY).await,
+                response => return response,
+            }
+        }
+    }
+
+    /// Sends a request to another peer that is the leader. If this peer knows no leader, another one forwards it.
+    async fn call_remote_leader<C: PeerCall>(
+        &self,
+        leader: Option<&PeerId>,
+        request: &C,
+        limit: Duration,
+    ) -> Result<C::Response, CallError> {
+        let link = self.context.link.as_ref().ok_or(CallError::NoLeader)?;
+        if let Some(leader) = leader {
+            return link.call(leader, request, limit).await;
+        }
+        self.context.call_any(&Forwarded(request), limit).await.unwrap_or(Err(CallError::NoLeader))
+    }
+
+    /// Forwards the request of a peer that knows no leader to the leader, which does not forward it again. Returns
+    /// `None` if it certainly had no effect.
+    pub async fn forward_to_leader(&self, request: Vec<u8>) -> Option<QueryResponse> {
+        let leader = self.context.state.load().leader().filter(|leader| **leader != self.context.own.id)?.clone();
+        self.context.pass_on(leader, request.into()).await
+    }
+}
+
+/// Timeout for requests to other peers for an earlier revision of the catalog.
+const DESIRED_LIMIT: Duration = Duration::from_secs(2);
+/// Number of peers that are asked for an earlier revision of the catalog in parallel. Each response can be as large as
+/// a catalog.
+const PARALLEL_REQUESTS_MAX: usize = 4;
+
+impl CatalogHandle {
+    /// Returns the history of changes to the catalog, the oldest one first.
+    pub fn history(&self) -> Vec<CatalogHistoryEntry> {
+        match &self.applied().source {
+            CatalogSource::File { .. } => Vec::new(),
+            CatalogSource::Committed { body, .. } => body.history.clone(),
+        }
+    }
+
+    /// Returns the desired state of the catalog with this ETag, from this peer's disk or from another peer. `None` if
+    /// no reachable peer has it.
+    pub async fn fetch_desired(&self, etag: Etag) -> Option<JsonObject> {
+        let versions = self.setup.versions.clone();
+        if let Ok(Some(desired)) = spawn_blocking(move || versions.get(etag)).await {
+            return Some(desired);
+        }
+        let link = self.context.link.as_ref()?;
+        let mut peers = link.known().peers.into_iter().filter(|peer| peer.state == LinkState::Up);
+        let mut requests = JoinSet::new();
+        let mut query_next_peer = |requests: &mut JoinSet<Option<JsonObject>>| {
+            let Some(peer) = peers.next() else { return };
+            let link = Arc::clone(link);
+            requests.spawn(async move {
+                let bytes = link.call(&peer.id, &DesiredRequest(etag), DESIRED_LIMIT).await.ok()??;
+                let parse = move || json::parse_object(&bytes).ok().filter(|desired| Etag::of(desired) == etag);
+                spawn_blocking(parse).await.ok()?
+            });
+        };
+        (0..PARALLEL_REQUESTS_MAX).for_each(|_| query_next_peer(&mut requests));
+        let found = async {
+            while let Some(answered) = requests.join_next().await {
+                if let Ok(Some(desired)) = answered {
+                    return Some(desired);
+                }
+                query_next_peer(&mut requests);
+            }
+            None
+        };
+        timeout(DESIRED_LIMIT, found).await.ok()?
+    }
+
+    /// Returns the ETags that these desired states have with their secrets hidden, by the ETag of the whole state.
+    /// States that this peer has not saved are missing in the result.
+    pub async fn etags_without_secrets(&self, etags: BTreeSet<Etag>) -> BTreeMap<Etag, Etag> {
+        let versions = self.setup.versions.clone();
+        spawn_blocking(move || versions.etags_without_secrets(&etags)).await.unwrap_or_default()
+    }
+
+    /// Returns the desired state of the catalog with this ETag as JSON, if this peer has saved it.
+    pub async fn read_saved_desired(&self, etag: Etag) -> Option<Vec<u8>> {
+        let versions = self.setup.versions.clone();
+        spawn_blocking(move || versions.get(etag).map(|desired| json::encode_canonical(&desired))).await.ok()?
     }
 }

@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use evenkeel_core::model::{EntryHeader, Term};
 use evenkeel_core::sys::spawn_blocking;
-use propose::{ProposalOutcome, ProposedValue, new_receipt, propose_first_catalog, propose_write};
 use tokio::sync::{mpsc, oneshot};
 
+use self::propose::{ProposalOutcome, ProposedValue, new_receipt, propose_first_catalog, propose_write};
 use super::applied::{CatalogSource, RejectedCatalog};
 use super::json::JsonObject;
 use super::outdated_peers::Readers;

@@ -5,9 +5,6 @@
 //! `part/published_status.rs` publishes the status. The decisions are in `machine.rs` and the files beside it, and the
 //! files on disk in `store.rs`.
 
-mod outputs;
-mod peers;
-mod published_status;
 mod request;
 mod tasks;
 mod values;
@@ -17,25 +14,29 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::sync::{mpsc, oneshot};
-
+use bytes::Bytes;
 use evenkeel_core::model::{Electors, EntryHeader, PeerId, Term, ValueHash};
 use evenkeel_core::sys::{self, Rng, spawn_blocking};
-pub use request::{ElectionRequest, ElectionRequestError};
-use tasks::ElectionTaskResult;
-use values::ValueFetch;
+use tokio::sync::{mpsc, oneshot};
 
+use self::tasks::ElectionTaskResult;
+use self::values::ValueFetch;
+use super::event::{Event, Leadership, Output, ProposalError};
+use super::quorum::QuorumSize;
+use super::status::ElectionStatus;
 use crate::context::PeerContext;
 use crate::election::clock::ClockReading;
-use crate::election::event::{ElectorsChange, Event};
+use crate::election::event::ElectorsChange;
 use crate::election::machine::Election;
 use crate::election::settings::{ElectionTiming, Settings};
-use crate::election::status::ElectionStatus;
 use crate::election::store::{ElectionStore, ValuePin};
-use crate::gossip::PeerRow;
-use crate::link::{LinkEvent, LinkEvents, ReceivedMessage};
+use crate::gossip::{ElectionReport, PeerRow};
+use crate::link::{Channel, LinkEvent, LinkEvents, LinkState, MessageTarget, ReceivedMessage};
 use crate::part::{Inbox, Part, Step};
 use crate::supervise::ChildSpec;
+use crate::wire::{ElectionMessage, Message};
+
+pub use request::{ElectionRequest, ElectionRequestError};
 
 /// Capacity of the queue for requests to the elector.
 const REQUESTS_MAX: usize = 64;
@@ -227,6 +228,178 @@ fn now() -> ClockReading {
 /// Sends a reply. If the receiver is gone, nothing needs it.
 fn send_reply<T>(sender: oneshot::Sender<T>, reply: T) {
     let _ = sender.send(reply);
+}
+
+impl Elector {
+    fn handle_event(&mut self, event: Event, step: &mut ElectorStep) {
+        // Only requests are declined.
+        let _ = self.try_handle_event(event, step);
+    }
+
+    /// Feeds an event to the machine, and executes its outputs. Returns the reason if the event is declined.
+    fn try_handle_event(&mut self, event: Event, step: &mut ElectorStep) -> Result<(), ProposalError> {
+        self.machine.handle(event, now(), &mut self.rng);
+        let mut result = Ok(());
+        while let Some(output) = self.machine.poll_output() {
+            match output {
+                Output::Persist { number, ballot } => {
+                    let store = Arc::clone(&self.store);
+                    self.ballot_write_began = Some(step.now);
+                    step.write(move || {
+                        ElectorEvent::Task(ElectionTaskResult::Persisted(number, store.write_ballot(&ballot)))
+                    });
+                }
+                Output::Send { to, message } => self.send(to, &message),
+                Output::Fetch { value, from } => self.start_fetch(value, from, step),
+                Output::Committed(entry) => self.start_read(entry, step),
+                Output::LeaderChanged(leadership) => self.on_leader_change(&leadership),
+                Output::Declined(why) => result = Err(why),
+                Output::Stranger { peer, cluster } => {
+                    tracing::error!(
+                        %peer, %cluster, "A peer has the catalog of another cluster with the same name; the catalogs \
+                            are not merged"
+                    );
+                }
+            }
+        }
+        result
+    }
+
+    fn on_leader_change(&mut self, leadership: &Leadership) {
+        let before = self.published.leadership.clone();
+        match (leadership, before) {
+            (Leadership::Nobody, _) => tracing::info!("This peer knows of no leader"),
+            (Leadership::Other { leader, term }, _) => tracing::info!(%leader, %term, "Another peer is the leader"),
+            // The first commit of a new cluster changes only `first`.
+            (Leadership::Own { term, .. }, Leadership::Own { term: last_term, .. }) if *term == last_term => {}
+            (Leadership::Own { term, .. }, _) => tracing::info!(%term, "This peer is the leader"),
+        }
+        if let (Leadership::Own { first: true, .. }, false) = (leadership, self.damage.is_empty()) {
+            let (folder, ballot) = (self.store.folder().display(), self.put_aside.as_ref());
+            tracing::error!(
+                %folder,
+                damaged_ballot = ballot.map(|path| tracing::field::display(path.display())),
+                "This peer has created a new cluster, because its files of the previous one were damaged. The previous \
+                 catalogs stay in the folder until the next start of this peer."
+            );
+        }
+        if !matches!(leadership, Leadership::Own { .. })
+            && let Some((_, reply)) = self.changing.take()
+        {
+            send_reply(reply, Err(ElectionRequestError::Unknown));
+        }
+    }
+}
+
+impl Elector {
+    fn on_message(&mut self, received: &ReceivedMessage, step: &mut ElectorStep) {
+        match ElectionMessage::decode(&received.bytes) {
+            Ok(message) => {
+                self.log_heartbeat_if_rejected(&received.from, &message);
+                self.handle_event(Event::Received { from: received.from.clone(), message }, step);
+            }
+            Err(error) => {
+                tracing::debug!(peer = %received.from, %error, "Cannot decode an election message from another peer");
+            }
+        }
+    }
+
+    /// Logs a heartbeat of a previous leader, which the machine rejects.
+    fn log_heartbeat_if_rejected(&mut self, from: &PeerId, message: &ElectionMessage) {
+        let is_late = matches!(message.content, Message::Heartbeat { .. }) && message.term < self.machine.term();
+        let rejected = (from.clone(), message.term);
+        if is_late && self.last_rejected.as_ref() != Some(&rejected) {
+            let (of, now) = (message.term, self.machine.term());
+            tracing::warn!(peer = %from, term = %of, own_term = %now, "Rejected a heartbeat from an earlier term");
+            self.last_rejected = Some(rejected);
+        }
+    }
+
+    fn on_link_event(&mut self, event: LinkEvent, step: &mut ElectorStep) {
+        match event {
+            LinkEvent::Up { peer, .. } => self.handle_event(Event::Linked(peer), step),
+            LinkEvent::Lost { peer, .. } | LinkEvent::Closed { peer, .. } => {
+                self.handle_event(Event::Unlinked(peer), step);
+            }
+            LinkEvent::Missed => self.refresh_links(step),
+            LinkEvent::RedialFailed { .. } | LinkEvent::Refused { .. } => {}
+        }
+    }
+
+    fn refresh_links(&mut self, step: &mut ElectorStep) {
+        let Some(link) = &self.context.link else { return };
+        let links = link.known().peers;
+        let is_known = |peer: &PeerId| links.iter().any(|link| link.id == *peer);
+        let forgotten: Vec<PeerId> = self.machine.linked.iter().filter(|peer| !is_known(peer)).cloned().collect();
+        for peer in forgotten {
+            self.handle_event(Event::Unlinked(peer), step);
+        }
+        for link in links {
+            let is_up = link.state == LinkState::Up;
+            self.handle_event(if is_up { Event::Linked(link.id) } else { Event::Unlinked(link.id) }, step);
+        }
+    }
+
+    fn send(&self, to: PeerId, message: &ElectionMessage) {
+        let Some(link) = &self.context.link else { return };
+        match message.encode() {
+            Ok(bytes) => link.send(MessageTarget::Peer(to), Channel::Election, Bytes::from(bytes)),
+            Err(error) => tracing::error!(%error, "Cannot encode an election message for another peer"),
+        }
+    }
+}
+
+impl Elector {
+    fn publish_status(&mut self) {
+        let before = Arc::clone(&self.published);
+        let leadership = self.machine.leadership();
+        let since = if leadership == before.leadership { before.since } else { sys::now() };
+        let strangers = self.machine.strangers();
+        let status = ElectionStatus {
+            leadership,
+            since,
+            term: self.machine.term(),
+            memory: self.machine.memory(),
+            electors: self.machine.electors().cloned(),
+            cluster: self.machine.cluster(),
+            committed: self.machine.committed().map(|entry| entry.revision),
+            announced: self.machine.announced_revision(),
+            needs_all_electors: self.machine.required_quorum() == QuorumSize::All,
+            takes_changes: self.machine.accepts_changes(),
+            disk_failing: self.disk_error.as_deref().map(Arc::from),
+            damage: Arc::clone(&self.damage),
+            strangers: if strangers.iter().eq(before.strangers.iter().map(|(peer, cluster)| (peer, cluster))) {
+                Arc::clone(&before.strangers)
+            } else {
+                strangers.iter().map(|(peer, cluster)| (peer.clone(), *cluster)).collect()
+            },
+        };
+        if status != *before {
+            self.publish(status);
+        }
+    }
+
+    fn publish(&mut self, status: ElectionStatus) {
+        let report = ElectionReport { memory: status.memory, leader: status.leader(&self.context.own.id).cloned() };
+        self.published = Arc::new(status);
+        self.context.state.update(|state| {
+            state.election = Arc::clone(&self.published);
+            state.report.election = Some(report);
+        });
+    }
+}
+
+impl Drop for Elector {
+    /// Publishes that there is no known leader, however the elector ended, so that nothing waits for it. The rest of
+    /// its status remains until the next elector replaces it.
+    fn drop(&mut self) {
+        let before = Arc::clone(&self.published);
+        if before.leadership != Leadership::Nobody {
+            let (leadership, since) = (Leadership::Nobody, sys::now());
+            let status = ElectionStatus { leadership, since, takes_changes: false, ..(*before).clone() };
+            self.publish(status);
+        }
+    }
 }
 
 #[cfg(test)]

@@ -4,35 +4,35 @@
 //! new generation, which publishes everything again. The known peers outlive both in [`GossipMemory`].
 
 mod chitchat_settings;
-mod links;
 mod state_sync;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use chitchat::{ChitchatHandle, ChitchatId, ListenerHandle, spawn_chitchat};
-use chitchat_settings::chitchat_config;
 use evenkeel_core::model::PeerState;
+use evenkeel_core::settings::CatalogLevel;
 use evenkeel_core::sys::{self, Incarnations, NameError, NameResolver, ResolvedName};
-use evenkeel_core::view;
+use evenkeel_core::view::{self, Distances};
 use tokio::sync::{Mutex, Notify, OwnedMutexGuard, mpsc};
 
+use self::chitchat_settings::chitchat_config;
 use super::announcer::Announcer;
-use super::distances::measure_distances;
-use super::membership::{OtherPeerStates, PeerStateChange};
+use super::membership::{LinkStatus, OtherPeerStates, PeerStateChange};
 use super::metrics::GossipCounters;
 use super::peer_info::PeerRow;
 use super::publisher::Publisher;
 use super::reader::GossipReader;
 use super::seeds::HostNameSeeds;
 use super::settings::Settings;
-use super::static_values::static_values;
 use super::transport::LinkTransport;
+use super::{keys, public_addresses};
 use crate::context::PeerContext;
-use crate::link::{Link, LinkEvent, LinkEvents, LinkState, ReceivedMessage};
+use crate::link::{Link, LinkEvent, LinkEvents, LinkState, PeerLink, ReceivedMessage};
 use crate::part::{Inbox, Part, Step};
 use crate::supervise::ChildSpec;
+use crate::wire::RejectReason;
 
 /// Minimum time between two reads of the gossip state. With many peers, something always changes.
 const READ_PAUSE: Duration = Duration::from_millis(40);
@@ -70,7 +70,7 @@ struct GossipMemory {
     membership: OtherPeerStates,
     reader: GossipReader,
     /// The distances to other regions that the view has got.
-    distances: view::Distances,
+    distances: Distances,
     /// Events for which the queue of the view had no room. Nothing more is read until they are sent.
     unsent: VecDeque<view::Event>,
 }
@@ -268,5 +268,101 @@ fn log_changes(changes: &[PeerStateChange]) {
             PeerState::Dead => tracing::warn!(peer = %id, why, "A peer is dead"),
             state => tracing::info!(peer = %id, why, "A peer is {}", state.name()),
         }
+    }
+}
+
+/// Returns the distance to the nearest peer of each region, in whole milliseconds. A region without a working link
+/// keeps the one in `known`, because its nodes may outlive its peers.
+fn measure_distances(links: &[PeerLink], known: &Distances) -> Distances {
+    let mut measured: Distances = BTreeMap::new();
+    for (region, rtt) in links.iter().filter_map(|link| Some((&link.region, link.min_rtt?))) {
+        let distance = Duration::new(rtt.as_secs(), rtt.subsec_millis() * 1_000_000);
+        measured.entry(region.clone()).and_modify(|least| *least = distance.min(*least)).or_insert(distance);
+    }
+    for (region, distance) in links.iter().filter_map(|link| known.get_key_value(&link.region)) {
+        measured.entry(region.clone()).or_insert(*distance);
+    }
+    measured
+}
+
+impl Gossip {
+    fn on_link_event(&mut self, event: &LinkEvent, now: Instant) {
+        let (peer, linked) = match event {
+            LinkEvent::Up { peer, .. } => (peer, LinkStatus::Up),
+            LinkEvent::Lost { peer, said_goodbye: true, .. } => (peer, LinkStatus::Closed),
+            LinkEvent::Lost { peer, .. } => (peer, LinkStatus::Lost),
+            LinkEvent::RedialFailed { peer, .. } => (peer, LinkStatus::Failed),
+            LinkEvent::Refused { reason: RejectReason::OtherCluster, address, .. } => {
+                self.memory.reader.ignore_peer_at(*address);
+                self.must_sync = true;
+                return;
+            }
+            // Gossip itself finds out which peers are gone or belong to another cluster.
+            LinkEvent::Closed { .. } | LinkEvent::Refused { .. } => return,
+            LinkEvent::Missed => return self.refresh_links(now),
+        };
+        log_changes(&self.memory.membership.update_link(peer, linked, now));
+        self.must_sync = true;
+    }
+
+    /// Reads the state of every link from the table, after link events were missed.
+    fn refresh_links(&mut self, now: Instant) {
+        for link in self.setup.link.known().peers {
+            let linked = match link.state {
+                LinkState::Up => LinkStatus::Up,
+                LinkState::Dialing => LinkStatus::Lost,
+                LinkState::Lost => LinkStatus::Failed,
+            };
+            log_changes(&self.memory.membership.update_link(&link.id, linked, now));
+        }
+    }
+}
+
+/// Returns the keys and values that are published from the start and never change.
+pub(super) fn static_values(settings: &Settings) -> Vec<(String, String)> {
+    let level = format!("{} {}", CatalogLevel::OWN, settings.setup);
+    let texts = [
+        (keys::REGION, settings.region.as_str()),
+        (keys::API, settings.api.as_str()),
+        // Keys arrive in this order, so a peer that knows the software can tell whether this one is missing.
+        (keys::LEVEL, level.as_str()),
+        (keys::SOFTWARE, concat!("evenkeel ", env!("CARGO_PKG_VERSION"))),
+    ];
+    let texts = texts.into_iter().map(|(key, value)| (key, value.to_owned()));
+    let public = public_addresses::to_key_value(&settings.public_addresses);
+    texts.chain(public).map(|(key, value)| (key.to_owned(), value)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use evenkeel_core::sys;
+
+    use super::*;
+    use crate::link::LinkState;
+
+    #[test]
+    fn the_nearest_peer_of_a_region_counts_and_a_lost_region_keeps_its_distance() {
+        let link = |region: &str, rtt_us: Option<u64>| PeerLink {
+            id: "peer".parse().unwrap(),
+            region: region.parse().unwrap(),
+            address: ([192, 0, 2, 1], 7_940).into(),
+            remote: None,
+            incarnation: 1,
+            software: String::new(),
+            state: if rtt_us.is_some() { LinkState::Up } else { LinkState::Lost },
+            since: sys::now(),
+            dropped: 0,
+            rtt: None,
+            min_rtt: rtt_us.map(Duration::from_micros),
+            bytes_sent: 0,
+            bytes_received: 0,
+            datagrams_received: 0,
+        };
+        let distances = |list: &[(&str, u64)]| -> Distances {
+            list.iter().map(|(region, ms)| (region.parse().unwrap(), Duration::from_millis(*ms))).collect()
+        };
+        let links = [link("eu", Some(47_000)), link("eu", Some(41_700)), link("ap", None), link("sa", None)];
+        let known = distances(&[("eu", 30), ("ap", 150), ("af", 90)]);
+        assert_eq!(measure_distances(&links, &known), distances(&[("eu", 41), ("ap", 150)]));
     }
 }

@@ -16,12 +16,12 @@ use evenkeel_core::view::Event;
 use evenkeel_testing::{Sample, check};
 
 use super::exact_values::Figures;
+use super::part::static_values;
 use super::peer_info::ElectionReport;
 use super::publisher::Publisher;
 use super::reader::{GossipReader, GossipUpdate};
 use super::reported_containers::ContainerReport;
 use super::settings::{GossipTiming, Settings};
-use super::static_values::static_values;
 use super::value_pages::ReceivedPages;
 use crate::state::OwnReport;
 use crate::wire::BallotMemory;

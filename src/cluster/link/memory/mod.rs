@@ -19,11 +19,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel_core::model::{ClusterId, PeerId};
 use evenkeel_core::sys::{self, Rng};
-use network_state::NetworkState;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use self::network_state::NetworkState;
 use super::events::LinkSubscribers;
 use super::{
     Channel, Inboxes, Link, LinkEvents, LinkFuture, LinkTiming, LinksSnapshot, MessageTarget, PeerIdentity,

@@ -22,13 +22,13 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use evenkeel_core::model::{ClusterId, ClusterName, PeerId};
 use evenkeel_core::sys;
-use state::{DialConfig, QuicCore, QuicState, run_timers};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use transfer::ResponseTiming;
 
+use self::state::{DialConfig, QuicCore, QuicState, run_timers};
+use self::transfer::ResponseTiming;
 use super::trust::PeerTlsConfig;
 use super::{
     Channel, InboxSenders, Inboxes, Link, LinkEvents, LinkFuture, LinksSnapshot, MessageTarget, PeerRequestError,

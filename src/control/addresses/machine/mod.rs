@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use address::{AddressMachine, Surroundings};
 use evenkeel_core::model::bounds::PEERS_MAX;
 use evenkeel_core::model::{CommandName, PeerId};
 
+use self::address::{AddressMachine, Surroundings};
 use super::choice::LivingPeers;
 use super::claim::AddressReport;
 use super::kernel::{KernelObservation, KernelOperation};

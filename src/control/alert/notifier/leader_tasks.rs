@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use evenkeel_cluster::catalog::{AlertChange, CatalogChange, ManagedAlerts};
-use evenkeel_core::model::{PeerId, Term};
+use evenkeel_cluster::catalog::{AlertChange, CatalogChange, Intent, ManagedAlerts, ManagedState};
+use evenkeel_core::model::{Alert, PeerId, PlanKind, RegionName, Remedy, Term};
+use evenkeel_core::view::View;
+use tokio::time::sleep;
 
-use super::super::remedies::start_remedy;
 use super::super::traffic::{PeerStatusReport, TrafficWindow};
 use super::delivery::record_notifications;
 use super::{AlertEvent, AlertRunner, AlertStep};
+use crate::failover::{FailoverHandle, Operation, OperationAction, OperationResponse};
 
 /// The interval at which the leader requests the status reports of all peers.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
@@ -98,5 +100,101 @@ impl AlertRunner {
                 AlertEvent::Written(catalog.write_as_leader(CatalogChange::Alert(alerting), term).await.map(drop))
             });
         }
+    }
+}
+
+/// Interval at which a remedy is requested again while another plan is in progress in its region.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Starts the remedy for an alert like a request by an operator, with the same safety checks. Returns a description of
+/// the plan, or the reason why there is none.
+async fn start_remedy(failover: FailoverHandle, remedy: Remedy, alert: Alert) -> Result<String, String> {
+    let (catalog, alert) = (failover.catalog(), &alert);
+    let subject = &alert.subject;
+    let pool = subject.pool.as_ref().ok_or("the alert belongs to no pool")?;
+    let action = match remedy {
+        // The alert itself switches the strategy.
+        Remedy::SwitchStrategy => return Ok("another strategy".to_owned()),
+        Remedy::Scale => {
+            let region =
+                subject.region.clone().or_else(|| busiest_region(&catalog.context().view.load(), pool.as_str()));
+            OperationAction::Scale {
+                pool: pool.clone(),
+                region: region.ok_or("the pool of the alert has no node")?,
+                up: true,
+            }
+        }
+        Remedy::Failover => {
+            let node = alert.of.first().and_then(|node| node.parse().ok()).ok_or("the alert names no node")?;
+            OperationAction::Move { node, to: None, mode: None, ignores_limits: false }
+        }
+    };
+    let by = format!("alert {subject}");
+    let evidence = Some(format!("{by}: {}", alert.summary));
+    let operation = Operation { what: action, by, evidence };
+    loop {
+        let refused = match failover.operate(operation.clone()).await {
+            OperationResponse::Planned { intent, node, .. } => return Ok(format!("plan {intent} of node {node}")),
+            OperationResponse::Resolved { intent } => return Ok(format!("plan {intent}")),
+            OperationResponse::Refused(refused) => refused,
+        };
+        let is_needed =
+            || catalog.applied().managed().is_some_and(|managed| is_still_needed(&operation.what, alert, managed));
+        if !refused.is_region_busy() || !is_needed() {
+            return Err(refused.to_string());
+        }
+        sleep(RETRY_INTERVAL).await;
+    }
+}
+
+/// Returns whether a remedy has to wait for the plan in its region: the alert is active, and the plan does something
+/// else. For example, it starts a node of another pool.
+fn is_still_needed(action: &OperationAction, alert: &Alert, managed: &ManagedState) -> bool {
+    let active = managed.alerts.get(&alert.subject.to_string()).filter(|alert| alert.cleared_ms.is_none());
+    let is_same = |plan: &Intent| match action {
+        OperationAction::Scale { pool, region, .. } => {
+            (plan.plan, &plan.pool, &plan.region) == (PlanKind::Start, pool, region)
+        }
+        OperationAction::Move { node, .. } => plan.node == *node,
+        OperationAction::Wake { .. } | OperationAction::Forget { .. } | OperationAction::Resolve { .. } => false,
+    };
+    active.is_some() && !managed.intents.values().any(is_same)
+}
+
+/// Returns the region of the pool's node with the most active requests.
+fn busiest_region(view: &View, pool: &str) -> Option<RegionName> {
+    let pool = view.pool(&pool.parse().ok()?)?;
+    let busiest = pool.nodes.iter().max_by_key(|node| node.live.in_flight_everywhere())?;
+    Some(view.region_of(&busiest.node).clone())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_remedy_waits_for_plans_of_other_pools_while_its_alert_is_active() {
+        let is_needed = |remedy: &OperationAction, plan: (&str, &str, &str), cleared_ms: Option<u64>| {
+            let alert = json!({ "condition": "connections", "pool": "aar", "region": "dk", "level": "warning",
+                "of": ["aar-1"], "count": 1, "summary": "120 connections" });
+            let (kind, node, pool) = plan;
+            let plan =
+                json!({ "plan": kind, "node": node, "pool": pool, "region": "dk", "step": "act", "trigger": "" });
+            let managed_alert = json!({ "alert": alert, "begun": 1, "at_ms": 1, "cleared_ms": cleared_ms });
+            let managed = json!({ "intents": { "i7": plan }, "alerts": { "connections:aar:dk": managed_alert } });
+            let alert: Alert = serde_json::from_value(alert).unwrap();
+            is_still_needed(remedy, &alert, &serde_json::from_value(managed).unwrap())
+        };
+        let scale = OperationAction::Scale { pool: "aar".parse().unwrap(), region: "dk".parse().unwrap(), up: true };
+        assert!(is_needed(&scale, ("start", "cph-i7", "cph"), None));
+        assert!(is_needed(&scale, ("move", "aar-1", "aar"), None));
+        assert!(!is_needed(&scale, ("start", "aar-i7", "aar"), None), "the plan starts the node that the alert needs");
+        assert!(!is_needed(&scale, ("start", "cph-i7", "cph"), Some(9)), "the alert has ended");
+        let node = "aar-1".parse().unwrap();
+        let failover = OperationAction::Move { node, to: None, mode: None, ignores_limits: false };
+        assert!(is_needed(&failover, ("move", "aar-2", "aar"), None));
+        assert!(!is_needed(&failover, ("move", "aar-1", "aar"), None));
     }
 }

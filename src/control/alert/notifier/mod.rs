@@ -1,6 +1,8 @@
 //! Runs the alerts of a peer. The leader evaluates the conditions, commits the alerts and sends notifications. The
 //! other electors evaluate the conditions too, to keep the timers. Every peer records changes of the alerts in the
 //! catalog as events.
+//!
+//! All peers read the same catalogs, so each records the changes of alerts as events, whoever leads.
 
 mod delivery;
 mod leader_tasks;
@@ -11,21 +13,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use delivery::{ContactedReceiver, DueNotification, RetryState};
-use evenkeel_cluster::catalog::{AppliedCatalog, CatalogBody, CatalogSource, CatalogWriteError, ManagedAlerts};
+use evenkeel_cluster::catalog::{
+    AppliedCatalog, CatalogBody, CatalogSource, CatalogWriteError, ManagedAlert, ManagedAlerts,
+};
 use evenkeel_cluster::context::PeerContext;
 use evenkeel_cluster::election::ElectionStatus;
 use evenkeel_cluster::part::{Part, Step, follow};
-use evenkeel_core::model::{Alert, PeerId, ReceiverName, Term};
+use evenkeel_core::model::{Alert, Event, EventKind, PeerId, ReceiverName, Term};
 use evenkeel_core::sys;
-use leader_tasks::LeaderTasks;
-use senders::DeliveryError;
 
+use self::delivery::{ContactedReceiver, DueNotification, RetryState};
+use self::leader_tasks::LeaderTasks;
+use self::senders::DeliveryError;
 use super::changes::{AlertEvaluation, evaluate};
 use super::conditions::AlertInputs;
-use super::events::events_between;
 use super::handle::AlertHandle;
 use super::machine::AlertMachine;
+use super::summary::summarize_end;
 use super::traffic::PeerStatusReport;
 use crate::problems::Now;
 
@@ -300,6 +304,41 @@ impl AlertRunner {
             self.commit_changes_and_start_remedies(result.changes, alerts, step);
         }
     }
+}
+
+/// Returns the event for the end of an alert. Its summary begins with "resolved", because programs may show the summary
+/// alone.
+fn resolved_event(alert: &Alert) -> EventKind {
+    EventKind::AlertCleared(Alert { summary: format!("resolved: {}", summarize_end(alert)), ..alert.clone() })
+}
+
+/// Returns the events for the changes of alerts between two catalogs. Their ids are the same on every peer.
+fn events_between(before: &ManagedAlerts, after: &ManagedAlerts, own: &PeerId, now_ms: u64) -> Vec<Event> {
+    let event = |name: &str, alert: &ManagedAlert, turn: &str, at_ms, happened| Event {
+        id: format!("alert-{}-{name}-{turn}", alert.begun),
+        at_ms,
+        peer: own.clone(),
+        happened,
+    };
+    let mut events = Vec::new();
+    for (name, alert) in after {
+        let previous = before.get(name).filter(|previous| previous.begun == alert.begun);
+        if previous.is_none() {
+            events.push(event(name, alert, "raised", alert.at_ms, EventKind::AlertRaised(alert.alert.clone())));
+        }
+        if let Some(cleared_ms) = alert.cleared_ms
+            && previous.is_none_or(|previous| previous.cleared_ms.is_none())
+        {
+            events.push(event(name, alert, "cleared", cleared_ms, resolved_event(&alert.alert)));
+        }
+    }
+    // An alert without notifications disappears from the catalog as soon as it ends.
+    for (name, alert) in before.iter().filter(|(_, alert)| alert.cleared_ms.is_none()) {
+        if after.get(name).is_none_or(|now| now.begun != alert.begun) {
+            events.push(event(name, alert, "cleared", now_ms, resolved_event(&alert.alert)));
+        }
+    }
+    events
 }
 
 #[cfg(test)]

@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use evaluation::{AddressFindings, KnownContainers, merge_reports};
 use evenkeel_cluster::catalog::NodeContainer;
 use evenkeel_cluster::context::PeerContext;
 use evenkeel_cluster::gossip::ContainerReport;
@@ -21,6 +20,8 @@ use evenkeel_core::sys;
 use evenkeel_driver::{AddressProblem, ContainerLocations, Executor, LocatedContainers, RestartWatch};
 use tokio::sync::watch;
 use tokio::time::sleep;
+
+use self::evaluation::{AddressFindings, KnownContainers, merge_reports};
 
 /// Time for which the reports of a peer that a container is gone stay valid after the peer is gone: it may be
 /// restarting, as for an upgrade. For containers that the catalog has recorded, there is no limit.

@@ -4,30 +4,31 @@
 mod peer_reports;
 #[cfg(test)]
 mod tests;
-mod wake_requests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
-
-use tokio::sync::oneshot;
-
-use peer_reports::{PeerReports, ReportResponse};
-pub use wake_requests::wake_child;
 
 use evenkeel_cluster::catalog::{AppliedCatalog, ManagedState};
 use evenkeel_cluster::context::PeerContext;
 use evenkeel_cluster::part::{Part, Step, follow};
 use evenkeel_cluster::state::State;
+use evenkeel_cluster::supervise::{ChildSpec, next_change};
 use evenkeel_core::model::{Event, Node, Term};
 use evenkeel_core::sys;
 use evenkeel_core::view::View;
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
 
+use self::peer_reports::{PeerReports, ReportResponse};
 use super::effect_runner::EffectRunner;
 use super::events::events_between;
 use super::facts::Facts;
+use super::handle::FailoverHandle;
 use super::machine::Machine;
-use super::operation::{Operation, OperationError, OperationResponse};
+use super::operation::{Operation, OperationAction, OperationError, OperationResponse};
 use super::output::{Input, Output};
 use super::report::{container_locations, executor_facts, node_facts, region_facts};
 
@@ -327,4 +328,28 @@ fn needs_leader(applied: &AppliedCatalog) -> bool {
         || catalog.pools().iter().any(|pool| pool.failover.is_some() || pool.scaling.is_some())
         || catalog.regions().iter().any(|region| region.drill.is_some())
         || regions.any(|region| Some(region) != first)
+}
+
+/// Interval at which a peer looks for waiting requests while a pool is asleep.
+const WAKE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Returns the child that asks the leader to wake the pools for which requests wait at this peer.
+pub fn wake_child(handle: &FailoverHandle) -> ChildSpec {
+    ChildSpec::task("wake-pools", handle.clone(), |handle| async move {
+        let (view, region) = (&handle.context().view, &handle.context().own.region);
+        let mut catalogs = view.catalogs();
+        loop {
+            let asleep: Vec<_> = view.load().pools().filter(|pool| pool.pool.is_asleep()).cloned().collect();
+            let mut requests = JoinSet::new();
+            for pool in asleep.iter().filter(|pool| pool.live.is_wanted.swap(false, Relaxed)) {
+                let what = OperationAction::Wake { pool: pool.pool.name.clone(), region: region.clone() };
+                let handle = handle.clone();
+                // After a refusal, the waiting requests ask again.
+                requests
+                    .spawn(async move { handle.operate(Operation { what, by: String::new(), evidence: None }).await });
+            }
+            requests.join_all().await;
+            if asleep.is_empty() { next_change(&mut catalogs).await } else { sleep(WAKE_INTERVAL).await }
+        }
+    })
 }

@@ -80,12 +80,12 @@ async fn a_new_leader_knows_how_long_a_driver_has_reported_a_high_load() {
         events.collect::<Vec<_>>()
     };
     elect(&context, Leadership::Other { leader: "fra-1".parse().unwrap(), term: Term::new(1).unwrap() });
-    tokio::time::sleep(Duration::from_secs(200)).await;
+    sleep(Duration::from_secs(200)).await;
     elect(&context, Leadership::Own { term: Term::new(2).unwrap(), first: false });
-    tokio::time::sleep(Duration::from_secs(90)).await;
+    sleep(Duration::from_secs(90)).await;
     assert_eq!(refused_moves(), [""; 0], "the load was not high for 300 s yet");
     // There is no other server, so the move that is due is refused.
-    tokio::time::sleep(Duration::from_secs(20)).await;
+    sleep(Duration::from_secs(20)).await;
     assert_eq!(refused_moves(), ["cpu"]);
     supervisor.stop().await;
 }
@@ -111,7 +111,7 @@ async fn a_speed_test_moves_no_node_after_its_pool_has_lost_them() {
         context.state.update(|state| state.report.speeds = Arc::new(speeds.into()));
         elect(&context, Leadership::Own { term: Term::new(1).unwrap(), first: false });
         let events = &context.events;
-        tokio::time::sleep(Duration::from_secs(40)).await;
+        sleep(Duration::from_secs(40)).await;
         // There is no other server, so a move is refused.
         let is_refused = events.all().into_iter().any(|event| match event.happened {
             EventKind::PlanRefused { trigger, .. } => trigger == "endpoints_unreachable",

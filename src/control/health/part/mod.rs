@@ -1,27 +1,31 @@
 //! Runs the health checks that [`HealthMonitor`] schedules, and gives the results back to it.
+//!
+//! A node to which this peer does not connect by itself is checked only while traffic suspects it, and at a peer that
+//! reaches it.
 
-mod node_states;
-
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use evenkeel_cluster::context::PeerContext;
-use evenkeel_cluster::link::ReceivedMessage;
+use evenkeel_cluster::link::{Channel, Link, MessageTarget, ReceivedMessage};
 use evenkeel_cluster::part::{Inbox, Part, Step, catch_panic, follow};
 use evenkeel_cluster::supervise::ChildSpec;
+use evenkeel_cluster::wire::{FailureHint, SilenceHint};
 use evenkeel_core::model::bounds::ADDRESSES_PER_NODE_MAX;
-use evenkeel_core::model::{Catalog, Members, NodeId, TrafficFailure, Verdict};
-use evenkeel_core::sys::{self, NameError, NameResolver, ResolvedName};
-use node_states::saved_node_states;
+use evenkeel_core::model::{Catalog, Check, Health, Members, NodeId, NodeKey, TrafficFailure, Verdict};
+use evenkeel_core::sys::{self, NameError, NameResolver, ResolvedName, Rng};
+use evenkeel_core::view::{NodeView, PoolView, ViewCell};
+use evenkeel_driver::AddressProblem;
 use tokio::sync::{mpsc, watch};
 
-use super::carried_checks::check_at_carrier;
-use super::check_addresses::{CheckResult, try_addresses_in_order};
+use super::check_addresses::{CheckBackend, CheckResult, try_addresses_in_order};
 use super::dns::NameQuery;
-use super::hint_messages::{read_hint, send_hint};
-use super::machine::SuspicionCause;
-use super::monitor::HealthMonitor;
-use super::setup::HealthSetup;
+use super::hints::Hint;
+use super::machine::{CheckFailure, Finding, SuspicionCause, SuspicionChange};
+use super::manual::{ManualCheckResult, NodeFilter};
+use super::monitor::{HealthMonitor, SavedNodeState};
+use super::saved_names::SavedHostAddresses;
 
 /// Capacity of the queue that carries signs of failed nodes from the workers.
 const SUSPECTS_MAX: usize = 1_024;
@@ -264,6 +268,134 @@ impl HealthChecks {
 /// Resolves the host name of a node, or the instances of a service.
 async fn resolve_name(names: &NameResolver, query: &NameQuery) -> Result<ResolvedName, NameError> {
     if query.is_service { names.resolve_service(&query.name).await } else { names.resolve_uncached(&query.name).await }
+}
+
+/// Time for the way to the other peer and back, in addition to the timeout of the check.
+const CALL_TIME: Duration = Duration::from_secs(3);
+
+/// Lets the peer that would carry the next connection to a node run a check of it.
+async fn check_at_carrier(context: &PeerContext, node: &NodeView, check: &Check) -> CheckResult {
+    let began = sys::now();
+    let mut rows = Vec::new();
+    // The peers of its region check a node that is down often, and report when it returns.
+    if let Some(path) = node.live.best_path().filter(|_| node.state.verdict != Verdict::Down) {
+        let filter = NodeFilter { node: Some(node.node.id.clone()), ..NodeFilter::default() };
+        let report = context.call(path.peer(), filter, check.timeout + CALL_TIME).await;
+        rows.extend(report.into_iter().flat_map(|report| report.items).filter(|row| row.check == check.name));
+    }
+    let best = rows.into_iter().filter(|row| row.found.is_some()).min_by_key(|row| row.found == Some(Health::Down));
+    let finding = match best {
+        Some(ManualCheckResult { found: Some(Health::Down), connect_ms, result, .. }) => {
+            Finding::new(Err(if connect_ms.is_some() { CheckFailure::Soft } else { CheckFailure::Hard }), result)
+        }
+        Some(row) => Finding { connect: Some(Duration::ZERO), ..Finding::new(Ok(Health::Up), row.result) },
+        None => Finding::new(Err(CheckFailure::Ours), "observed by other peers".to_owned()),
+    };
+    CheckResult { began, finding, responding: None }
+}
+
+/// Sends a hint to the one peer that it is for: the nodes that do not respond, and then all failed ones.
+fn send_hint(link: &dyn Link, Hint { to, nodes, silent }: &Hint) {
+    // It goes first: a peer that knows it asks for a response at once, and not whether the node takes connections.
+    let silent = SilenceHint::new(silent.clone()).map(|hint| hint.encode());
+    let all = FailureHint::new(nodes.clone()).map(|hint| hint.encode());
+    for encoded in [silent, all].into_iter().flatten() {
+        match encoded {
+            Ok(bytes) => link.send(MessageTarget::Peer(to.clone()), Channel::Hint, bytes.into()),
+            Err(error) => tracing::error!(%error, "Cannot encode a health check hint for another peer"),
+        }
+    }
+}
+
+/// Returns the nodes in the hint of another peer, and whether they accept requests but respond to none.
+fn read_hint(ReceivedMessage { from, bytes, .. }: &ReceivedMessage) -> (Vec<NodeId>, bool) {
+    let silent = SilenceHint::decode(bytes).map(|hint| (hint.nodes().to_vec(), true));
+    let read = silent.or_else(|_| FailureHint::decode(bytes).map(|hint| (hint.nodes().to_vec(), false)));
+    read.inspect_err(
+        |error| tracing::debug!(peer = %from, %error, "Cannot decode a health check hint from another peer"),
+    )
+    .unwrap_or_default()
+}
+
+/// Time that a starting peer waits to find other peers, with which it shares the health checks of nodes. It allows some
+/// round trips, and takes little of the second within which the peer is to be ready.
+const COMPANY_WAIT_MAX: Duration = Duration::from_millis(400);
+
+/// Everything that health checks need beside the context of their peer.
+#[derive(Clone, Debug)]
+pub struct HealthSetup {
+    /// Nodes whose containers are not at the node's address.
+    pub address_problems: watch::Receiver<Arc<BTreeMap<NodeKey, AddressProblem>>>,
+    /// Time from which nodes are checked even if no other peer is alive.
+    pub start_by: Instant,
+    /// Random number generator.
+    pub rng: Rng,
+    /// The last addresses of host names. The initial value is from before the start of this peer.
+    pub saved_names: watch::Sender<Arc<SavedHostAddresses>>,
+    /// Runs the checks, on real or on simulated nodes.
+    pub backend: CheckBackend,
+}
+
+impl HealthSetup {
+    /// Creates the setup of a peer that knows no containers and no addresses of host names yet.
+    pub fn new(context: &PeerContext, backend: CheckBackend, rng: Rng) -> Self {
+        let start_by = sys::now() + if context.link.is_some() { COMPANY_WAIT_MAX } else { Duration::ZERO };
+        let (saved_names, address_problems) = (watch::Sender::default(), watch::channel(Arc::default()).1);
+        Self { address_problems, start_by, rng, saved_names, backend }
+    }
+}
+
+/// Returns the observation and the addresses that the view has of each node.
+fn saved_node_states(view: &ViewCell) -> HashMap<NodeKey, SavedNodeState> {
+    let view = view.load();
+    let of_pool = |pool: &PoolView| {
+        let states = pool.instances.with_nodes().iter().map(|node| {
+            let machines = pool.instances.behind(node);
+            let machines = machines.filter_map(|of| Some((of.to_instance()?, of.observation.clone()))).collect();
+            let (observation, addresses) = (node.observation.clone(), node.addresses.clone());
+            (node.key, SavedNodeState { observation, addresses, machines })
+        });
+        states.collect::<Vec<_>>()
+    };
+    view.pools().flat_map(|pool| of_pool(pool)).collect()
+}
+
+impl HealthChecks {
+    fn apply_suspicion(&self, node: NodeKey, suspicion: SuspicionChange, now: Instant) {
+        let view = self.context.view.load();
+        // The view may still have the old address of the node, or already a newer one.
+        let Some((pool, node)) = view.node_by_key(node) else { return };
+        let (id, name) = (&node.node.id, &pool.pool.name);
+        let address = node.instance_address().map(tracing::field::display);
+        match suspicion {
+            SuspicionChange::Disproved | SuspicionChange::Reconnected => {
+                if node.live.is_unresponsive() {
+                    tracing::info!(node = %id, address, pool = %name, "Node responds again");
+                }
+                node.live.end_silence(now, suspicion == SuspicionChange::Disproved);
+                if node.live.clear_suspicion() {
+                    // Requests that wait for a free place may use this node now.
+                    pool.live.wake_all();
+                }
+            }
+            SuspicionChange::Raised => {
+                node.live.suspect();
+            }
+            SuspicionChange::Silent => {
+                node.live.suspect_silent();
+            }
+            SuspicionChange::Confirmed => {
+                if node.live.confirm_silence(now) {
+                    tracing::warn!(
+                        node = %id, address, pool = %name,
+                        "Node does not respond to requests, and failed a check; other nodes get its new requests"
+                    );
+                    // Requests of its sessions that wait for a free slot there may use other nodes now.
+                    pool.live.wake_all();
+                }
+            }
+        }
+    }
 }
 
 #[cfg(test)]

@@ -329,7 +329,7 @@ async fn the_first_round_checks_a_thousand_nodes() {
     test.stop().await;
 }
 
-fn has_vote(node: &Arc<view::NodeView>) -> bool {
+fn has_vote(node: &Arc<NodeView>) -> bool {
     node.observation.vote.is_some()
 }
 

@@ -23,7 +23,7 @@ mod repair;
 mod tests;
 mod windows;
 
-use windows::{WindowId, WindowIndex, close_if_idle, describe_window, folder_name, parse_folder_name};
+use self::windows::{WindowId, WindowIndex, close_if_idle, describe_window, folder_name, parse_folder_name};
 
 /// The folder of this version of the format. Later versions use another folder.
 const FORM: &str = "v1";

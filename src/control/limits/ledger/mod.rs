@@ -1,4 +1,8 @@
 //! The reports that peers exchange about shared limits, and what each peer does with them. Pure.
+//!
+//! The ledger also divides `max_connections_total` of a node among the peers.
+//! A peer claims further places in one report, and uses them at the next, if no other peer has claimed them meanwhile.
+//! So two peers do not take the same places when their demand rises at the same time.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::{Duration, Instant};
@@ -8,8 +12,6 @@ use evenkeel_core::model::{NodeKey, PeerId};
 use evenkeel_core::rate_limit::{Limiter, RateCounts, RecentUse, SharedKey};
 use evenkeel_core::view::{NodeView, PoolView, View};
 use serde::{Deserialize, Serialize};
-
-use super::places::{PlaceUse, divide};
 
 /// Interval between two reports of a peer.
 pub(super) const REPORT_INTERVAL: Duration = Duration::from_millis(200);
@@ -109,6 +111,40 @@ impl UseLedger {
         self.places.insert(node.key, here);
         here.granted
     }
+}
+
+/// The use of a node's places at one peer.
+#[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Serialize)]
+struct PlaceUse {
+    in_use: u32,
+    /// The places that the peer would use, with its waiting requests. It follows a rise at once, and a fall slowly.
+    demand: u32,
+    /// The places that the peer may use.
+    granted: u32,
+    /// The places that the peer wants to use from its next report on.
+    claimed: u32,
+}
+
+impl PlaceUse {
+    /// Returns this use with the current numbers of active and waiting requests.
+    fn with_load(self, in_use: u32, waiting: u32) -> Self {
+        Self { in_use, demand: in_use.saturating_add(waiting).max(self.demand - self.demand.div_ceil(4)), ..self }
+    }
+}
+
+/// Returns the next use of peer number `own`. Each peer has one place, and the rest is divided by demand. All peers
+/// list `uses` in the same order, so that their roundings add up.
+fn divide(total: u32, uses: &[PlaceUse], own: usize) -> PlaceUse {
+    let spare = u64::from(total).saturating_sub(uses.len() as u64);
+    let weight = |uses: &[PlaceUse]| uses.iter().map(|of| u128::from(of.demand) + 1).sum::<u128>();
+    let all = weight(uses);
+    let of_first = |count: usize| (u128::from(spare) * weight(&uses[..count]) + all / 2) / all;
+    let share = u32::try_from(1 + of_first(own + 1) - of_first(own)).unwrap_or(total);
+    let others = uses.iter().enumerate().filter(|(at, _)| *at != own);
+    let free = others.fold(total, |free, (_, of)| free.saturating_sub(of.in_use.max(of.claimed).max(1)));
+    let here = uses[own];
+    let claimed = share.min(free.max(here.granted)).max(1);
+    PlaceUse { granted: claimed.min(here.claimed).max(1), claimed, ..here }
 }
 
 #[cfg(test)]

@@ -188,3 +188,47 @@ fn of_a_million_clients_only_those_near_their_limit_are_reported() {
     assert!((95_000..=100_100).contains(&bytes), "{bytes}");
     assert!(peers.limiters[1].bytes() < 9 << 20, "the others keep only these: {}", peers.limiters[1].bytes());
 }
+
+/// Lets three peers report ten times, each before it hears the others. `load` returns the active and the waiting
+/// requests of a peer with this use. Returns their places.
+fn settle(total: u32, uses: &mut [PlaceUse; 3], load: impl Fn(usize, PlaceUse) -> (u32, u32)) -> [u32; 3] {
+    for _ in 0..10 {
+        let heard = *uses;
+        for own in 0..3 {
+            let (mut known, (in_use, waiting)) = (heard, load(own, heard[own]));
+            known[own] = heard[own].with_load(in_use, waiting);
+            uses[own] = divide(total, &known, own);
+        }
+        let taken: u32 = uses.iter().map(|of| of.in_use.max(of.granted)).sum();
+        assert!(taken <= total.max(3), "{uses:?}");
+    }
+    uses.map(|of| of.granted)
+}
+
+#[test]
+fn places_follow_the_demand_and_never_exceed_the_total() {
+    for (total, demands, expected) in [
+        (30, [0, 0, 0], [10, 10, 10]),
+        (30, [500, 0, 0], [28, 1, 1]),
+        (30, [199, 99, 0], [19, 10, 1]),
+        (20, [500, 500, 500], [7, 6, 7]),
+        (4, [0, 9, 0], [1, 2, 1]),
+        (2, [50, 0, 0], [1, 1, 1]),
+    ] {
+        let mut uses = [PlaceUse::default(); 3];
+        settle(total, &mut uses, |_, _| (0, 0));
+        let load = |peer: usize, of: PlaceUse| {
+            let in_use = of.granted.min(demands[peer]);
+            (in_use, demands[peer] - in_use)
+        };
+        assert_eq!(settle(total, &mut uses, load), expected, "{total} {demands:?}");
+    }
+}
+
+#[test]
+fn a_peer_waits_until_the_connections_of_another_have_ended() {
+    let mut uses = [PlaceUse::default(); 3];
+    settle(30, &mut uses, |peer, of| if peer == 0 { (of.granted, 500) } else { (0, 0) });
+    assert_eq!(settle(30, &mut uses, |peer, _| [(28, 0), (1, 500), (0, 0)][peer])[1], 1);
+    assert_eq!(settle(30, &mut uses, |peer, _| [(0, 0), (1, 500), (0, 0)][peer]), [1, 28, 1]);
+}

@@ -1,5 +1,6 @@
 //! The running speed test of this peer. Starts it in a task of its own, and stores and publishes its result.
 
+use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -7,6 +8,8 @@ use evenkeel_cluster::link::{Channel, MessageTarget, ReceivedMessage};
 use evenkeel_cluster::part::catch_panic;
 use evenkeel_cluster::wire::SpeedMessage;
 use evenkeel_core::model::{NodeKey, NodeSpeed, SpeedTestPath, SpeedTestResult, Term};
+use evenkeel_core::sys;
+use tokio::runtime;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::{SpeedEvent, SpeedStep, SpeedTests};
@@ -18,7 +21,6 @@ use crate::speed_test::progress::{ProgressSender, SpeedTestProgress};
 use crate::speed_test::queue::TestRequest;
 use crate::speed_test::results::result_target;
 use crate::speed_test::slots::TestTarget;
-use crate::speed_test::thread::run_on_own_thread;
 
 /// The error of a speed test that was canceled because no client waits for it anymore.
 const NOBODY_WAITS: &str = "canceled, because no client is waiting for the result";
@@ -157,4 +159,50 @@ async fn measure_node(
 pub(super) fn running_test_time_left(running: Option<&RunningTest>, now: Instant) -> Vec<(TestTarget, Duration)> {
     let measured = running.map(|running| (running.subject.clone(), running.until.saturating_duration_since(now)));
     measured.into_iter().collect()
+}
+
+/// Runs the future that the function `work` returns, on a thread and a runtime of its own. Returns `None` if `stop`
+/// receives a message or its sender is dropped before the end.
+async fn run_on_own_thread<W>(
+    work: impl FnOnce() -> W + Send + 'static,
+    stop: oneshot::Receiver<()>,
+) -> io::Result<Option<W::Output>>
+where
+    W: Future,
+    W::Output: Send + 'static,
+{
+    let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
+    let (sender, done) = oneshot::channel();
+    sys::spawn_thread("speed-test", move || {
+        let done = runtime.block_on(async {
+            tokio::select! {
+                biased;
+                _ = stop => None,
+                done = work() => Some(done),
+            }
+        });
+        // A running name lookup cannot be canceled, so the shutdown does not wait for it.
+        runtime.shutdown_background();
+        let _ = sender.send(done);
+    })?;
+    Ok(done.await.unwrap_or(None))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn work_runs_on_its_own_thread_and_stops_when_canceled() {
+        let (_canceler, stop) = oneshot::channel();
+        let name =
+            run_on_own_thread(|| async { std::thread::current().name().map(str::to_owned) }, stop).await.unwrap();
+        assert_eq!(name.flatten().as_deref(), Some("speed-test"));
+        let (canceler, stop) = oneshot::channel();
+        drop(canceler);
+        let work = || async { tokio::time::sleep(Duration::from_secs(3_600)).await };
+        assert_eq!(run_on_own_thread(work, stop).await.unwrap(), None);
+    }
 }

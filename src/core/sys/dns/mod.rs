@@ -22,9 +22,9 @@ use hickory_resolver::proto::rr::{Name, RecordType};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{timeout, timeout_at};
 
+use self::name_servers::NameServers;
 use super::{now, spawn_blocking};
 use crate::model::bounds::ADDRESSES_PER_NODE_MAX;
-use name_servers::NameServers;
 pub use service::ServiceInstance;
 
 /// Maximum time to resolve a name, over all sources.

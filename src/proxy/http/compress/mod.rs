@@ -4,7 +4,6 @@
 //! Event streams are compressed without a delay: whenever the node pauses, the client gets everything that the node has
 //! sent. Local replies other than files, and responses to HTTP/1.0 clients, are not compressed.
 
-mod accepted;
 mod codec;
 
 use std::fmt;
@@ -223,7 +222,7 @@ fn decide_compression(settings: &Compression, request: &RequestHead, response: &
 
 /// Returns the compression algorithm for a client that sends these fields. Returns `None` if the client accepts none.
 fn negotiate_algorithm(settings: &Compression, request_fields: &Fields) -> Option<CompressionAlgorithm> {
-    accepted::choose_algorithm(field_values(request_fields, b"accept-encoding"), &settings.algorithms)
+    choose_algorithm(field_values(request_fields, b"accept-encoding"), &settings.algorithms)
 }
 
 /// Returns the best algorithm among `order` that a client with these fields accepts by its name, and not only with `*`.
@@ -232,7 +231,7 @@ pub(super) fn negotiate_named_algorithm(
     request_fields: &Fields,
 ) -> Option<CompressionAlgorithm> {
     let accepted = fields::list_elements(field_values(request_fields, b"accept-encoding"));
-    accepted::choose_algorithm(accepted.filter(|item| !item.starts_with(b"*")), order)
+    choose_algorithm(accepted.filter(|item| !item.starts_with(b"*")), order)
 }
 
 /// Returns true if a 304 response with these fields confirms a response that was compressed here. A 304 response rarely
@@ -309,6 +308,70 @@ fn set_encoding_fields(algorithm: CompressionAlgorithm, response: &mut ResponseH
         *length = Length::Chunked;
     }
     debug_assert!(fields.values(KnownField::TransferEncoding).next().is_none_or(|_| *length != Length::None));
+}
+
+/// The weight 1 of an encoding in `Accept-Encoding`. All weights are in thousandths.
+const WHOLE: u16 = 1_000;
+
+/// Returns the compression algorithm that the client prefers. Among equal ones, the first in `order` is used. Returns
+/// `None` if the client accepts none of them or prefers an uncompressed response.
+fn choose_algorithm<'a>(
+    values: impl Iterator<Item = &'a [u8]>,
+    order: &[CompressionAlgorithm],
+) -> Option<CompressionAlgorithm> {
+    let mut weights: [Option<u16>; CompressionAlgorithm::ALL.len()] = [None; CompressionAlgorithm::ALL.len()];
+    let (mut plain, mut default) = (None, None);
+    for item in fields::list_elements(values) {
+        let mut parts = item.split(|&byte| byte == b';').map(<[u8]>::trim_ascii);
+        let name = parts.next().unwrap_or_default();
+        // Malformed elements are ignored.
+        let Some(weight) = parse_weight(parts) else { continue };
+        if name == b"*" {
+            default = Some(weight);
+        } else if name.eq_ignore_ascii_case(b"identity") {
+            plain = Some(weight);
+        } else if let Some(at) =
+            CompressionAlgorithm::ALL.iter().position(|algorithm| matches_coding_name(*algorithm, name))
+        {
+            weights[at] = Some(weight);
+        }
+    }
+    let weight_of = |algorithm: CompressionAlgorithm| weights[algorithm as usize].or(default).unwrap_or(0);
+    let most = order.iter().map(|&algorithm| weight_of(algorithm)).max().filter(|&weight| weight > 0)?;
+    if plain.is_some_and(|plain| plain > most) {
+        return None;
+    }
+    order.iter().copied().find(|&algorithm| weight_of(algorithm) == most)
+}
+
+fn matches_coding_name(algorithm: CompressionAlgorithm, name: &[u8]) -> bool {
+    // RFC 9110 section 8.4.1.3 defines this second name for gzip.
+    name.eq_ignore_ascii_case(algorithm.name().as_bytes())
+        || (algorithm == CompressionAlgorithm::Gzip && name.eq_ignore_ascii_case(b"x-gzip"))
+}
+
+/// Returns the weight of an encoding, which is in these parameters, or 1 if they contain none. Returns `None` if it is
+/// malformed.
+fn parse_weight<'a>(mut parameters: impl Iterator<Item = &'a [u8]>) -> Option<u16> {
+    let Some(text) = parameters.find_map(|parameter| parameter.strip_prefix(b"q=").or(parameter.strip_prefix(b"Q=")))
+    else {
+        return Some(WHOLE);
+    };
+    let (whole, fraction) = match text {
+        [whole] => (whole, &[][..]),
+        [whole, b'.', fraction @ ..] => (whole, fraction),
+        _ => return None,
+    };
+    if fraction.len() > 3 || !fraction.iter().all(u8::is_ascii_digit) {
+        return None;
+    }
+    let digit = |at: usize| fraction.get(at).map_or(0, |digit| u16::from(digit - b'0'));
+    let thousandths = digit(0) * 100 + digit(1) * 10 + digit(2);
+    match whole {
+        b'0' => Some(thousandths),
+        b'1' if thousandths == 0 => Some(WHOLE),
+        _ => None,
+    }
 }
 
 #[cfg(test)]

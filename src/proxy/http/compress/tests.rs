@@ -6,7 +6,7 @@ use super::codec::CodecLimiter;
 use super::*;
 
 fn choose(accept_encoding: &str) -> Option<CompressionAlgorithm> {
-    accepted::choose_algorithm([accept_encoding.as_bytes()].into_iter(), &CompressionAlgorithm::ALL)
+    choose_algorithm([accept_encoding.as_bytes()].into_iter(), &CompressionAlgorithm::ALL)
 }
 
 #[test]
@@ -42,11 +42,11 @@ fn the_client_preference_decides_and_the_listener_order_breaks_ties() {
     }
     let repeated = [b"br;q=0.1".as_slice(), b"gzip;q=0.2"];
     assert_eq!(
-        accepted::choose_algorithm(repeated.into_iter(), &CompressionAlgorithm::ALL),
+        choose_algorithm(repeated.into_iter(), &CompressionAlgorithm::ALL),
         Some(Gzip),
         "Accept-Encoding may have several field lines"
     );
-    assert_eq!(accepted::choose_algorithm(repeated.into_iter(), &[Brotli]), Some(Brotli));
+    assert_eq!(choose_algorithm(repeated.into_iter(), &[Brotli]), Some(Brotli));
 }
 
 fn request(method: Method, fields: &[(&str, &str)]) -> RequestHead {

@@ -15,8 +15,8 @@ use std::time::Instant;
 use evenkeel_core::model::bounds::EXTERNAL_CHECK_ANSWER_BYTES_MAX;
 use evenkeel_core::model::{ExternalAuth, FieldName};
 use evenkeel_core::sys;
-use request_head::build_request_head;
 
+use self::request_head::build_request_head;
 use super::client_connection::{ClientConnection, ConnectionContext};
 use super::exchange::Exchange;
 use super::fields::{Fields, KnownField};

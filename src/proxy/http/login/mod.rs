@@ -13,27 +13,27 @@ mod oidc;
 mod password;
 mod preflight;
 mod replies;
-mod token;
 mod visit;
 
 use std::ops::ControlFlow;
 use std::ops::ControlFlow::{Break, Continue};
 
-use evenkeel_core::login::{Identity, UserKind, parse_basic};
-use evenkeel_core::model::Login;
+use evenkeel_core::login::{Identity, TokenError, UserKind, parse_basic};
+use evenkeel_core::model::{Login, ProviderName};
 use evenkeel_core::route::path::without_query;
 
+use self::visit::{OWN_PATHS, Visit};
 use super::client_connection::{ClientConnection, ConnectionContext};
 use super::exchange::Exchange;
+use super::fields::Fields;
 use super::message::RequestHead;
 use super::reply::Reply;
+use super::route_request::route_request;
 use super::status_reply::StatusReply;
 use crate::listener_counters::increment;
+
 pub(super) use cookies::remove_own_cookies;
 pub(super) use preflight::reduce_to_cors;
-pub(super) use token::route_with_claims;
-use token::{bearer_token, identify_by_token};
-use visit::{OWN_PATHS, Visit};
 
 /// Returns true if a request is for a path at which logins are finished or ended.
 pub(super) fn is_own_path(request: &RequestHead) -> bool {
@@ -116,4 +116,34 @@ async fn identify(visit: &Visit<'_>, login: &Login) -> Result<Identity, Box<Repl
         (_, Some(provider)) => Err(oidc::ask_for_login(visit, login, provider).await.into()),
         (_, None) => password::identify(visit, login).await,
     }
+}
+
+/// Routes a request again, with the claims of its token. A token that is not valid has none.
+pub(in crate::http) async fn route_with_claims(context: &ConnectionContext<'_>, exchange: &mut Exchange) {
+    let Some(token) = bearer_token(&exchange.request.fields) else { return };
+    if let Some(claims) = context.worker.shared.logins.verify_with_any_issuer(token).await {
+        route_request(context, exchange, Some(&claims));
+    }
+}
+
+/// Returns the user of a token, or the reply that asks for a valid one.
+async fn identify_by_token(
+    visit: &Visit<'_>,
+    name: &ProviderName,
+    token: Option<&[u8]>,
+) -> Result<Identity, Box<Reply>> {
+    let issuer = visit.logins().issuer(name.as_str()).ok_or_else(|| Reply::from(replies::NO_PROVIDER))?;
+    let token = token.ok_or_else(|| replies::challenge("Bearer", "a bearer token is required"))?;
+    Ok(issuer.identify(token).await.map_err(|error| match error {
+        TokenError::Invalid(reason) => replies::challenge("Bearer error=\"invalid_token\"", reason),
+        TokenError::NoKeys => replies::PROVIDER_DOWN.into(),
+    })?)
+}
+
+/// Returns the token in `Authorization`, unless there are several such fields: the node might read another one.
+fn bearer_token(fields: &Fields) -> Option<&[u8]> {
+    let mut all = fields.iter().filter(|field| field.name.eq_ignore_ascii_case(b"authorization"));
+    let (Some(field), None) = (all.next(), all.next()) else { return None };
+    let (scheme, token) = field.value.split_at_checked(7)?;
+    scheme.eq_ignore_ascii_case(b"bearer ").then(|| token.trim_ascii())
 }

@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use evenkeel_core::sys;
 use evenkeel_core::view::PickedNode;
-use forwarder::{ForwardingResult, ResponseForwarder, ResponseSource};
 
+use self::forwarder::{ForwardingResult, ResponseForwarder, ResponseSource};
 use super::body::Encoder;
 use super::body_reader::drain_body;
 use super::client_connection::{ClientConnection, ConnectionAction, ConnectionContext};

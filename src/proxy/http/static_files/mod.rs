@@ -18,12 +18,12 @@ use std::task::Poll;
 use evenkeel_core::model::StaticFiles;
 use evenkeel_core::route::path;
 use evenkeel_core::sys;
-use file::StaticFile;
-use folder::FolderEntry;
-use reader::FileReader;
-use selection::Selection;
 use tokio::sync::Semaphore;
 
+use self::file::StaticFile;
+use self::folder::FolderEntry;
+use self::reader::FileReader;
+use self::selection::Selection;
 use super::body::Decoder;
 use super::client_connection::{ClientConnection, ConnectionAction, ConnectionContext};
 use super::compress::negotiate_named_algorithm;

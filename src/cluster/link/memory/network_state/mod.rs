@@ -14,13 +14,13 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use connection::{SimulatedConnection, SimulatedEnd};
 use evenkeel_core::model::{ClusterId, PeerId};
 use evenkeel_core::sys::{self, Rng};
-use packet::{CloseReason, SimulatedPacket};
 use tokio::sync::oneshot;
 use xxhash_rust::xxh3::Xxh3Default;
 
+use self::connection::{SimulatedConnection, SimulatedEnd};
+use self::packet::{CloseReason, SimulatedPacket};
 use super::super::events::LinkSubscribers;
 use super::super::machine::{ConnectionToken, LinkMachine};
 use super::super::{

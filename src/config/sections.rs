@@ -1,9 +1,10 @@
 //! All sections of the settings file, and the settings of the whole process that they make.
 
-mod build;
-
+use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::Arc;
 
+use evenkeel_cluster::catalog::schema::build_catalog;
 use evenkeel_control::addresses::FloatingAddress;
 use evenkeel_control::alert::Receivers;
 use evenkeel_control::discovery::SourceSettings;
@@ -12,10 +13,11 @@ use evenkeel_control::{history, speed_test};
 use evenkeel_core::login::ProviderSettings;
 use evenkeel_core::model::bounds::{DRIVERS_MAX, FLOATING_ADDRESSES_MAX};
 use evenkeel_core::model::{DriverName, PoolName};
-use evenkeel_core::settings::{inline, list, section, table};
+use evenkeel_core::settings::{DocumentReader, inline, list, section, table};
 use evenkeel_core::telemetry::log;
 use evenkeel_driver::DriverSettings;
 use evenkeel_proxy::ConnectionPoolSettings;
+use serde_json::{Map, Value};
 
 use super::api::read_api;
 use super::cluster::read_cluster;
@@ -23,10 +25,11 @@ use super::driver::read_driver;
 use super::optional_parts::OptionalParts;
 use super::peer::{CatalogKeys, PeerKeys};
 use super::receiver::read_receivers;
+use super::settings::Settings;
 use super::sources::MachineDefaults;
 use super::traffic::TrafficSections;
 use crate::api;
-use crate::peer::ClusterSettings;
+use crate::peer::{self, ClusterSettings};
 
 section! {
     /// The top level of the settings file.
@@ -89,4 +92,48 @@ impl FileSections {
 fn pools_with_source<'a>(api: Option<&'a api::Settings>, sources: &'a [SourceSettings]) -> Vec<&'a PoolName> {
     let registering = api.into_iter().flat_map(|api| api.access().users()).filter_map(|user| user.registers.as_ref());
     sources.iter().flat_map(SourceSettings::pools).chain(registering.map(|scope| &scope.pool)).collect()
+}
+
+impl FileSections {
+    /// Builds the settings, unless the document has errors. `desired` is its catalog as JSON.
+    pub(in crate::config) fn build(self, reader: &mut DocumentReader, desired: Map<String, Value>) -> Option<Settings> {
+        let Self { peer, api, log, traces, upstream, cluster, traffic, history, .. } = self;
+        let mut seen = BTreeSet::new();
+        for source in self.discover.iter().map(|of| of.source(&peer.id)).filter(|of| !seen.insert(of.clone())) {
+            reader.error("discover", format!("two sections read {source}"), "join them into one");
+        }
+        let proxy = evenkeel_proxy::Settings {
+            workers: peer.workers,
+            listeners: traffic.listeners,
+            announce: peer.announce,
+            drain: peer.drain,
+            idle: upstream,
+            connections_max: peer.max_connections,
+            traces,
+        };
+        let peer = peer::Settings {
+            id: peer.id,
+            region: peer.region,
+            data_dir: peer.data_dir,
+            proxy,
+            catalog: build_catalog(reader, traffic.catalog)?,
+            desired: Arc::new(desired),
+            follow_file: self.catalog.follow_file,
+            tls: traffic.tls,
+            node_sockets: peer.node_sockets,
+            carry_to: peer.carry_to,
+            drivers: self.driver.into_iter().collect(),
+            receivers: self.receivers,
+            geo: traffic.geoip,
+            history,
+            speed: self.speed_test,
+            dns: traffic.dns,
+            addresses: self.address,
+            sources: self.discover,
+            lists: self.lists,
+            providers: self.providers,
+            cluster,
+        };
+        Some(Settings { peer, api, log })
+    }
 }
