@@ -12,7 +12,7 @@ use std::time::Duration;
 use evenkeel::model::NodeSample;
 use evenkeel::sys::{now, wall_now_ms};
 use evenkeel_control::history::{
-    History, HistoryFilter, HistoryKind, HistoryQuery, HistoryResponse, Resolution, Settings,
+    History, HistoryFilter, HistoryKind, HistoryQuery, HistoryResponse, HistorySettings, Resolution,
 };
 use evenkeel_core::telemetry::events::EventLog;
 
@@ -87,7 +87,7 @@ async fn run(folder: &Path) {
 }
 
 fn begin(folder: &Path) -> History {
-    let settings = Some((Settings::default(), folder.to_owned()));
+    let settings = Some((HistorySettings::default(), folder.to_owned()));
     let history = History::new("ams-1".parse().expect("a name"), EventLog::default(), settings);
     let writes = history.clone();
     tokio::spawn(async move { writes.write().await });

@@ -91,7 +91,7 @@ impl Loopback {
     pub fn gossip_state(&self, peer: usize) -> String {
         let key = std::fs::read_to_string(self.folder.path().join("cluster.key")).expect("the key can be read");
         let [cluster, id, region] = ["evenkeel", "observer", "default"];
-        let settings = link::Settings {
+        let settings = link::LinkSettings {
             own: PeerIdentity {
                 cluster: cluster.parse().expect("a name"),
                 id: id.parse().expect("a name"),

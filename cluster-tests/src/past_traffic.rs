@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use evenkeel::model::NodeSample;
 use evenkeel::sys;
-use evenkeel_control::history::{History, Settings};
+use evenkeel_control::history::{History, HistorySettings};
 use evenkeel_core::telemetry::events::EventLog;
 
 use crate::wait::{WAIT_TIMEOUT, wait_until};
@@ -33,7 +33,7 @@ pub struct PastNode {
 /// Writes samples of these nodes for the last hour. `data_folder`: the data folder of the peer.
 #[track_caller]
 pub fn write_last_hour(data_folder: &Path, peer: &str, nodes: &[PastNode]) {
-    let settings = Settings { interval: Duration::from_secs(INTERVAL_S.into()), ..Settings::default() };
+    let settings = HistorySettings { interval: Duration::from_secs(INTERVAL_S.into()), ..HistorySettings::default() };
     let peer = peer.parse().expect("the ID of the peer is valid");
     let history = History::new(peer, EventLog::default(), Some((settings, data_folder.join("history"))));
     let runtime = tokio::runtime::Runtime::new().expect("can start a runtime");

@@ -168,7 +168,7 @@ fn format_event(event: TimelineEvent, position: &mut StreamPosition) -> Bytes {
 
 #[cfg(test)]
 mod tests {
-    use evenkeel_control::history::{History, Settings};
+    use evenkeel_control::history::{History, HistorySettings};
     use evenkeel_core::model::{Event, EventKind, PeerId};
     use evenkeel_core::telemetry::events::EventLog;
 
@@ -180,7 +180,7 @@ mod tests {
         let (folder, events) = (tempfile::tempdir().unwrap(), EventLog::default());
         let peer: PeerId = "ams-1".parse().unwrap();
         let mut handles = handles();
-        let disk = Some((Settings::default(), folder.path().to_owned()));
+        let disk = Some((HistorySettings::default(), folder.path().to_owned()));
         handles.history = History::new(peer.clone(), events.clone(), disk);
         let history = handles.history.clone();
         tokio::spawn(async move { history.write().await });

@@ -84,7 +84,7 @@ pub use serve::BoundApi;
 pub(crate) use serve::bind_inherited;
 #[doc(hidden)]
 pub use server_error_code::SERVER_ERROR_CODES;
-pub use settings::{InsecureSettingsError, ListenAddress, Settings};
+pub use settings::{ApiSettings, InsecureSettingsError, ListenAddress};
 #[cfg(feature = "simulation")]
 #[doc(hidden)]
 pub use simulation::SimulatedApi;

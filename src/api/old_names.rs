@@ -1,9 +1,9 @@
 //! Earlier names in `api`, for programs that embed a peer.
 
-pub use super::ListenAddress as Listen;
+pub use super::{ApiSettings as Settings, ListenAddress as Listen};
 use evenkeel_core::settings::Setting;
 
-use super::{BoundApi, InsecureSettingsError, Settings};
+use super::{ApiSettings, BoundApi, InsecureSettingsError};
 
 impl BoundApi {
     /// Earlier name of [`BoundApi::set_shown_settings`].
@@ -14,7 +14,7 @@ impl BoundApi {
 
     /// Earlier name of [`BoundApi::set_users_and_tls`].
     #[doc(hidden)]
-    pub fn set(&self, settings: &Settings) -> Result<Settings, InsecureSettingsError> {
+    pub fn set(&self, settings: &ApiSettings) -> Result<ApiSettings, InsecureSettingsError> {
         self.set_users_and_tls(settings)
     }
 }

@@ -41,7 +41,7 @@ use super::command_socket::{CommandSocket, accept_command};
 use super::deadline::WriteTimeoutStream;
 use super::lingering_close::LingeringStream;
 use super::restart::{RestartCell, RestartControl};
-use super::settings::{InsecureSettingsError, ListenAddress, Settings};
+use super::settings::{ApiSettings, InsecureSettingsError, ListenAddress};
 use super::state::SettingsCell;
 
 /// Time limit for a request head, which includes the wait for the next request on a connection.
@@ -68,7 +68,7 @@ pub struct BoundApi {
     socket: Arc<ApiSocket>,
     /// Actual address; the port is never 0.
     listen: ListenAddress,
-    settings: Arc<ArcSwap<Settings>>,
+    settings: Arc<ArcSwap<ApiSettings>>,
     shown_settings: SettingsCell,
     restarts: RestartCell,
     commands: Arc<OnceLock<CommandSocket>>,
@@ -98,7 +98,7 @@ impl Drop for SocketPath {
 }
 
 /// Binds the address of the API. Uses an inherited socket if there is one.
-pub(crate) fn bind_inherited(settings: &Settings, inherited: &mut SharedSockets) -> io::Result<BoundApi> {
+pub(crate) fn bind_inherited(settings: &ApiSettings, inherited: &mut SharedSockets) -> io::Result<BoundApi> {
     let (socket, listen) = match settings.listen() {
         ListenAddress::Ip(address) => {
             let listener = match inherited.take_tcp(PURPOSE, *address).pop() {
@@ -175,7 +175,7 @@ impl BoundApi {
     }
 
     /// Returns the current settings of the API.
-    pub(super) fn settings(&self) -> &Arc<ArcSwap<Settings>> {
+    pub(super) fn settings(&self) -> &Arc<ArcSwap<ApiSettings>> {
         &self.settings
     }
 
@@ -200,7 +200,7 @@ impl BoundApi {
 
     /// Applies new users and TLS settings of the API, and returns the settings now in effect. The address does not
     /// change: that needs a restart.
-    pub fn set_users_and_tls(&self, settings: &Settings) -> Result<Settings, InsecureSettingsError> {
+    pub fn set_users_and_tls(&self, settings: &ApiSettings) -> Result<ApiSettings, InsecureSettingsError> {
         let applied = settings.with_address_of(&self.settings.load())?;
         self.settings.store(Arc::new(applied.clone()));
         Ok(applied)
@@ -255,7 +255,7 @@ impl BoundApi {
 pub(super) struct ApiListener {
     accepting: AsyncSocket,
     commands: Option<UnixListener>,
-    settings: Arc<ArcSwap<Settings>>,
+    settings: Arc<ArcSwap<ApiSettings>>,
 }
 
 impl ApiListener {

@@ -11,7 +11,7 @@ use super::access::UserList;
 
 /// Settings of the API.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Settings {
+pub struct ApiSettings {
     listen: ListenAddress,
     tls: Option<ListenerTls>,
     access: UserList,
@@ -40,7 +40,7 @@ pub enum InsecureSettingsError {
     TlsOfSocket,
 }
 
-impl Settings {
+impl ApiSettings {
     /// Creates the settings. An address other than loopback requires users and TLS.
     pub fn new(
         listen: ListenAddress,

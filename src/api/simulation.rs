@@ -12,7 +12,7 @@ use tower::ServiceExt;
 use super::access::Authenticator;
 use super::problems::Problems;
 use super::router::create_router;
-use super::settings::Settings;
+use super::settings::ApiSettings;
 use crate::peer::Handles;
 
 /// The router of a peer, for a client on its machine.
@@ -21,7 +21,7 @@ pub struct SimulatedApi(Router);
 
 impl SimulatedApi {
     /// Creates the API of a peer.
-    pub fn new(handles: &Handles, settings: Settings) -> Self {
+    pub fn new(handles: &Handles, settings: ApiSettings) -> Self {
         let gate = Authenticator::new(Arc::new(ArcSwap::from_pointee(settings)), Arc::clone(&handles.limiter));
         let problems = Problems::new(handles.clone());
         Self(create_router(handles.clone(), gate, Default::default(), Default::default(), problems))

@@ -11,7 +11,7 @@ use super::table::{Column, format_table};
 use crate::config::{
     self, DocumentError, FileKind, LoadedSettings, Setting, SettingsError, SettingsFlags, SettingsSources,
 };
-use crate::peer;
+use crate::peer::PeerSettings;
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = CHECK_HELP)]
@@ -69,7 +69,7 @@ pub(super) fn check(args: &CheckArgs, color: bool) -> Result<(), CliError> {
 }
 
 /// Says what a valid file contains, and how its pools and routes take effect.
-fn summary(file: &str, kind: FileKind, peer: &peer::Settings) -> String {
+fn summary(file: &str, kind: FileKind, peer: &PeerSettings) -> String {
     let (listeners, catalog) = (peer.proxy.listeners.len(), &peer.catalog);
     let (pools, nodes, routes) = (catalog.pools().len(), catalog.nodes().count(), catalog.routes().len());
     if kind == FileKind::Catalog && listeners == 0 {

@@ -12,15 +12,15 @@ use std::{panic, thread};
 
 use evenkeel_cluster::catalog::{JsonObject, encode_canonical};
 use evenkeel_cluster::link::TrustSource;
-use evenkeel_control::dns;
+use evenkeel_control::dns::DnsSettings;
 use evenkeel_control::problems::{Problem, ProblemCode};
 use evenkeel_core::model::{ListenerName, PoolName};
-use evenkeel_proxy::{ListenersError, OpenListener};
+use evenkeel_proxy::{ListenersError, OpenListener, ProxySettings};
 
 use super::file_watcher::{FileStamp, FileWatcher};
 use crate::RunningPeer;
 use crate::config::{self, DocumentFault, LoadedSettings, Settings, SettingsError, SettingsSources};
-use crate::peer::{self, ClusterSettings};
+use crate::peer::{ClusterSettings, PeerSettings};
 
 /// Loads the settings on a thread of its own, if one can be started, and waits for it. The allocator releases the
 /// temporary memory of the parser when that thread ends; the main thread would keep it, because it is mostly idle.
@@ -370,14 +370,14 @@ enum CatalogReload {
 }
 
 /// Returns a listener whose pool is missing in the catalog of the same settings file, with the name of the pool.
-fn find_listener_without_pool(new_settings: &peer::Settings) -> Option<(ListenerName, PoolName)> {
+fn find_listener_without_pool(new_settings: &PeerSettings) -> Option<(ListenerName, PoolName)> {
     let mut listeners = new_settings.proxy.listeners.iter();
     let missing = listeners.find(|listener| new_settings.catalog.pools().iter().all(|pool| pool.name != listener.pool));
     missing.map(|listener| (listener.name.clone(), listener.pool.clone()))
 }
 
 /// Describes a part of valid settings that was not applied although it needs no restart.
-fn describe_rejected_part(current: &peer::Settings, read: &peer::Settings) -> Option<String> {
+fn describe_rejected_part(current: &PeerSettings, read: &PeerSettings) -> Option<String> {
     let clusters = current.cluster.as_ref().zip(read.cluster.as_ref());
     if current.tls != read.tls {
         Some("its [[tls]] profiles cannot be used".to_owned())
@@ -480,7 +480,7 @@ fn cluster_keys(cluster: &ClusterSettings) -> impl PartialEq {
 fn sections_needing_restart(current: &Settings, new_settings: &Settings) -> Vec<&'static str> {
     // Every field is named here, so that a new setting cannot be forgotten. Those with `_` take effect immediately.
     let Settings { peer, api, log } = new_settings;
-    let peer::Settings {
+    let PeerSettings {
         id,
         region,
         data_dir,
@@ -503,7 +503,7 @@ fn sections_needing_restart(current: &Settings, new_settings: &Settings) -> Vec<
         providers: _,
         cluster,
     } = peer;
-    let evenkeel_proxy::Settings { workers, listeners: _, announce, drain, idle, connections_max, traces } = proxy;
+    let ProxySettings { workers, listeners: _, announce, drain, idle, connections_max, traces } = proxy;
     let (old, old_proxy) = (&current.peer, &current.peer.proxy);
     let is_same_peer = (id, region, data_dir) == (&old.id, &old.region, &old.data_dir)
         && (workers, announce, drain, connections_max)
@@ -526,8 +526,8 @@ fn sections_needing_restart(current: &Settings, new_settings: &Settings) -> Vec<
 }
 
 /// Returns the DNS settings that take effect only after a restart.
-fn dns_addresses(dns: &dns::Settings) -> impl PartialEq {
-    let dns::Settings { listen, public_addresses, rate_limit: _, names: _ } = dns;
+fn dns_addresses(dns: &DnsSettings) -> impl PartialEq {
+    let DnsSettings { listen, public_addresses, rate_limit: _, names: _ } = dns;
     (listen, public_addresses)
 }
 

@@ -11,13 +11,13 @@ use evenkeel_proxy::{ListenerSettings, Protocol};
 use super::settings::Settings;
 use super::sources::MachineDefaults;
 use super::traffic::TrafficSections;
-use crate::api::{self, ListenAddress};
+use crate::api::{ApiSettings, ListenAddress};
 
 /// Reports conflicts between the addresses of listeners, the API, the DNS server and nodes.
-pub(super) fn report_conflicts(reader: &mut DocumentReader, traffic: &TrafficSections, api: Option<&api::Settings>) {
+pub(super) fn report_conflicts(reader: &mut DocumentReader, traffic: &TrafficSections, api: Option<&ApiSettings>) {
     // Each address that is in use, with the name of its user.
     let mut used: Vec<(SocketAddr, String)> = Vec::new();
-    if let Some(ListenAddress::Ip(address)) = api.map(api::Settings::listen) {
+    if let Some(ListenAddress::Ip(address)) = api.map(ApiSettings::listen) {
         used.push((*address, "the API (api.listen)".to_owned()));
     }
     for listener in &traffic.listeners {

@@ -14,7 +14,7 @@ use evenkeel_core::sys::{self, NamedFile, Obstacle};
 use evenkeel_proxy::ListenerTls;
 
 use crate::api::access::{Credential, PasswordHash, RegisterScope, TokenHash, User, UserList, UserRole};
-use crate::api::{InsecureSettingsError, ListenAddress, Settings};
+use crate::api::{ApiSettings, InsecureSettingsError, ListenAddress};
 
 /// Maximum length of the path of a Unix socket in Linux, in bytes (`sockaddr_un`, without the final NUL).
 const SOCKET_PATH_BYTES_MAX: usize = 107;
@@ -51,7 +51,7 @@ section! {
     }
 }
 
-pub(super) fn read_api(s: &mut SectionReader<'_>) -> Option<Settings> {
+pub(super) fn read_api(s: &mut SectionReader<'_>) -> Option<ApiSettings> {
     let ApiKeys { listen, tls, user } = ApiKeys::read(s)?;
     if let ListenAddress::Unix(socket) = &listen
         && let Some(obstacle) = Obstacle::check_new_entry(socket)
@@ -62,7 +62,7 @@ pub(super) fn read_api(s: &mut SectionReader<'_>) -> Option<Settings> {
         let hint = "write certificates = { certificate_file = \"api.pem\", key_file = \"api.key\" }";
         return s.reject("tls.certificates", "it is missing", hint);
     }
-    Settings::new(listen, tls, UserList::of(user))
+    ApiSettings::new(listen, tls, UserList::of(user))
         .map_err(|error| {
             let hint = match error {
                 InsecureSettingsError::NoUser => {

@@ -6,10 +6,10 @@ use evenkeel_core::route::Table;
 use evenkeel_core::settings::{DocumentReader, Warning};
 
 use super::{hosts, missing_parts, protocols, routes};
-use crate::peer::Settings;
+use crate::peer::PeerSettings;
 
 /// Warns of routes and pools that do not fit each other or the listeners, which a file with only a catalog lacks.
-pub(super) fn warn_of_catalog(reader: &mut DocumentReader, peer: &Settings) {
+pub(super) fn warn_of_catalog(reader: &mut DocumentReader, peer: &PeerSettings) {
     let table = Table::of(peer.catalog.routes());
     routes::warn_of_unmatched_requests(reader, &peer.proxy.listeners, peer.catalog.routes(), &table);
     hosts::warn_of_hosts(reader, peer, &table);
@@ -18,7 +18,7 @@ pub(super) fn warn_of_catalog(reader: &mut DocumentReader, peer: &Settings) {
 }
 
 /// Returns the warnings about the catalog of a running peer, which need not be the one in its file.
-pub(crate) fn find_catalog_warnings(peer: &Settings) -> Vec<Warning> {
+pub(crate) fn find_catalog_warnings(peer: &PeerSettings) -> Vec<Warning> {
     let mut reader = DocumentReader::for_catalog(UnknownKeys::Kept, &[]);
     warn_of_catalog(&mut reader, peer);
     // The listeners of other peers decide about the traffic.

@@ -7,13 +7,13 @@ use evenkeel_core::model::{Conditions, Region, RegionName};
 use evenkeel_proxy::Protocol;
 
 use super::finding::MissingPart;
-use crate::peer::Settings;
+use crate::peer::PeerSettings;
 
 /// Places where package managers and `geoipupdate` store the free database with countries.
 const USUAL_DATABASES: [&str; 2] = ["/var/lib/GeoIP/GeoLite2-Country.mmdb", "/usr/share/GeoIP/GeoLite2-Country.mmdb"];
 
 /// Finds settings for the regions of clients that have no effect.
-pub(super) fn find_problems(peer: &Settings) -> Vec<MissingPart> {
+pub(super) fn find_problems(peer: &PeerSettings) -> Vec<MissingPart> {
     let mut found = Vec::new();
     let mut is_told_by_proxies = false;
     for listener in &peer.proxy.listeners {
@@ -38,7 +38,7 @@ pub(super) fn find_problems(peer: &Settings) -> Vec<MissingPart> {
 }
 
 /// Finds a region with countries or continents, if this peer has to locate clients and has no GeoIP database.
-fn find_missing_database(peer: &Settings) -> Option<MissingPart> {
+fn find_missing_database(peer: &PeerSettings) -> Option<MissingPart> {
     let locates_clients = match &peer.dns {
         Some(dns) if !dns.listen.is_empty() => true,
         // The other peers answer queries, and send clients to the peers in their region.
@@ -62,7 +62,7 @@ fn find_missing_database(peer: &Settings) -> Option<MissingPart> {
 
 /// Finds routes for clients in a region in which there are none. In a cluster, there may be a peer in the region, whose
 /// clients are there.
-fn find_routes_without_clients(peer: &Settings) -> Vec<MissingPart> {
+fn find_routes_without_clients(peer: &PeerSettings) -> Vec<MissingPart> {
     if peer.cluster.is_some() {
         return Vec::new();
     }

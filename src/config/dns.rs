@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use evenkeel_control::dns::Settings;
+use evenkeel_control::dns::DnsSettings;
 use evenkeel_core::model::bounds::PUBLIC_ADDRESSES_MAX;
 use evenkeel_core::settings::DocumentReader;
 use evenkeel_core::sys;
@@ -12,7 +12,7 @@ use evenkeel_proxy::ListenerSettings;
 pub(super) const ENABLING_KEYS: [&str; 2] = ["listen", "public_addresses"];
 
 /// Sets the public addresses to those of the listeners, unless the settings have some. Warns of useless ones.
-pub(super) fn complete(reader: &mut DocumentReader, dns: &mut Settings, listeners: &[ListenerSettings]) {
+pub(super) fn complete(reader: &mut DocumentReader, dns: &mut DnsSettings, listeners: &[ListenerSettings]) {
     const KEY: &str = "dns.public_addresses";
     if reader.is_written(KEY) {
         return;
@@ -79,7 +79,7 @@ mod tests {
         load_text(&format!("{dns}\n{REST}"), &SettingsSources::default())
     }
 
-    fn settings(dns: &str) -> Settings {
+    fn settings(dns: &str) -> DnsSettings {
         load(dns).unwrap_or_else(|error| panic!("{error}")).settings.peer.dns.expect("the section exists")
     }
 

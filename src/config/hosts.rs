@@ -13,7 +13,7 @@ use evenkeel_core::route::{EndSearch, Table, matches_pattern};
 use evenkeel_core::settings::DocumentReader;
 use evenkeel_proxy::{ListenerSettings, Protocol};
 
-use crate::peer::Settings;
+use crate::peer::PeerSettings;
 
 /// Stands for the hosts that no route names.
 const OTHER_HOST: &str = "other-host.invalid";
@@ -42,7 +42,7 @@ impl Entrance<'_> {
 
 /// The routes of a catalog with the ways in which requests reach them.
 struct Hosts<'p> {
-    peer: &'p Settings,
+    peer: &'p PeerSettings,
     catalog: &'p Catalog,
     /// The enabled routes, in the order in which they are checked.
     routes: Vec<&'p Route>,
@@ -51,7 +51,7 @@ struct Hosts<'p> {
 }
 
 /// Warns of routes whose hosts do not work as they seem to. `table` has the routes of the peer's catalog.
-pub(super) fn warn_of_hosts(reader: &mut DocumentReader, peer: &Settings, table: &Table) {
+pub(super) fn warn_of_hosts(reader: &mut DocumentReader, peer: &PeerSettings, table: &Table) {
     let Ok(other_host) = OTHER_HOST.parse() else { return };
     let listeners = &peer.proxy.listeners;
     let of_http = listeners.iter().filter(|listener| matches!(listener.protocol, Protocol::Http(_))).map(Some);

@@ -6,10 +6,10 @@ use evenkeel_core::model::{FinalAction, ListenerName, Route, StaticFiles};
 use evenkeel_proxy::{HttpSettings, ListenerSettings, Protocol};
 
 use super::finding::MissingPart;
-use crate::peer::Settings;
+use crate::peer::PeerSettings;
 
 /// Finds routes and listeners with settings that have no effect, or always fail, on this peer.
-pub(super) fn find_problems(peer: &Settings) -> Vec<MissingPart> {
+pub(super) fn find_problems(peer: &PeerSettings) -> Vec<MissingPart> {
     let mut found = find_health_paths_without_nodes(peer);
     found.extend(find_listeners_without_certificates(peer));
     for route in peer.catalog.routes().iter().filter(|route| route.enabled) {
@@ -23,7 +23,7 @@ pub(super) fn find_problems(peer: &Settings) -> Vec<MissingPart> {
 }
 
 /// Finds routes whose file for missing files is missing too. Reads the disk.
-pub(super) fn find_missing_fallbacks(peer: &Settings) -> impl Iterator<Item = MissingPart> {
+pub(super) fn find_missing_fallbacks(peer: &PeerSettings) -> impl Iterator<Item = MissingPart> {
     peer.catalog.routes().iter().filter(|route| route.enabled).filter_map(|route| {
         let Some(FinalAction::Files(files)) = &route.then.end else { return None };
         let message = describe_missing_fallback(peer, files)?;
@@ -32,7 +32,7 @@ pub(super) fn find_missing_fallbacks(peer: &Settings) -> impl Iterator<Item = Mi
 }
 
 /// Finds TLS listeners for which neither a file nor the catalog in this file has a certificate.
-fn find_listeners_without_certificates(peer: &Settings) -> impl Iterator<Item = MissingPart> {
+fn find_listeners_without_certificates(peer: &PeerSettings) -> impl Iterator<Item = MissingPart> {
     let orders_none = peer.follow_file && peer.catalog.certificates().is_empty();
     let has_none =
         |listener: &&ListenerSettings| listener.tls.iter().any(|tls| tls.server.certificates().next().is_none());
@@ -43,7 +43,7 @@ fn find_listeners_without_certificates(peer: &Settings) -> impl Iterator<Item = 
     })
 }
 
-fn http_listeners(peer: &Settings) -> impl Iterator<Item = (&ListenerSettings, &HttpSettings)> {
+fn http_listeners(peer: &PeerSettings) -> impl Iterator<Item = (&ListenerSettings, &HttpSettings)> {
     peer.proxy.listeners.iter().filter_map(|listener| match &listener.protocol {
         Protocol::Http(http) => Some((listener, http)),
         Protocol::Tcp(_) | Protocol::Proxy(_) => None,
@@ -52,7 +52,7 @@ fn http_listeners(peer: &Settings) -> impl Iterator<Item = (&ListenerSettings, &
 
 /// Finds health paths that always respond with 503, because the pool of their listener has no nodes. If the file does
 /// not determine the catalog, the pool may have some.
-fn find_health_paths_without_nodes(peer: &Settings) -> Vec<MissingPart> {
+fn find_health_paths_without_nodes(peer: &PeerSettings) -> Vec<MissingPart> {
     if !peer.follow_file {
         return Vec::new();
     }
@@ -74,7 +74,7 @@ fn find_health_paths_without_nodes(peer: &Settings) -> Vec<MissingPart> {
 }
 
 /// Finds actions of a route that need a feature which no listener has.
-fn find_missing_features(peer: &Settings, route: &Route) -> Vec<MissingPart> {
+fn find_missing_features(peer: &PeerSettings, route: &Route) -> Vec<MissingPart> {
     let mut found = Vec::new();
     if route.then.compression == Some(true) && http_listeners(peer).all(|(_, http)| http.compression.is_none()) {
         let message = "it has no effect, because no listener has `compression`; add [listener.compression]";
@@ -89,7 +89,7 @@ fn find_missing_features(peer: &Settings, route: &Route) -> Vec<MissingPart> {
 }
 
 /// Finds actions of a route that need HTTP requests, if all of its listeners have only connections.
-fn find_http_actions_for_tcp(peer: &Settings, route: &Route) -> Vec<MissingPart> {
+fn find_http_actions_for_tcp(peer: &PeerSettings, route: &Route) -> Vec<MissingPart> {
     let (when, then) = (&route.when, &route.then);
     let is_tcp = |name: &ListenerName| {
         let listener = peer.proxy.listeners.iter().find(|listener| listener.name == *name);
@@ -115,7 +115,7 @@ fn find_http_actions_for_tcp(peer: &Settings, route: &Route) -> Vec<MissingPart>
 }
 
 /// Describes a missing file that a route sends in place of others; `None` if it exists, or if its folder is missing.
-fn describe_missing_fallback(peer: &Settings, files: &StaticFiles) -> Option<String> {
+fn describe_missing_fallback(peer: &PeerSettings, files: &StaticFiles) -> Option<String> {
     // The path is percent-encoded.
     let path = files.fallback.as_deref().filter(|path| !path.contains('%'))?;
     let (_, http) = http_listeners(peer).next()?;

@@ -15,10 +15,10 @@ use evenkeel_proxy::Protocol;
 
 use super::finding::MissingPart;
 use super::{client_regions, listener_parts, node_identity, node_regions};
-use crate::peer::Settings;
+use crate::peer::PeerSettings;
 
 /// Warns of settings in the catalog that need others of this peer, and the other way round.
-pub(super) fn warn_of_parts_that_catalog_needs(reader: &mut DocumentReader, peer: &Settings) {
+pub(super) fn warn_of_parts_that_catalog_needs(reader: &mut DocumentReader, peer: &PeerSettings) {
     let found = [
         client_regions::find_problems(peer),
         node_regions::find_problems(peer),
@@ -30,7 +30,7 @@ pub(super) fn warn_of_parts_that_catalog_needs(reader: &mut DocumentReader, peer
 }
 
 /// Warns of settings that need others of this peer, such as a listener, which are missing.
-pub(super) fn warn_of_missing_peer_parts(reader: &mut DocumentReader, peer: &Settings) {
+pub(super) fn warn_of_missing_peer_parts(reader: &mut DocumentReader, peer: &PeerSettings) {
     warn_of_parts_that_catalog_needs(reader, peer);
     listener_parts::find_missing_fallbacks(peer).for_each(|part| reader.warn(&part.key, part.message));
     warn_of_limits(reader, peer);
@@ -41,7 +41,7 @@ pub(super) fn warn_of_missing_peer_parts(reader: &mut DocumentReader, peer: &Set
 }
 
 /// Warns of settings of the catalog that need others in the catalog which are missing.
-pub(super) fn warn_of_missing_catalog_parts(reader: &mut DocumentReader, peer: &Settings) {
+pub(super) fn warn_of_missing_catalog_parts(reader: &mut DocumentReader, peer: &PeerSettings) {
     let found = [find_missing_servers(peer), find_unused_weights(peer), node_regions::find_shared_addresses(peer)];
     found.into_iter().flatten().for_each(|part| reader.warn(&part.key, part.message));
     let is_measured = peer.catalog.pools().iter().any(|pool| pool.speed_test.is_some());
@@ -52,7 +52,7 @@ pub(super) fn warn_of_missing_catalog_parts(reader: &mut DocumentReader, peer: &
 }
 
 /// Finds failover and remedies that can never do anything, because the catalog has no servers or no scaling.
-fn find_missing_servers(peer: &Settings) -> Vec<MissingPart> {
+fn find_missing_servers(peer: &PeerSettings) -> Vec<MissingPart> {
     let catalog = &peer.catalog;
     let mut found = Vec::new();
     let has_servers = !catalog.servers().is_empty();
@@ -82,7 +82,7 @@ fn find_missing_servers(peer: &Settings) -> Vec<MissingPart> {
 }
 
 /// Finds weights that no strategy uses.
-fn find_unused_weights(peer: &Settings) -> Vec<MissingPart> {
+fn find_unused_weights(peer: &PeerSettings) -> Vec<MissingPart> {
     let pools = peer.catalog.pools();
     let is_random = pools.iter().filter(|pool| pool.strategy == Strategy::Random && pool.strategies.is_empty());
     // Weights also count in DNS answers, and for sessions that are kept without a cookie.
@@ -104,7 +104,7 @@ fn find_unused_weights(peer: &Settings) -> Vec<MissingPart> {
 }
 
 /// Finds routes with a list that this peer does not have, or that blocks clients only at some of its listeners.
-pub(super) fn find_list_problems(peer: &Settings) -> Vec<MissingPart> {
+pub(super) fn find_list_problems(peer: &PeerSettings) -> Vec<MissingPart> {
     let routes: Vec<&Route> =
         peer.catalog.routes().iter().filter(|route| route.enabled && !route.when.lists().is_empty()).collect();
     let relays = || peer.proxy.listeners.iter().filter(|listener| !matches!(listener.protocol, Protocol::Http(_)));
@@ -136,7 +136,7 @@ pub(super) fn find_list_problems(peer: &Settings) -> Vec<MissingPart> {
 }
 
 /// Suggests once that the limits of a cluster count over all peers.
-pub(super) fn warn_of_limits(reader: &mut DocumentReader, peer: &Settings) {
+pub(super) fn warn_of_limits(reader: &mut DocumentReader, peer: &PeerSettings) {
     let routes = peer.catalog.routes().iter().filter(|route| route.enabled && peer.cluster.is_some());
     let mut keys = routes.flat_map(limit_keys);
     if let Some(key) = keys.find(|key| !reader.is_written(&format!("{key}.count"))) {

@@ -8,11 +8,11 @@ use evenkeel_core::model::{
 use evenkeel_driver::DriverSettings;
 
 use super::finding::MissingPart;
-use crate::peer::Settings;
+use crate::peer::PeerSettings;
 
 /// Finds pools whose requests must stay in a region, if another server may get the address of a node and the health
 /// check would not notice it.
-pub(super) fn find_problems(peer: &Settings) -> Vec<MissingPart> {
+pub(super) fn find_problems(peer: &PeerSettings) -> Vec<MissingPart> {
     let strict: BTreeSet<&PoolName> = peer.catalog.routes().iter().filter_map(pool_with_strict_regions).collect();
     // A command may compare the ID itself.
     let is_compared = |pool: &Pool| {
@@ -46,7 +46,7 @@ fn pool_with_strict_regions(route: &Route) -> Option<&PoolName> {
 
 /// Returns the region of a pool that has nodes in one region only, if the same program also sets the addresses of nodes
 /// in other regions. Without a route, such pools keep the requests of each country apart.
-fn find_only_region<'p>(pool: &'p Pool, peer: &Settings) -> Option<&'p RegionName> {
+fn find_only_region<'p>(pool: &'p Pool, peer: &PeerSettings) -> Option<&'p RegionName> {
     let driver = drivers_of(pool).find(|driver| is_unlocated(driver, peer))?;
     let regions = regions_of(pool);
     let only = regions.first().filter(|_| regions.len() == 1)?;
@@ -70,7 +70,7 @@ fn drivers_of(pool: &Pool) -> impl Iterator<Item = &DriverName> {
 /// Returns the reason why another server may get the address of a node, and another way to prevent wrong requests than
 /// a health check. Evenkeel compares the addresses of containers and of nodes that a program locates itself, and with
 /// TLS, another server has no valid certificate.
-fn find_address_reuse_reason(pool: &Pool, peer: &Settings) -> Option<(String, &'static str)> {
+fn find_address_reuse_reason(pool: &Pool, peer: &PeerSettings) -> Option<(String, &'static str)> {
     if let Some(driver) = drivers_of(pool).find(|driver| is_unlocated(driver, peer)) {
         let reason = format!("the program of driver \"{driver}\" sets the addresses of its nodes");
         return Some((
@@ -83,6 +83,6 @@ fn find_address_reuse_reason(pool: &Pool, peer: &Settings) -> Option<(String, &'
 }
 
 /// Returns whether a driver is a program that does not report the current addresses of its nodes.
-pub(super) fn is_unlocated(driver: &DriverName, peer: &Settings) -> bool {
+pub(super) fn is_unlocated(driver: &DriverName, peer: &PeerSettings) -> bool {
     matches!(peer.drivers.get(driver), Some(DriverSettings::Exec(exec)) if !exec.locates)
 }

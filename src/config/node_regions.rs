@@ -5,10 +5,10 @@ use std::collections::{BTreeSet, HashMap};
 use evenkeel_core::model::{FinalAction, Forward, ForwardTarget, Node, Pool, RegionName, Route};
 
 use super::finding::MissingPart;
-use crate::peer::Settings;
+use crate::peer::PeerSettings;
 
 /// Finds settings for regions in which a pool, or every pool, has no nodes.
-pub(super) fn find_problems(peer: &Settings) -> Vec<MissingPart> {
+pub(super) fn find_problems(peer: &PeerSettings) -> Vec<MissingPart> {
     let mut found = Vec::new();
     for route in peer.catalog.routes().iter().filter(|route| route.enabled) {
         found.extend(find_regions_of_route(peer, route));
@@ -27,7 +27,7 @@ pub(super) fn find_problems(peer: &Settings) -> Vec<MissingPart> {
 }
 
 /// Finds the pools that have one address in two regions. Unless both are private, a peer reaches the wrong machine.
-pub(super) fn find_shared_addresses(peer: &Settings) -> Vec<MissingPart> {
+pub(super) fn find_shared_addresses(peer: &PeerSettings) -> Vec<MissingPart> {
     let is_open = |node: &Node| !node.region.as_ref().is_some_and(|region| peer.catalog.is_private(region));
     let find = |pool: &Pool| {
         let mut seen = HashMap::new();
@@ -44,7 +44,7 @@ pub(super) fn find_shared_addresses(peer: &Settings) -> Vec<MissingPart> {
 }
 
 /// Finds the regions to which a route sends requests although the pool has no nodes there.
-fn find_regions_of_route(peer: &Settings, route: &Route) -> Vec<MissingPart> {
+fn find_regions_of_route(peer: &PeerSettings, route: &Route) -> Vec<MissingPart> {
     let Some(FinalAction::Forward(Forward { to: ForwardTarget::Pool(name), regions: Some(choice), .. })) =
         &route.then.end
     else {
@@ -70,7 +70,7 @@ fn find_regions_of_route(peer: &Settings, route: &Route) -> Vec<MissingPart> {
 
 /// Returns the regions in which a pool has nodes, or in which scaling starts some. `None`: it has nodes without a
 /// region in a cluster, which are in the region of each peer.
-fn regions_with_nodes<'p>(peer: &'p Settings, pool: &'p Pool) -> Option<BTreeSet<&'p RegionName>> {
+fn regions_with_nodes<'p>(peer: &'p PeerSettings, pool: &'p Pool) -> Option<BTreeSet<&'p RegionName>> {
     let own = peer.cluster.is_none().then_some(&peer.region);
     let of_nodes = pool.nodes.iter().map(|node| node.region.as_ref().or(own));
     let scaled = pool.scaling.iter().filter_map(|scaling| scaling.regions.as_ref()).flatten();

@@ -8,7 +8,7 @@ use evenkeel_core::settings::DocumentReader;
 use evenkeel_proxy::{ListenerSettings, Protocol};
 
 use super::routes::cover_listener;
-use crate::peer::Settings;
+use crate::peer::PeerSettings;
 
 /// Names of the protocols that nodes with these checks use.
 const GRPC: &str = "gRPC";
@@ -29,7 +29,7 @@ const HTTP_KEYS: [&str; 9] = [
 
 /// Warns if clients cannot use the nodes of a pool, because a listener does not speak the protocol of their health
 /// checks. The checks would succeed, and every request would fail. Also warns of settings for HTTP that do not apply.
-pub(super) fn warn_of_protocol_mismatches(reader: &mut DocumentReader, peer: &Settings, table: &Table) {
+pub(super) fn warn_of_protocol_mismatches(reader: &mut DocumentReader, peer: &PeerSettings, table: &Table) {
     let mut warned = HashSet::new();
     for (listener, pool, key) in find_targets(peer, table) {
         let (name, listener_name) = (&pool.name, &listener.name);
@@ -77,7 +77,7 @@ pub(super) fn warn_of_protocol_mismatches(reader: &mut DocumentReader, peer: &Se
 }
 
 /// Returns each listener with the pools that do not use HTTP/1.1 and that it leads to, and the key that says so.
-fn find_targets<'p>(peer: &'p Settings, table: &Table) -> Vec<(&'p ListenerSettings, &'p Pool, String)> {
+fn find_targets<'p>(peer: &'p PeerSettings, table: &Table) -> Vec<(&'p ListenerSettings, &'p Pool, String)> {
     let pools: Vec<&Pool> = peer.catalog.pools().iter().filter(|pool| non_http_protocol(pool).is_some()).collect();
     let mut found = Vec::new();
     for listener in &peer.proxy.listeners {
@@ -114,7 +114,7 @@ fn find_key_of_pool(then: &Actions, pool: &PoolName) -> &'static str {
 
 /// Warns of settings for HTTP requests in pools that only `tcp` listeners use. There is no warning if a route uses the
 /// pool, because it may apply to requests.
-fn warn_of_http_settings_for_tcp(reader: &mut DocumentReader, peer: &Settings) {
+fn warn_of_http_settings_for_tcp(reader: &mut DocumentReader, peer: &PeerSettings) {
     let (http, tcp): (Vec<_>, Vec<_>) =
         peer.proxy.listeners.iter().partition(|listener| matches!(listener.protocol, Protocol::Http(_)));
     let of_routes = peer.catalog.routes().iter().flat_map(|route| route.then.pools());

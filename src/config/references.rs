@@ -6,7 +6,7 @@ use evenkeel_core::settings::DocumentReader;
 
 use super::catalog_part::FileKind;
 use super::node_identity::is_unlocated;
-use crate::peer::Settings;
+use crate::peer::PeerSettings;
 
 /// The sections that have an effect only if the catalog uses them, each with the warning if it does not.
 const USED_BY_CATALOG: [(&str, &str); 6] = [
@@ -71,7 +71,7 @@ pub(super) fn report_broken_references(
 }
 
 /// Warns of sections that nothing uses.
-pub(super) fn warn_of_unused_sections(reader: &mut DocumentReader, peer: &Settings) {
+pub(super) fn warn_of_unused_sections(reader: &mut DocumentReader, peer: &PeerSettings) {
     let (pools, nodes) = (reader.referenced_in("pool"), reader.referenced_in("pool.node"));
     for pool in peer.catalog.pools().iter().filter(|pool| !pools.contains(pool.name.as_str())) {
         if !pool.nodes.iter().any(|node| nodes.contains(node.id.as_str())) {

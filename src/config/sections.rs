@@ -8,15 +8,17 @@ use evenkeel_cluster::catalog::schema::build_catalog;
 use evenkeel_control::addresses::FloatingAddress;
 use evenkeel_control::alert::Receivers;
 use evenkeel_control::discovery::SourceSettings;
+use evenkeel_control::history::HistorySettings;
 use evenkeel_control::limits::ListSource;
-use evenkeel_control::{history, speed_test};
+use evenkeel_control::speed_test::PeerSpeedSettings;
 use evenkeel_core::login::ProviderSettings;
 use evenkeel_core::model::bounds::{DRIVERS_MAX, FLOATING_ADDRESSES_MAX};
 use evenkeel_core::model::{DriverName, PoolName};
 use evenkeel_core::settings::{DocumentReader, inline, list, section, table};
-use evenkeel_core::telemetry::log;
+use evenkeel_core::telemetry::log::LogSettings;
 use evenkeel_driver::DriverSettings;
-use evenkeel_proxy::ConnectionPoolSettings;
+use evenkeel_proxy::traces::TraceSettings;
+use evenkeel_proxy::{ConnectionPoolSettings, ProxySettings};
 use serde_json::{Map, Value};
 
 use super::api::read_api;
@@ -28,8 +30,8 @@ use super::receiver::read_receivers;
 use super::settings::Settings;
 use super::sources::MachineDefaults;
 use super::traffic::TrafficSections;
-use crate::api;
-use crate::peer::{self, ClusterSettings};
+use crate::api::ApiSettings;
+use crate::peer::{ClusterSettings, PeerSettings};
 
 section! {
     /// The top level of the settings file.
@@ -37,12 +39,12 @@ section! {
         /// Name, location and resources of this peer, and how it shuts down.
         peer: PeerKeys = table(|s| PeerKeys::read(s, machine)),
         /// The HTTP API for operators, and `/metrics`.
-        api: api::Settings = table(read_api),
+        api: ApiSettings = table(read_api),
         /// The log, one line for each event, on standard error.
-        log: log::Settings = table(log::Settings::read),
+        log: LogSettings = table(LogSettings::read),
         /// Sends traces of requests to an OpenTelemetry collector, by OTLP over gRPC. Spans have the attribute names of
         /// OpenTelemetry.
-        traces: Option<evenkeel_proxy::traces::Settings> = table(|s| Some(evenkeel_proxy::traces::Settings::read(s))),
+        traces: Option<TraceSettings> = table(|s| Some(TraceSettings::read(s))),
         /// Idle connections to nodes, kept open for the next requests.
         upstream: ConnectionPoolSettings = table(ConnectionPoolSettings::read),
         /// Peers that share the catalog and the health of nodes. Without this section, the peer runs alone and opens no
@@ -73,11 +75,11 @@ section! {
         receivers: Receivers = inline(read_receivers),
         /// History of events and node metrics, in the folder `history` of `data_dir`. Each peer keeps its own, and each
         /// can show those of all.
-        history: Option<history::Settings> = table(|s| Some(history::Settings::read_if_enabled(s))),
+        history: Option<HistorySettings> = table(|s| Some(HistorySettings::read_if_enabled(s))),
         /// Servers to which this peer may connect for speed tests. What is tested is set in `[pool.speed_test]`. A
         /// target is resolved once. It is rejected if its address is loopback, link-local, multicast, reserved or the
         /// metadata service of a cloud, or if it is private although the name is public.
-        speed_test: speed_test::Settings = table(speed_test::Settings::read),
+        speed_test: PeerSpeedSettings = table(PeerSpeedSettings::read),
     }
 }
 
@@ -89,7 +91,7 @@ impl FileSections {
 }
 
 /// Returns the pools that get their nodes from sources or by registration.
-fn pools_with_source<'a>(api: Option<&'a api::Settings>, sources: &'a [SourceSettings]) -> Vec<&'a PoolName> {
+fn pools_with_source<'a>(api: Option<&'a ApiSettings>, sources: &'a [SourceSettings]) -> Vec<&'a PoolName> {
     let registering = api.into_iter().flat_map(|api| api.access().users()).filter_map(|user| user.registers.as_ref());
     sources.iter().flat_map(SourceSettings::pools).chain(registering.map(|scope| &scope.pool)).collect()
 }
@@ -102,7 +104,7 @@ impl FileSections {
         for source in self.discover.iter().map(|of| of.source(&peer.id)).filter(|of| !seen.insert(of.clone())) {
             reader.error("discover", format!("two sections read {source}"), "join them into one");
         }
-        let proxy = evenkeel_proxy::Settings {
+        let proxy = ProxySettings {
             workers: peer.workers,
             listeners: traffic.listeners,
             announce: peer.announce,
@@ -111,7 +113,7 @@ impl FileSections {
             connections_max: peer.max_connections,
             traces,
         };
-        let peer = peer::Settings {
+        let peer = PeerSettings {
             id: peer.id,
             region: peer.region,
             data_dir: peer.data_dir,

@@ -1,19 +1,20 @@
 //! Validated settings of the whole process.
 
-use evenkeel_core::telemetry::log;
+use evenkeel_core::telemetry::log::LogSettings;
 use evenkeel_core::tls::CertificateUse;
 
-use crate::{api, peer};
+use crate::api::ApiSettings;
+use crate::peer::PeerSettings;
 
 /// Validated settings of the whole process.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Settings {
     /// Settings of the peer.
-    pub peer: peer::Settings,
+    pub peer: PeerSettings,
     /// Settings of the peer's API.
-    pub api: api::Settings,
+    pub api: ApiSettings,
     /// Settings of the peer's log.
-    pub log: log::Settings,
+    pub log: LogSettings,
 }
 
 impl Settings {

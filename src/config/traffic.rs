@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use evenkeel_cluster::catalog::schema::{warn_of_missing_nodes, warn_of_shared_values};
-use evenkeel_control::dns;
+use evenkeel_control::dns::DnsSettings;
 use evenkeel_core::geo::GeoDatabase;
 use evenkeel_core::model::bounds::{FOLDERS_MAX, LISTENERS_MAX, TLS_PROFILES_MAX};
 use evenkeel_core::model::{CatalogParts, Pool, PoolName};
@@ -16,7 +16,7 @@ use super::geoip::read_geoip;
 use super::optional_parts::OptionalParts;
 use super::tls_profile::read_profile;
 use super::{addresses, routes};
-use crate::api;
+use crate::api::ApiSettings;
 
 /// A minimal settings file, for hints.
 pub(super) const MINIMAL_FILE: &str = "a minimal file for `evenkeel run --config FILE` is:\n
@@ -44,7 +44,7 @@ section! {
         geoip: Option<Arc<GeoDatabase>> = table(|s| Some(read_geoip(s))),
         /// Authoritative DNS answers: each client gets the addresses of peers or nodes in its region. Without this
         /// section, the peer answers no queries, and no answer of other peers names it.
-        dns: Option<dns::Settings> = table(dns::Settings::read).map(|dns| parts.has_dns.then_some(dns)),
+        dns: Option<DnsSettings> = table(DnsSettings::read).map(|dns| parts.has_dns.then_some(dns)),
         catalog: CatalogParts = inline(CatalogParts::read),
     }
 }
@@ -54,7 +54,7 @@ impl TrafficSections {
     pub(super) fn read_and_check(
         s: &mut SectionReader<'_>,
         parts: OptionalParts,
-        api: Option<&api::Settings>,
+        api: Option<&ApiSettings>,
         with_source: &[&PoolName],
     ) -> Option<Self> {
         let mut traffic = Self::read(s, parts)?;

@@ -36,7 +36,8 @@ impl Handles {
             CheckOrigin::Peer(peer) => peer == id,
             CheckOrigin::Observers => true,
         };
-        let here = async { Some(ManualChecker::new(self.asker.clone()).check_nodes(&self.view.load(), &filter).await) };
+        let here =
+            async { Some(ManualChecker::new(self.checker.clone()).check_nodes(&self.view.load(), &filter).await) };
         self.context().call_all(&filter, is_asked, RESPONSE_TIMEOUT, here).await
     }
 }

@@ -7,9 +7,9 @@ use evenkeel_cluster::carry::paths_child;
 use evenkeel_cluster::context::PeerContext;
 use evenkeel_cluster::drains::drain_start_times_child;
 use evenkeel_cluster::election::founding_child;
-use evenkeel_cluster::gossip::{self, GossipSetup, GossipTiming, gossip_child};
+use evenkeel_cluster::gossip::{self, GossipSettings, GossipSetup, GossipTiming, gossip_child};
 use evenkeel_cluster::link::memory::SimulatedNetwork;
-use evenkeel_cluster::link::{self, Inboxes, Link, LinkTiming, QuicLink, ReceivedMessage};
+use evenkeel_cluster::link::{self, Inboxes, Link, LinkSettings, LinkTiming, QuicLink, ReceivedMessage};
 use evenkeel_cluster::supervise::ChildSpec;
 use evenkeel_cluster::wire::AdvertisedAddress;
 use evenkeel_core::model::Preset;
@@ -20,7 +20,7 @@ use tokio::sync::{Mutex, mpsc};
 
 use super::handles::ClusterHandles;
 use super::paths::create_paths;
-use super::settings::{ClusterSettings, Settings};
+use super::settings::{ClusterSettings, PeerSettings};
 use super::start_error::PeerStartError;
 
 /// The running link of a peer to its cluster.
@@ -37,7 +37,7 @@ impl ClusterLink {
     /// peer's API, which other peers display.
     pub(super) async fn start(
         runtime: &runtime::Handle,
-        settings: &Settings,
+        settings: &PeerSettings,
         api: &str,
     ) -> Result<(Option<Self>, Inboxes), PeerStartError> {
         let Some(ClusterSettings { name, listen, advertise, preset, trust, protocols, .. }) = settings.cluster.clone()
@@ -59,7 +59,7 @@ impl ClusterLink {
                 (Arc::new(link), None, listen, inboxes)
             }
             None => {
-                let settings = link::Settings { own, listen, advertise, trust, timing, protocols };
+                let settings = LinkSettings { own, listen, advertise, trust, timing, protocols };
                 let started = runtime.spawn(async move { QuicLink::start(&settings) }).await;
                 let (link, inboxes) = started.map_err(|error| PeerStartError::Thread(io::Error::other(error)))??;
                 let (advertise, link) = (link.advertised(), Arc::new(link));
@@ -77,11 +77,11 @@ impl ClusterLink {
     pub(super) fn children(
         &self,
         context: &PeerContext,
-        (settings, cluster): (&Settings, &ClusterSettings),
+        (settings, cluster): (&PeerSettings, &ClusterSettings),
         messages: mpsc::Receiver<ReceivedMessage>,
     ) -> Vec<ChildSpec> {
         let ClusterHandles { name, preset, advertise, api, link, gossip: counts, .. } = self.handles.clone();
-        let settings = gossip::Settings {
+        let settings = GossipSettings {
             cluster: name,
             id: context.own.id.clone(),
             region: context.own.region.clone(),

@@ -10,11 +10,11 @@ use evenkeel_core::model::Preset;
 use tokio::sync::mpsc;
 
 use super::resources::PeerResources;
-use super::settings::Settings;
+use super::settings::PeerSettings;
 
 /// Creates the election and the catalog, and adds their children. `messages` are those of other electors.
 pub(super) fn build_catalog(
-    settings: &Settings,
+    settings: &PeerSettings,
     PeerResources { context, saved, .. }: &PeerResources,
     messages: mpsc::Receiver<ReceivedMessage>,
     children: &mut Vec<ChildSpec>,

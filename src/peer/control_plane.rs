@@ -25,7 +25,7 @@ use super::health::build_health;
 use super::resources::PeerResources;
 use super::rpc_server::queries_child;
 use super::services::build_services;
-use super::settings::Settings;
+use super::settings::PeerSettings;
 use super::start_error::PeerStartError;
 
 /// The control plane of a running peer.
@@ -49,7 +49,7 @@ pub(super) struct ControlPlane {
 impl ControlPlane {
     /// Creates and starts all parts of the control plane. They stop in the reverse order.
     pub(super) async fn start(
-        settings: &Settings,
+        settings: &PeerSettings,
         api: &str,
         resources: &mut PeerResources,
         view_queue: mpsc::Receiver<view::Event>,

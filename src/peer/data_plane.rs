@@ -14,14 +14,14 @@ use evenkeel_core::sys;
 use evenkeel_proxy::explain::{ExplainContext, Explainer};
 use evenkeel_proxy::request_limits::ProcessConnectionLimit;
 use evenkeel_proxy::traces::Tracer;
-use evenkeel_proxy::{CookieKeysCell, TrafficPhase, WorkerContext};
+use evenkeel_proxy::{CookieKeysCell, ProxySettings, TrafficPhase, WorkerContext};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::control_plane::ControlPlane;
 use super::listener_list::PeerListeners;
 use super::resources::PeerResources;
-use super::settings::Settings;
+use super::settings::PeerSettings;
 
 /// Time that the workers have to close the remaining connections when the drain time is over.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,7 +32,7 @@ const LAST_CALL: Duration = Duration::from_secs(2);
 /// The data plane of a running peer.
 #[derive(Debug)]
 pub(super) struct DataPlane {
-    pub(super) settings: Arc<evenkeel_proxy::Settings>,
+    pub(super) settings: Arc<ProxySettings>,
     pub(super) listeners: PeerListeners,
     /// The keys that sign session cookies.
     pub(super) cookie_keys: CookieKeysCell,
@@ -77,7 +77,7 @@ impl DataPlaneOpener {
 impl DataPlane {
     /// Starts the data plane. Its workers accept connections after [`DataPlaneOpener::open`].
     pub(super) async fn start(
-        settings: &Settings,
+        settings: &PeerSettings,
         resources: &PeerResources,
         ControlPlane { context, agreed, suspects, supervisor, .. }: &ControlPlane,
     ) -> Result<Self, AddChildError> {

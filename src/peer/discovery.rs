@@ -8,11 +8,11 @@ use evenkeel_control::discovery::DiscoveryHandle;
 use evenkeel_core::sys::command::Commands;
 
 use super::resources::PeerResources;
-use super::settings::Settings;
+use super::settings::PeerSettings;
 
 /// Creates the discovery, and adds its children. `advertised` is the address of this peer in its cluster.
 pub(super) fn build_discovery(
-    settings: &Settings,
+    settings: &PeerSettings,
     (PeerResources { saved, .. }, secrets): (&PeerResources, &Secrets),
     advertised: Option<SocketAddr>,
     commands: &Commands,

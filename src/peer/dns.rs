@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use evenkeel_cluster::supervise::{AddChildError, ChildSpec};
-use evenkeel_control::dns::{DnsHandle, DnsServer, DnsSockets, DnsSources, Settings, region_distances_child};
+use evenkeel_control::dns::{DnsHandle, DnsServer, DnsSettings, DnsSockets, DnsSources, region_distances_child};
 use evenkeel_core::geo::GeoCell;
 use tokio::sync::watch;
 
@@ -15,14 +15,14 @@ pub(super) struct PeerDns {
     pub(super) handle: DnsHandle,
     pub(super) sockets: Arc<DnsSockets>,
     /// Channel for changed settings.
-    pub(super) settings: watch::Sender<Arc<Settings>>,
+    pub(super) settings: watch::Sender<Arc<DnsSettings>>,
 }
 
 impl PeerDns {
     /// Starts the DNS server. Queries wait until the peer knows the state of its nodes.
     pub(super) async fn start(
         ControlPlane { context, agreed, supervisor, .. }: &ControlPlane,
-        settings: &Settings,
+        settings: &DnsSettings,
         sockets: DnsSockets,
         geo: GeoCell,
     ) -> Result<Self, AddChildError> {

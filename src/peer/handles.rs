@@ -45,7 +45,7 @@ pub struct Handles {
     /// TLS configuration for connections to nodes.
     pub(crate) tls: NodeTlsCell,
     /// Backend for the health checks that an operator requests.
-    pub(crate) asker: CheckBackend,
+    pub(crate) checker: CheckBackend,
     /// Explains how the peer would handle a given request.
     pub(crate) explainer: Explainer,
     /// Counters for rate limits and concurrency limits.

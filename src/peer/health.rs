@@ -27,7 +27,7 @@ pub(super) fn build_health(
     let backend = CheckBackend::Nodes(NodeChecker {
         tls: tls.clone(),
         containers: Arc::new(agreed.containers.clone()),
-        commands: agreed.alerts.telling.commands.clone(),
+        commands: agreed.alerts.notifier.commands.clone(),
         processes: ProcessMonitor::default(),
     });
     let executor = agreed.failover.executor().clone();

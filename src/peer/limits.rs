@@ -11,11 +11,11 @@ use evenkeel_control::limits::LimitsHandle;
 use evenkeel_core::model::Cidr;
 
 use super::resources::PeerResources;
-use super::settings::Settings;
+use super::settings::PeerSettings;
 
 /// Creates the limits, and adds their children. `advertised` is the address of this peer in its cluster.
 pub(super) fn build_limits(
-    settings: &Settings,
+    settings: &PeerSettings,
     (PeerResources { saved, listeners, tls, .. }, secrets): (&PeerResources, &Secrets),
     advertised: Option<SocketAddr>,
     children: &mut Vec<ChildSpec>,
@@ -36,7 +36,10 @@ pub(super) fn build_limits(
 
 /// Returns a function that says whether an address belongs to another peer, or is a floating or public one of this
 /// peer.
-pub(super) fn peer_addresses(settings: &Settings, context: &PeerContext) -> Arc<dyn Fn(IpAddr) -> bool + Send + Sync> {
+pub(super) fn peer_addresses(
+    settings: &PeerSettings,
+    context: &PeerContext,
+) -> Arc<dyn Fn(IpAddr) -> bool + Send + Sync> {
     let public = settings.dns.iter().flat_map(|dns| dns.public_addresses.iter().copied());
     let advertised = settings.cluster.as_ref().and_then(|cluster| cluster.advertise).map(|address| address.get().ip());
     let own: Vec<IpAddr> = settings.addresses.iter().map(FloatingAddress::ip).chain(public).chain(advertised).collect();

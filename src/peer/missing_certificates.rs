@@ -4,9 +4,9 @@ use evenkeel_core::model::{Catalog, SiteName};
 use evenkeel_core::route::matches_pattern;
 use evenkeel_core::tls::Certificate;
 
-use super::settings::Settings;
+use super::settings::PeerSettings;
 
-impl Settings {
+impl PeerSettings {
     /// Describes why clients cannot use HTTPS for a host; `None` if they can, or if that is not known.
     pub(crate) fn describe_missing_certificate(&self, catalog: &Catalog, host: &str) -> Option<String> {
         let host = host.trim_matches(['[', ']']).to_ascii_lowercase();

@@ -58,7 +58,7 @@ pub use handles::{ClusterHandles, Handles};
 #[doc(hidden)]
 pub use old_names::*;
 pub(crate) use released_peer::ReleasedPeer;
-pub use settings::{ClusterSettings, Settings};
+pub use settings::{ClusterSettings, PeerSettings};
 #[cfg(feature = "simulation")]
 #[doc(hidden)]
 pub use simulation::SimulatedParts;

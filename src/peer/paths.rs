@@ -5,7 +5,7 @@ use std::time::Instant;
 use evenkeel_cluster::carry::{PathSettings, Paths};
 use evenkeel_cluster::wire::PathEnd;
 
-use super::settings::{ClusterSettings, Settings};
+use super::settings::{ClusterSettings, PeerSettings};
 
 /// Number of workers for which the paths get one thread.
 const WORKERS_PER_THREAD: usize = 2;
@@ -13,7 +13,7 @@ const WORKERS_PER_THREAD: usize = 2;
 const THREADS_MAX: usize = 8;
 
 /// Creates the paths of the process of a peer with this incarnation.
-pub(super) fn create_paths(settings: &Settings, cluster: &ClusterSettings, incarnation: u64) -> Paths {
+pub(super) fn create_paths(settings: &PeerSettings, cluster: &ClusterSettings, incarnation: u64) -> Paths {
     let path_settings = PathSettings {
         cluster: cluster.name.clone(),
         own: PathEnd { id: settings.id.clone(), incarnation },

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use evenkeel_cluster::context::PeerContext;
 use evenkeel_control::dns::DnsSockets;
 use evenkeel_control::history::History;
-use evenkeel_control::speed_test;
+use evenkeel_control::speed_test::PeerSpeedSettings;
 use evenkeel_core::model::Member;
 use evenkeel_core::sys::spawn_blocking;
 use evenkeel_core::tls::{self, NodeTls, NodeTlsCell};
@@ -16,7 +16,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::listener_list::PeerListeners;
 use super::saved_state::SavedState;
-use super::settings::Settings;
+use super::settings::PeerSettings;
 use super::sockets::PeerSockets;
 use super::start_error::PeerStartError;
 
@@ -28,7 +28,7 @@ pub(super) struct PeerResources {
     pub(super) context: PeerContext,
     pub(super) history: History,
     /// The settings of speed tests, which a reload replaces.
-    pub(super) speed: watch::Sender<Arc<speed_test::Settings>>,
+    pub(super) speed: watch::Sender<Arc<PeerSpeedSettings>>,
     pub(super) listeners: PeerListeners,
     /// The sockets of the DNS server; `None`: the settings have none.
     pub(super) dns: Option<DnsSockets>,
@@ -41,7 +41,7 @@ pub(super) struct PeerResources {
 impl PeerResources {
     /// Prepares TLS and traces, and reads the data folder. Also returns the queue of the view.
     pub(super) async fn open(
-        settings: &Arc<Settings>,
+        settings: &Arc<PeerSettings>,
         PeerSockets { listeners, dns, .. }: PeerSockets,
     ) -> Result<(Self, mpsc::Receiver<view::Event>), PeerStartError> {
         settings.apply_node_socket_rules();

@@ -92,7 +92,7 @@ enum Event {
 }
 
 impl Part for QueryServer {
-    const NAME: &'static str = "questions";
+    const NAME: &'static str = "peer-requests";
     type Setup = Self;
     type Event = Event;
 

@@ -16,7 +16,7 @@ use evenkeel_core::sys::DataFolder;
 use evenkeel_proxy::{CookieKeys, CookieKeysCell};
 
 use super::session_cookie_keys::{load_or_create_own_cookie_key, shared_cookie_keys};
-use super::settings::Settings;
+use super::settings::PeerSettings;
 use super::start_error::PeerStartError;
 
 /// The state that a peer has saved in its data folder.
@@ -43,7 +43,7 @@ pub(super) struct SavedState {
 
 impl SavedState {
     /// Opens the data folder of a peer, and reads the saved state and the catalog to begin with. Blocks.
-    pub(super) fn load(settings: &Settings) -> Result<(Self, AppliedCatalog), PeerStartError> {
+    pub(super) fn load(settings: &PeerSettings) -> Result<(Self, AppliedCatalog), PeerStartError> {
         let folder = DataFolder::open_and_lock(&settings.data_dir)?;
         if let Some(failing) = folder.disk_error() {
             tracing::error!(
@@ -102,7 +102,7 @@ fn load_committed_value(store: &ElectionStore) -> Option<Result<CommittedValue, 
 /// Returns the catalog that a peer serves from its start: the last one that it knows to be committed, or else that of
 /// its settings file. A cluster of one that follows its settings file serves the file at once, with the committed
 /// changes by operators on top. Blocks.
-fn initial_catalog(settings: &Settings, committed: Option<&Result<CommittedValue, String>>) -> AppliedCatalog {
+fn initial_catalog(settings: &PeerSettings, committed: Option<&Result<CommittedValue, String>>) -> AppliedCatalog {
     let of_file = AppliedCatalog::from_file(Arc::clone(&settings.desired), Arc::new(settings.catalog.clone()));
     let Some(committed) = committed else { return of_file };
     let read = committed.as_ref().map_err(Clone::clone).and_then(|committed| {

@@ -23,7 +23,7 @@ use super::discovery::build_discovery;
 use super::drivers::create_drivers;
 use super::limits::build_limits;
 use super::resources::PeerResources;
-use super::settings::Settings;
+use super::settings::PeerSettings;
 use super::users::build_users;
 
 /// Name of the folder, inside the peer's data folder, in which the executor records the latest plan for each node.
@@ -33,7 +33,7 @@ const DRIVER_FOLDER: &str = "driver";
 /// the address of this peer's API, `advertised` its address in the cluster, and `messages` are those of other peers for
 /// speed tests.
 pub(super) fn build_services(
-    settings: &Settings,
+    settings: &PeerSettings,
     resources: &PeerResources,
     (catalog, file): (CatalogHandle, CatalogFile),
     (api, advertised): (&str, Option<SocketAddr>),
@@ -71,7 +71,7 @@ pub(super) fn build_services(
         failover: failover.clone(),
         own: watch::Sender::new(Arc::clone(&saved.alerts)),
         current: Arc::default(),
-        telling: notifier,
+        notifier,
         history: history.clone(),
         writer_pools: Arc::new(move || {
             let listeners = listeners.now();

@@ -14,18 +14,21 @@ use evenkeel_cluster::wire::AdvertisedAddress;
 use evenkeel_control::addresses::FloatingAddress;
 use evenkeel_control::alert::Receivers;
 use evenkeel_control::discovery::SourceSettings;
-use evenkeel_control::{dns, history, speed_test};
+use evenkeel_control::dns::DnsSettings;
+use evenkeel_control::history::HistorySettings;
+use evenkeel_control::speed_test::PeerSpeedSettings;
 use evenkeel_core::geo::GeoDatabase;
 use evenkeel_core::keys::KeyRing;
 use evenkeel_core::model::{Catalog, ClusterName, DriverName, PeerId, Preset, RegionName};
 use evenkeel_core::sys::{self, NodeSocketRules};
 use evenkeel_core::tls::TlsProfile;
 use evenkeel_driver::DriverSettings;
+use evenkeel_proxy::ProxySettings;
 use serde_json::{Map, Value};
 
 /// All settings of a peer, validated.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Settings {
+pub struct PeerSettings {
     /// ID of the peer.
     pub id: PeerId,
     /// Region of the peer.
@@ -33,7 +36,7 @@ pub struct Settings {
     /// Folder for persistent data. It is created if it is missing. No other peer may use the same folder.
     pub data_dir: PathBuf,
     /// Settings of the data plane.
-    pub proxy: evenkeel_proxy::Settings,
+    pub proxy: ProxySettings,
     /// Catalog from the settings file.
     pub catalog: Catalog,
     /// The document that users write, from which `catalog` was read.
@@ -55,11 +58,11 @@ pub struct Settings {
     /// GeoIP database, which maps addresses to locations; `None`: locations are unknown.
     pub geo: Option<Arc<GeoDatabase>>,
     /// Settings of the history on disk; `None`: the history is only kept in memory.
-    pub history: Option<history::Settings>,
+    pub history: Option<HistorySettings>,
     /// Settings of speed tests, such as the addresses that they may reach.
-    pub speed: speed_test::Settings,
+    pub speed: PeerSpeedSettings,
     /// Settings of DNS answers; `None`: the peer answers no queries, and no answers name it.
-    pub dns: Option<dns::Settings>,
+    pub dns: Option<DnsSettings>,
     /// Addresses that move between this peer and others.
     pub addresses: Vec<FloatingAddress>,
     /// Sources from which this peer learns of nodes and servers.
@@ -107,7 +110,7 @@ impl ClusterSettings {
     }
 }
 
-impl Settings {
+impl PeerSettings {
     /// Applies the rules for nodes on Unix sockets to this process.
     pub fn apply_node_socket_rules(&self) {
         let nodes = self.catalog.nodes().filter_map(|(_, node)| node.address.host.socket_path());

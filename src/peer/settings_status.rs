@@ -7,16 +7,16 @@ use evenkeel_core::model::Catalog;
 use evenkeel_core::settings::Warning;
 
 use super::handles::Handles;
-use super::settings::Settings;
+use super::settings::PeerSettings;
 
 /// A function that finds the warnings about the catalog in the settings of a peer.
-pub(crate) type FindWarnings = fn(&Settings) -> Vec<Warning>;
+pub(crate) type FindWarnings = fn(&PeerSettings) -> Vec<Warning>;
 
 /// The settings in effect, as of the start or the last reload.
 #[derive(Debug)]
 pub(crate) struct SettingsStatus {
     /// The settings without their catalog.
-    pub(crate) settings: Settings,
+    pub(crate) settings: PeerSettings,
     /// The reasons why the settings differ from their file.
     pub(crate) problems: Vec<Problem>,
     find_warnings: FindWarnings,
@@ -26,10 +26,14 @@ pub(crate) struct SettingsStatus {
 
 impl Handles {
     /// Notes the settings that are in effect now. They are read in a higher layer, which provides `find_warnings`.
-    pub(crate) fn set_settings(&self, settings: &Settings, problems: Vec<Problem>, find_warnings: FindWarnings) {
+    pub(crate) fn set_settings(&self, settings: &PeerSettings, problems: Vec<Problem>, find_warnings: FindWarnings) {
         // Each catalog that is checked is complete, as if it were in the file.
-        let settings =
-            Settings { catalog: Catalog::default(), desired: Arc::default(), follow_file: true, ..settings.clone() };
+        let settings = PeerSettings {
+            catalog: Catalog::default(),
+            desired: Arc::default(),
+            follow_file: true,
+            ..settings.clone()
+        };
         let status = SettingsStatus { settings, problems, find_warnings, checked: Mutex::default() };
         self.settings.store(Some(Arc::new(status)));
     }
@@ -40,7 +44,7 @@ impl Handles {
         let Some(status) = self.settings.load_full() else { return Vec::new() };
         let mut checked = status.checked.lock().unwrap_or_else(PoisonError::into_inner);
         if !checked.0.ptr_eq(&Arc::downgrade(catalog)) {
-            let settings = Settings { catalog: Catalog::clone(catalog), ..status.settings.clone() };
+            let settings = PeerSettings { catalog: Catalog::clone(catalog), ..status.settings.clone() };
             *checked = (Arc::downgrade(catalog), (status.find_warnings)(&settings));
         }
         checked.1.clone()

@@ -16,7 +16,7 @@ use evenkeel_driver::Driver;
 use evenkeel_proxy::CookieKeysCell;
 use tokio::sync::mpsc;
 
-use super::{Peer, PeerSockets, PeerStartError, Settings};
+use super::{Peer, PeerSettings, PeerSockets, PeerStartError};
 
 /// The parts of a simulated peer that a simulation uses or checks.
 #[derive(Clone, Debug)]
@@ -46,7 +46,7 @@ impl Peer {
     /// sockets.
     #[doc(hidden)]
     pub async fn start_simulated(
-        settings: Settings,
+        settings: PeerSettings,
         drivers: BTreeMap<DriverName, Arc<dyn Driver>>,
     ) -> Result<(Self, SimulatedParts), PeerStartError> {
         let listeners = evenkeel_proxy::bind_inherited(&settings.proxy.listeners, 0, &mut SharedSockets::default())?;

@@ -4,9 +4,9 @@
 use evenkeel_control::addresses::check_permissions;
 use evenkeel_control::dns::DnsSockets;
 use evenkeel_core::sys::SharedSockets;
-use evenkeel_proxy::Listeners;
+use evenkeel_proxy::{Listeners, ProxySettings};
 
-use super::settings::Settings;
+use super::settings::PeerSettings;
 use super::start_error::PeerStartError;
 
 /// The bound sockets of a peer that is about to start.
@@ -21,9 +21,9 @@ pub(crate) struct PeerSockets {
 
 impl PeerSockets {
     /// Binds the listeners and the DNS server. Uses inherited sockets where there are any.
-    pub(crate) fn bind(settings: &Settings, inherited: &mut SharedSockets) -> Result<Self, PeerStartError> {
+    pub(crate) fn bind(settings: &PeerSettings, inherited: &mut SharedSockets) -> Result<Self, PeerStartError> {
         check_permissions(&settings.addresses)?;
-        let evenkeel_proxy::Settings { listeners, workers, .. } = &settings.proxy;
+        let ProxySettings { listeners, workers, .. } = &settings.proxy;
         let listeners = evenkeel_proxy::bind_inherited(listeners, workers.get(), inherited)?;
         let dns = settings.dns.as_ref().map(|dns| DnsSockets::bind_inherited(&dns.listen, inherited)).transpose()?;
         Ok(Self { listeners, dns, is_restart: inherited.are_served() })

@@ -14,7 +14,7 @@ use evenkeel_control::certificates::CertificateHandle;
 use evenkeel_control::containers::ContainerEngines;
 use evenkeel_control::failover::failover_child;
 use evenkeel_control::history::History;
-use evenkeel_control::speed_test::{self, SpeedSetup, speed_test_child};
+use evenkeel_control::speed_test::{PeerSpeedSettings, SpeedSetup, speed_test_child};
 use evenkeel_core::sys::{DataFolder, Rng};
 use evenkeel_core::tls::{CertificateList, ClientConfigs, NodeTlsCell};
 use evenkeel_driver::Executor;
@@ -30,7 +30,7 @@ pub(crate) fn consensus_handles(context: &PeerContext, folder: &Path) -> (Consen
     let containers = ContainerEngines::new(context, executor.clone());
     let history = History::new(context.own.id.clone(), context.events.clone(), None);
     let setup = SpeedSetup {
-        settings: watch::channel(Arc::new(speed_test::Settings::default())).1,
+        settings: watch::channel(Arc::new(PeerSpeedSettings::default())).1,
         tls: tls.clone(),
         containers: containers.clone(),
         history: history.clone(),
@@ -44,7 +44,7 @@ pub(crate) fn consensus_handles(context: &PeerContext, folder: &Path) -> (Consen
         failover: failover.clone(),
         own: watch::Sender::default(),
         current: Arc::default(),
-        telling: Notifier::new(Receivers::default(), tls.clone()),
+        notifier: Notifier::new(Receivers::default(), tls.clone()),
         history,
         writer_pools: Arc::new(BTreeSet::new),
         certificates: CertificateList::default(),

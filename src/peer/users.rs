@@ -9,11 +9,11 @@ use evenkeel_core::login::Logins;
 use evenkeel_core::rate_limit::Limiter;
 use evenkeel_core::tls::NodeTlsCell;
 
-use super::settings::Settings;
+use super::settings::PeerSettings;
 
 /// Creates the users and providers, and adds their child.
 pub(super) fn build_users(
-    settings: &Settings,
+    settings: &PeerSettings,
     secrets: &Secrets,
     (limiter, tls): (&Arc<Limiter>, &NodeTlsCell),
     children: &mut Vec<ChildSpec>,

@@ -54,7 +54,7 @@ pub use http::error_pages::{ErrorPage, ErrorPages};
 pub use listen::{BindError, Listeners, ListenersError, OpenListener, bind, bind_inherited, retire};
 pub use listener_counters::{FailureCounts, ListenerCounts};
 pub use settings::{
-    ConnectionPoolSettings, ForwardProxySettings, HttpSettings, ListenerSettings, ListenerTls, Protocol, Settings,
+    ConnectionPoolSettings, ForwardProxySettings, HttpSettings, ListenerSettings, ListenerTls, Protocol, ProxySettings,
     StaticFolder, TcpSettings, certificate_files,
 };
 pub use sticky::{CookieKeys, CookieKeysCell};

@@ -14,7 +14,7 @@ use rustls::ClientConfig;
 use tokio::sync::watch;
 
 use super::http::h2::SharedConnection;
-use super::settings::ConnectionPoolSettings as Settings;
+use super::settings::ConnectionPoolSettings;
 use super::stream::Stream;
 
 /// Maximum idle time of a connection for a request that cannot be sent twice. The longer a connection was idle, the
@@ -58,7 +58,7 @@ impl ConnectionSetup {
 impl<S> NodeConnection<S> {
     /// Returns true if the connection, which got no request since this time, is neither idle for too long nor too old,
     /// and is not on a path that ends.
-    fn is_in_time(&self, since: Instant, now: Instant, settings: &Settings) -> bool {
+    fn is_in_time(&self, since: Instant, now: Instant, settings: &ConnectionPoolSettings) -> bool {
         now.saturating_duration_since(since) < settings.idle_timeout
             && now.saturating_duration_since(self.setup.opened) < settings.age_max
             && self.setup.carrier.as_ref().is_none_or(|carrier| !carrier.path.is_retired())
@@ -131,7 +131,7 @@ impl ConnectionPool {
         (tls, proxy_header): (Option<&Arc<ClientConfig>>, Option<&[u8]>),
         now: Instant,
         is_replayable: bool,
-        settings: &Settings,
+        settings: &ConnectionPoolSettings,
     ) -> Option<(NodeConnection, Duration)> {
         let shelf = self.nodes.get_mut(&Arc::as_ptr(&node.live))?;
         if shelf.closes_early && !is_replayable {
@@ -167,7 +167,7 @@ impl ConnectionPool {
         node: &NodeView,
         tls: Option<&Arc<ClientConfig>>,
         now: Instant,
-        settings: &Settings,
+        settings: &ConnectionPoolSettings,
     ) -> Option<(NodeConnection, Duration)> {
         let shared = &mut self.nodes.get_mut(&Arc::as_ptr(&node.live))?.shared;
         shared.retain(|(connection, since)| {
@@ -266,7 +266,7 @@ impl ConnectionPool {
     pub(crate) fn close_unusable(
         &mut self,
         now: Instant,
-        settings: &Settings,
+        settings: &ConnectionPoolSettings,
         view: &View,
         idle_max: impl Fn(&PoolView, &NodeView) -> usize,
     ) {

@@ -57,7 +57,7 @@ fn main() -> ExitCode {
         };
     }
     if arguments.log {
-        let settings = log::Settings { level: log::LogLevel::Debug, ..log::Settings::default() };
+        let settings = log::LogSettings { level: log::LogLevel::Debug, ..log::LogSettings::default() };
         log::init(&settings).expect("the log is initialized only once");
     }
     let plan = Plan {

@@ -8,7 +8,8 @@
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use cluster_tests::certificates::Authority;
@@ -18,7 +19,7 @@ use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, pause_async, wait_until_async};
 use cluster_tests::{network, report};
 use evenkeel_cluster::link::{
-    AuthorityFiles, Channel, Inboxes, Link, LinkTiming, MessageTarget, PeerIdentity, Protocols, QuicLink, Settings,
+    AuthorityFiles, Channel, Inboxes, Link, LinkSettings, LinkTiming, MessageTarget, PeerIdentity, Protocols, QuicLink,
     TrustSource,
 };
 use evenkeel_cluster::wire::FailureHint;
@@ -81,8 +82,8 @@ fn count_refusals(cluster: &Cluster, reason: &str) -> u64 {
     count(0) + count(1)
 }
 
-fn link_settings(id: &str, trust: TrustSource) -> Settings {
-    Settings {
+fn link_settings(id: &str, trust: TrustSource) -> LinkSettings {
+    LinkSettings {
         own: PeerIdentity {
             cluster: "evenkeel".parse().unwrap(),
             id: id.parse().unwrap(),

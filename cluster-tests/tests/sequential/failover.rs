@@ -12,7 +12,7 @@ use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_for, wait_until, wait_until_async};
 use evenkeel::model::PeerId;
 use evenkeel_cluster::link::{
-    Channel, Link, LinkState, LinkTiming, MessageTarget, PeerIdentity, Protocols, QuicLink, Settings, TrustSource,
+    Channel, Link, LinkSettings, LinkState, LinkTiming, MessageTarget, PeerIdentity, Protocols, QuicLink, TrustSource,
 };
 use evenkeel_cluster::wire::{Query, QueryResponse};
 use evenkeel_driver::{DriverAction, ExecutorRequest, ExecutorResponse};
@@ -402,7 +402,7 @@ fn a_new_leader_finishes_each_plan_of_a_failed_leader_once() {
 
 /// Sends an order to an executor, like a former leader whose order arrives late.
 fn send_order(cluster: &Cluster, executor: &str, order: &ExecutorRequest) -> ExecutorResponse {
-    let settings = Settings {
+    let settings = LinkSettings {
         own: PeerIdentity {
             cluster: "evenkeel".parse().expect("a name"),
             id: "late".parse().expect("an id"),

@@ -55,10 +55,10 @@ impl Peer {
         };
         let folder = tempfile::tempdir().expect("a temporary folder");
         let settings = config::Settings {
-            peer: peer::Settings {
+            peer: peer::PeerSettings {
                 id: "living".parse().expect("an id"),
                 region: RegionName::default(),
-                proxy: proxy::Settings {
+                proxy: proxy::ProxySettings {
                     workers: NonZeroUsize::new(2).expect("two"),
                     listeners: catalog.pools().iter().map(listener).collect(),
                     announce: Duration::ZERO,
@@ -78,7 +78,7 @@ impl Peer {
                 lists: Vec::new(),
                 providers: Default::default(),
                 history: None,
-                speed: evenkeel_control::speed_test::Settings::default(),
+                speed: evenkeel_control::speed_test::PeerSpeedSettings::default(),
                 catalog: Catalog::default(),
                 desired: Arc::default(),
                 follow_file: false,
@@ -86,8 +86,8 @@ impl Peer {
                 carry_to: Vec::new(),
                 cluster: None,
             },
-            api: api::Settings::of_loopback(0),
-            log: log::Settings::default(),
+            api: api::ApiSettings::of_loopback(0),
+            log: log::LogSettings::default(),
         };
         let runtime = Runtime::new().expect("a runtime");
         let running = runtime.block_on(evenkeel::start(settings)).expect("a peer");

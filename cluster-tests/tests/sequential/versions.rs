@@ -33,7 +33,7 @@ impl LaterVersion {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let name = "evenkeel".parse().expect("a name");
         let settings = config::Settings {
-            peer: peer::Settings {
+            peer: peer::PeerSettings {
                 id: "later".parse().expect("an id"),
                 region: RegionName::default(),
                 data_dir: folder.path().to_path_buf(),
@@ -47,8 +47,8 @@ impl LaterVersion {
                 lists: Vec::new(),
                 providers: Default::default(),
                 history: None,
-                speed: evenkeel_control::speed_test::Settings::default(),
-                proxy: proxy::Settings {
+                speed: evenkeel_control::speed_test::PeerSpeedSettings::default(),
+                proxy: proxy::ProxySettings {
                     workers: NonZeroUsize::MIN,
                     listeners: Vec::new(),
                     announce: Duration::ZERO,
@@ -76,8 +76,8 @@ impl LaterVersion {
                     founders: Founders::Expect(NonZeroU8::MIN),
                 }),
             },
-            api: api::Settings::of_loopback(0),
-            log: telemetry::log::Settings::default(),
+            api: api::ApiSettings::of_loopback(0),
+            log: telemetry::log::LogSettings::default(),
         };
         let runtime = Runtime::new().expect("a runtime");
         let running = runtime.block_on(evenkeel::start(settings)).expect("a peer");

@@ -20,7 +20,7 @@ use super::session::SessionList;
 use super::{Credential, RegisterScope, TokenHash, User, UserList, UserRole};
 use crate::api::error::ApiError;
 use crate::api::server_error_code::ServerErrorCode;
-use crate::api::settings::Settings;
+use crate::api::settings::ApiSettings;
 
 /// The client that sent a request. The accept loop adds it to the request's extensions.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -79,7 +79,7 @@ pub(in crate::api) struct Caller {
     pub(in crate::api) registers: Option<RegisterScope>,
     expires_at: Option<SystemTime>,
     /// The API settings with which the user was authenticated, and the current ones.
-    settings: (Arc<Settings>, Arc<ArcSwap<Settings>>),
+    settings: (Arc<ApiSettings>, Arc<ArcSwap<ApiSettings>>),
 }
 
 impl Caller {
@@ -103,7 +103,7 @@ pub(in crate::api) struct Authenticator(pub(super) Arc<AuthenticatorInner>);
 
 pub(in crate::api) struct AuthenticatorInner {
     /// The current settings of the API.
-    pub(super) settings: Arc<ArcSwap<Settings>>,
+    pub(super) settings: Arc<ArcSwap<ApiSettings>>,
     passwords: PasswordChecker,
     /// Random key of CSRF tokens.
     pub(super) secret: [u8; 32],
@@ -137,7 +137,7 @@ impl RequestCredentials {
 }
 
 impl Authenticator {
-    pub(in crate::api) fn new(settings: Arc<ArcSwap<Settings>>, limiter: Arc<Limiter>) -> Self {
+    pub(in crate::api) fn new(settings: Arc<ArcSwap<ApiSettings>>, limiter: Arc<Limiter>) -> Self {
         let mut secret = [0; 32];
         // This fails only on a system without random numbers, where no session can begin either.
         let _ = aws_lc_rs::rand::fill(&mut secret);
@@ -156,7 +156,7 @@ impl Authenticator {
     }
 
     /// Returns the caller that was authenticated as `user` with these settings; `None`: no login is needed.
-    pub(super) fn create_caller(&self, settings: &Arc<Settings>, user: Option<&User>) -> Caller {
+    pub(super) fn create_caller(&self, settings: &Arc<ApiSettings>, user: Option<&User>) -> Caller {
         Caller {
             user: user.map(|user| user.name.clone()),
             role: user.map_or(UserRole::Admin, |user| user.role),

@@ -1,6 +1,6 @@
 //! `GET /api/v1/explain/dns`.
 
-use evenkeel_control::dns::{DnsHandle, DnsServer, DnsSockets, DnsSources, NameSettings, Settings};
+use evenkeel_control::dns::{DnsHandle, DnsServer, DnsSettings, DnsSockets, DnsSources, NameSettings};
 use evenkeel_core::model::Instance;
 
 use super::*;
@@ -14,7 +14,7 @@ pub(super) fn dns_handle(context: &PeerContext) -> DnsHandle {
         ttl: Duration::from_secs(20),
         count: std::num::NonZeroUsize::MIN,
     };
-    let settings = Settings {
+    let settings = DnsSettings {
         listen: Vec::new(),
         public_addresses: vec!["192.0.2.1".parse().unwrap()],
         rate_limit: "10/s".parse().unwrap(),

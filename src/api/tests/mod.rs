@@ -17,7 +17,7 @@ use evenkeel_cluster::link::{
 };
 use evenkeel_cluster::supervise::{ChildState, ChildStatus, ChildStatusBoard, Supervisor};
 use evenkeel_cluster::wire::RejectReason;
-use evenkeel_control::history::{self, History};
+use evenkeel_control::history::{History, HistorySettings};
 use evenkeel_core::geo::GeoCell;
 use evenkeel_core::keys::KeyRing;
 use evenkeel_core::model::bounds::{API_BODY_BYTES_MAX, API_CONNECTIONS_MAX, API_CONNECTIONS_OF_ONE_MAX};
@@ -29,15 +29,16 @@ use evenkeel_core::model::{
 use evenkeel_core::rate_limit::Limiter;
 use evenkeel_core::sys::{self, Rng};
 use evenkeel_core::view::{self, Event, View, ViewCell, ViewChanges};
-use evenkeel_proxy::access_log::{self, AccessLog, SamplingRate};
+use evenkeel_proxy::access_log::{AccessLog, AccessLogSettings, SamplingRate};
 use evenkeel_proxy::explain::{ExplainContext, Explainer};
-use evenkeel_proxy::traces::{self, Tracer};
+use evenkeel_proxy::traces::{self, TraceSettings, Tracer};
 use evenkeel_proxy::{CookieKeys, CookieKeysCell};
 use http_body_util::BodyExt;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tower::ServiceExt;
 
+use self::cluster::in_cluster;
 use super::access::{Authenticator, UserList};
 use super::router::router;
 use super::settings::ListenAddress;
@@ -50,8 +51,6 @@ mod explain_dns;
 mod health;
 mod metrics;
 mod serving;
-
-use self::cluster::in_cluster;
 
 fn node(id: &str, port: u16) -> Node {
     Node::new(id.parse::<NodeId>().unwrap(), std::net::SocketAddr::from(([10, 0, 0, 1], port)).into())
@@ -134,7 +133,7 @@ fn healthy_handles() -> Handles {
 
 /// Returns an authenticator with these users.
 pub(super) fn gate(access: UserList) -> Authenticator {
-    let settings = super::Settings::new(ListenAddress::default(), None, access).unwrap();
+    let settings = super::ApiSettings::new(ListenAddress::default(), None, access).unwrap();
     Authenticator::new(
         Arc::new(ArcSwap::from_pointee(settings)),
         Arc::new(Limiter::new(std::hash::RandomState::new(), sys::now())),
@@ -147,7 +146,7 @@ fn cookie_keys() -> CookieKeysCell {
 
 /// Opens a tracer whose collector does not exist; `None`: this build does not support traces.
 fn tracer() -> Option<Arc<Tracer>> {
-    let settings = traces::Settings {
+    let settings = TraceSettings {
         to: "127.0.0.1:9".parse().unwrap(),
         sample: SamplingRate::ALL,
         follow: traces::SamplingAuthority::default(),
@@ -157,7 +156,7 @@ fn tracer() -> Option<Arc<Tracer>> {
 
 /// Opens an access log that writes to `/dev/null`.
 fn access_log() -> Arc<AccessLog> {
-    let settings = access_log::Settings {
+    let settings = AccessLogSettings {
         format: "common".parse().unwrap(),
         to: "file:/dev/null".parse().unwrap(),
         sample: SamplingRate::ALL,
@@ -174,7 +173,7 @@ fn empty_handles() -> Handles {
     let limiter = Arc::new(Limiter::new(std::hash::RandomState::new(), sys::now()));
     let (agreed, _) = consensus_handles(&context, tempfile::tempdir().unwrap().path());
     agreed.alerts.own.send_replace(Arc::new([("no_leader".to_owned(), no_leader_alert())].into()));
-    let disk = Some((history::Settings::default(), agreed.data_folder.path().join("history")));
+    let disk = Some((HistorySettings::default(), agreed.data_folder.path().join("history")));
     let history = History::new("ams-1".parse().unwrap(), context.events.clone(), disk);
     Handles {
         id: "ams-1".parse().unwrap(),
@@ -204,7 +203,7 @@ fn empty_handles() -> Handles {
         .1
         .into(),
         tls: evenkeel_core::tls::ClientConfigs::trusting([]).unwrap().into(),
-        asker: evenkeel_control::health::CheckBackend::Nodes(
+        checker: evenkeel_control::health::CheckBackend::Nodes(
             evenkeel_core::tls::ClientConfigs::trusting([]).unwrap().into(),
         ),
         children: ChildStatusBoard::default(),

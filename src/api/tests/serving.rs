@@ -16,7 +16,7 @@ async fn exchange(address: std::net::SocketAddr, head: &str) -> std::io::Result<
 #[tokio::test]
 async fn the_api_responds_again_after_it_was_killed_but_not_after_a_stop() {
     const READY: &str = "GET /health HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
-    let settings = crate::api::Settings::of_loopback(0);
+    let settings = crate::api::ApiSettings::of_loopback(0);
     let bound = crate::api::bind_inherited(&settings, &mut sys::SharedSockets::default()).unwrap();
     let address = bound.address().unwrap();
     let service = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
@@ -75,7 +75,8 @@ async fn stalled_clients_block_neither_new_clients_nor_a_shutdown() {
     const TIMEOUT: Duration = Duration::from_secs(30);
     const READY: &str = "GET /health HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
     let bound =
-        crate::api::bind_inherited(&crate::api::Settings::of_loopback(0), &mut sys::SharedSockets::default()).unwrap();
+        crate::api::bind_inherited(&crate::api::ApiSettings::of_loopback(0), &mut sys::SharedSockets::default())
+            .unwrap();
     let address = bound.address().unwrap();
     let (stop, stopped) = watch::channel(());
     let serving = tokio::spawn(crate::api::serve::serve(

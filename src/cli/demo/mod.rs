@@ -15,7 +15,7 @@ use clap::Args;
 use evenkeel_cluster::gossip::Seed;
 use evenkeel_core::model::{PeerId, Term, Verdict};
 use evenkeel_core::sys;
-use evenkeel_core::telemetry::log;
+use evenkeel_core::telemetry::log::{self, LogSettings};
 use tokio::runtime;
 use tokio::time::MissedTickBehavior;
 
@@ -56,8 +56,8 @@ pub(super) fn demo(args: &DemoArgs, program: &str) -> Result<(), CliError> {
 
 /// Returns log settings without warnings. The demo itself prints that a node has stopped, and warnings about it would
 /// break up the output.
-fn log_settings() -> log::Settings {
-    log::Settings { level: log::LogLevel::Error, ..log::Settings::default() }
+fn log_settings() -> LogSettings {
+    LogSettings { level: log::LogLevel::Error, ..LogSettings::default() }
 }
 
 async fn run_demo(args: &DemoArgs, program: &str) -> Result<(), CliError> {

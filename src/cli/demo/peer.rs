@@ -11,15 +11,18 @@ use evenkeel_cluster::catalog::schema::{self, UnknownKeys};
 use evenkeel_cluster::election::Founders;
 use evenkeel_cluster::gossip::Seed;
 use evenkeel_cluster::link::{Protocols, TrustSource};
-use evenkeel_control::{history, speed_test};
+use evenkeel_control::history::HistorySettings;
+use evenkeel_control::speed_test::PeerSpeedSettings;
 use evenkeel_core::keys::KeyRing;
 use evenkeel_core::model::{Electors, ListenerName, PeerId, PoolName, Preset, RegionName};
-use evenkeel_proxy::{ConnectionPoolSettings, HttpSettings, ListenerSettings, Protocol};
+use evenkeel_proxy::{ConnectionPoolSettings, HttpSettings, ListenerSettings, Protocol, ProxySettings};
 use serde_json::{Value, json};
 
 use super::node::SampleNode;
 use super::{PEERS, log_settings};
-use crate::{RunningPeer, StartError, api, config, peer};
+use crate::api::ApiSettings;
+use crate::peer::{self, PeerSettings};
+use crate::{RunningPeer, StartError, config};
 
 /// API port of the first peer, if it is free.
 const API_PORT: u16 = 8080;
@@ -83,7 +86,7 @@ impl DemoPeer {
         }
         if let Some(api) = running.api_address() {
             self.api = api;
-            self.settings.api = api::Settings::of_loopback(api.port());
+            self.settings.api = ApiSettings::of_loopback(api.port());
         }
         self.running = Some(running);
         Ok(())
@@ -132,7 +135,7 @@ fn settings(number: u16, nodes: &[SampleNode], folder: &Path) -> Result<config::
     let name = "demo".parse()?;
     let id: PeerId = format!("demo-{}", number + 1).parse()?;
     Ok(config::Settings {
-        peer: peer::Settings {
+        peer: PeerSettings {
             data_dir: folder.join(id.as_str()),
             tls: Vec::new(),
             drivers: BTreeMap::new(),
@@ -143,11 +146,11 @@ fn settings(number: u16, nodes: &[SampleNode], folder: &Path) -> Result<config::
             sources: Vec::new(),
             lists: Vec::new(),
             providers: Default::default(),
-            history: Some(history::Settings { interval: Duration::from_secs(5), ..history::Settings::default() }),
-            speed: speed_test::Settings::default(),
+            history: Some(HistorySettings { interval: Duration::from_secs(5), ..HistorySettings::default() }),
+            speed: PeerSpeedSettings::default(),
             id,
             region: RegionName::default(),
-            proxy: evenkeel_proxy::Settings {
+            proxy: ProxySettings {
                 workers: NonZeroUsize::MIN,
                 listeners: vec![web],
                 announce: Duration::ZERO,
@@ -175,7 +178,7 @@ fn settings(number: u16, nodes: &[SampleNode], folder: &Path) -> Result<config::
                 founders: Founders::Named(founders()?),
             }),
         },
-        api: api::Settings::of_loopback(free_address(API_PORT + number).port()),
+        api: ApiSettings::of_loopback(free_address(API_PORT + number).port()),
         log: log_settings(),
     })
 }

@@ -16,13 +16,13 @@ use crate::election::follower::FollowerState;
 use crate::election::leader::LeaderState;
 use crate::election::recovery::Recovery;
 use crate::election::safety_rules::{SafetyRule, SafetyRules};
-use crate::election::settings::{ElectionTiming, Settings};
+use crate::election::settings::{ElectionSettings, ElectionTiming};
 use crate::wire::{BallotMemory, ElectionMessage, Message};
 
 /// The state machine of an elector, or of a peer that follows the electors. For its invariants see `election/mod.rs`.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct Election {
-    pub(super) settings: Settings,
+    pub(super) settings: ElectionSettings,
     pub(super) rules: SafetyRules,
     /// Random number of this start: see [`Message`].
     pub(super) run_id: u64,
@@ -76,12 +76,12 @@ const FORGOTTEN_AFTER: u32 = 5;
 impl Election {
     /// Returns the state at the start of a peer. `ballot` is the one on disk, or [`Ballot::lost`] if there is none or
     /// it cannot be read.
-    pub fn new(settings: Settings, ballot: Ballot, now: ClockReading, rng: &mut Rng) -> Self {
+    pub fn new(settings: ElectionSettings, ballot: Ballot, now: ClockReading, rng: &mut Rng) -> Self {
         Self::with_rules(settings, ballot, SafetyRules::default(), now, rng)
     }
 
     pub(super) fn with_rules(
-        settings: Settings,
+        settings: ElectionSettings,
         mut ballot: Ballot,
         rules: SafetyRules,
         now: ClockReading,

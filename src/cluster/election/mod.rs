@@ -86,7 +86,7 @@ pub use founding::founding_child;
 pub use lease::LeaderLease;
 pub use machine::Election;
 pub use part::{ElectionRequest, ElectionRequestError, election_child};
-pub use settings::{ElectionTiming, Settings};
+pub use settings::{ElectionSettings, ElectionTiming};
 pub use status::{CommittedValue, ElectionStatus};
 pub use store::{ElectionStore, StoredState, ValuePin};
 pub use write_queue::{EnqueueResult, WriteQueue};

@@ -11,7 +11,7 @@ pub(super) const ANNOUNCED_EVERY: u32 = 8;
 
 /// Settings of an elector.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
-pub struct Settings {
+pub struct ElectionSettings {
     /// Id of this peer.
     pub own: PeerId,
     /// Heartbeat interval and election timeouts.

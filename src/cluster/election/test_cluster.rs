@@ -12,7 +12,7 @@ use crate::election::ballot::{Ballot, Vote};
 use crate::election::clock::ClockReading;
 use crate::election::event::{Event, Leadership, Output};
 use crate::election::machine::Election;
-use crate::election::settings::{ElectionTiming, Settings};
+use crate::election::settings::{ElectionSettings, ElectionTiming};
 use crate::wire::{BallotMemory, ElectionMessage};
 
 pub(super) struct TestCluster {
@@ -126,7 +126,7 @@ impl TestCluster {
         }
         state.starts += 1;
         let timing = if state.yields { timing.yielding_first_election() } else { timing };
-        let settings = Settings { own: peer.clone(), timing };
+        let settings = ElectionSettings { own: peer.clone(), timing };
         state.machine = Some(Election::new(settings, ballot, now, &mut self.rng));
         let named = state.named.clone();
         self.handle_event_at(peer, Event::FirstElectors(named));

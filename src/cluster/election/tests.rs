@@ -12,7 +12,7 @@ use crate::election::ballot::{Ballot, samples};
 use crate::election::clock::ClockReading;
 use crate::election::event::{Event, Leadership, Output};
 use crate::election::machine::Election;
-use crate::election::settings::{ElectionTiming, Settings};
+use crate::election::settings::{ElectionSettings, ElectionTiming};
 use crate::wire::{ElectionMessage, Message, VotePhase, VoteResult};
 
 struct TestPeer {
@@ -25,7 +25,7 @@ impl TestPeer {
     fn new(own: &str, ballot: Ballot) -> Self {
         let now = ClockReading { at: sys::now(), asleep: Duration::ZERO };
         let mut rng = Rng::from_seed(1);
-        let settings = Settings { own: own.parse().unwrap(), timing: ElectionTiming::from_preset(Preset::Lan) };
+        let settings = ElectionSettings { own: own.parse().unwrap(), timing: ElectionTiming::from_preset(Preset::Lan) };
         Self { machine: Election::new(settings, ballot, now, &mut rng), now, rng }
     }
 

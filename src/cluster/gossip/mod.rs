@@ -41,5 +41,5 @@ pub use part::{GossipSetup, gossip_child};
 pub use peer_info::{ABSENCE_MAX, ElectionReport, PeerRow, PeerSetup, leader_known_elsewhere, lost_peers};
 pub use peer_levels::PeerLevels;
 pub use reported_containers::{ContainerReport, ReportedContainers};
-pub use settings::{GossipTiming, Seed, Settings};
+pub use settings::{GossipSettings, GossipTiming, Seed};
 pub use speed_test_pages::PeerSpeeds;

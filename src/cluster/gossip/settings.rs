@@ -10,7 +10,7 @@ use super::peer_info::PeerSetup;
 
 /// Gossip settings of a peer.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct GossipSettings {
     /// Name of the cluster that this peer belongs to.
     pub cluster: ClusterName,
     /// Id of this peer.

@@ -305,7 +305,7 @@ impl PeerIdentity {
 
 /// Settings of the links of a peer.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct LinkSettings {
     /// Identity of this peer.
     pub own: PeerIdentity,
     /// UDP address to listen on.

@@ -1,11 +1,11 @@
 //! Settings as users write them.
 
 use evenkeel_core::model::{CheckKind, HashKey, HostHeaderSource, ObserverPolicy, PanicMode, Strategy};
-use evenkeel_core::telemetry::log;
+use evenkeel_core::telemetry::log::{self, LogSettings};
 use evenkeel_proxy::Protocol;
 
 use super::*;
-use crate::api;
+use crate::api::{self, ApiSettings};
 
 mod access;
 mod bad_values;
@@ -76,8 +76,8 @@ fn a_minimal_file_has_the_default_settings() {
     let Settings { peer, api, log } = loaded.settings;
     assert_eq!((peer.id.as_str(), peer.region.as_str()), ("peer", "default"));
     assert_eq!((peer.data_dir.to_str(), peer.follow_file), (Some("evenkeel-peer"), true));
-    assert_eq!(api, api::Settings::default());
-    assert_eq!(log, log::Settings::default());
+    assert_eq!(api, ApiSettings::default());
+    assert_eq!(log, LogSettings::default());
     assert_eq!(peer.proxy.idle, evenkeel_proxy::ConnectionPoolSettings::default());
     assert_eq!(peer.proxy.listeners[0].protocol, Protocol::Http(evenkeel_proxy::HttpSettings::default()));
     let pool = &peer.catalog.pools()[0];
@@ -153,7 +153,7 @@ health = { send = "PING\r\n", expect = "PONG" }
     assert_eq!((peer.id.as_str(), peer.region.as_str()), ("ams-1", "eu-west"));
     assert_eq!((peer.data_dir, peer.follow_file), ("/srv/ek".into(), false));
     assert_eq!(api.listen().to_string(), "[::1]:9090");
-    assert_eq!(log, log::Settings { level: log::LogLevel::Debug, format: log::LogFormat::Json });
+    assert_eq!(log, LogSettings { level: log::LogLevel::Debug, format: log::LogFormat::Json });
     let proxy = &peer.proxy;
     assert_eq!((proxy.workers.get(), proxy.announce.as_secs(), proxy.drain.as_secs()), (3, 2, 60));
     assert_eq!(

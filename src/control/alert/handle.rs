@@ -36,7 +36,7 @@ pub struct AlertHandle {
     /// The current values of the alerts in the catalog.
     pub current: Arc<CurrentAlerts>,
     /// The notification receivers in this peer's file.
-    pub telling: Notifier,
+    pub notifier: Notifier,
     /// The history of this peer, whose failure is an alert.
     pub history: History,
     /// Returns the PostgreSQL pools whose primary has a listener on this peer.
@@ -49,7 +49,7 @@ pub struct AlertHandle {
 
 impl std::fmt::Debug for AlertHandle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("AlertHandle").field("own", &self.own).field("telling", &self.telling).finish_non_exhaustive()
+        f.debug_struct("AlertHandle").field("own", &self.own).field("notifier", &self.notifier).finish_non_exhaustive()
     }
 }
 
@@ -203,12 +203,12 @@ impl AlertHandle {
         &self,
         NoticeRequest { receiver, notice, wants_reply }: NoticeRequest,
     ) -> NoticeOutcome {
-        if !self.telling.has(&receiver) {
+        if !self.notifier.has(&receiver) {
             return NoticeOutcome::NotHere;
         }
         if wants_reply {
-            return NoticeOutcome::Answered(self.telling.send_test_message(&receiver, &notice).await);
+            return NoticeOutcome::Answered(self.notifier.send_test_message(&receiver, &notice).await);
         }
-        self.telling.tell(&receiver, &notice).await.map_or_else(NoticeOutcome::Refused, |()| NoticeOutcome::Taken)
+        self.notifier.notify(&receiver, &notice).await.map_or_else(NoticeOutcome::Refused, |()| NoticeOutcome::Taken)
     }
 }

@@ -69,7 +69,7 @@ impl Notifier {
     }
 
     /// Sends a notice. An error means that the receiver did not accept it, and that it must be sent again.
-    pub async fn tell(&self, receiver: &ReceiverName, notice: &Notice) -> Result<(), String> {
+    pub async fn notify(&self, receiver: &ReceiverName, notice: &Notice) -> Result<(), String> {
         self.send(receiver, notice).await.into_result()
     }
 
@@ -136,9 +136,9 @@ impl Notifier {
         ];
         let ended = program.run_with(json, &variables).await?;
         let is_taken = ended.status.success();
-        let says = if is_taken { ended.first_stdout_line() } else { ended.last_stderr_line() };
+        let line = if is_taken { ended.first_stdout_line() } else { ended.last_stderr_line() };
         let text =
-            if is_taken && says.is_empty() { ended.status.to_string() } else { format!("{}: {says}", ended.status) };
+            if is_taken && line.is_empty() { ended.status.to_string() } else { format!("{}: {line}", ended.status) };
         Ok(ReceiverReply { is_taken, status: None, text })
     }
 }

@@ -87,7 +87,7 @@ pub(super) async fn repeat_alerts(handle: AlertHandle) {
         let (now, now_ms) = (sys::now(), sys::wall_now_ms());
         let state = Arc::clone(&states.borrow_and_update());
         let committed = &state.applied;
-        let receivers = handle.telling.receivers_that_need_repeats();
+        let receivers = handle.notifier.receivers_that_need_repeats();
         if state.leader().is_some() || receivers.is_empty() {
             no_leader = None;
         } else if now >= send_at
@@ -118,7 +118,7 @@ pub(super) async fn repeat_alerts(handle: AlertHandle) {
             };
             let notices: Vec<Notice> = alerts_of_receiver.alerts_to_repeat().map(notice).collect();
             if !notices.is_empty()
-                && let Err(why) = handle.telling.send_active_alerts(receiver, &notices).await
+                && let Err(why) = handle.notifier.send_active_alerts(receiver, &notices).await
             {
                 tracing::warn!(%receiver, why, "Cannot repeat the notifications of active alerts, so the receiver may \
                     resolve them too early; trying again");

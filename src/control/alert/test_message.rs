@@ -60,10 +60,10 @@ impl AlertHandle {
         let context = self.context();
         let own = &context.own.id;
         let notice = Notice::new_test(own, sys::wall_now_ms(), false);
-        if self.telling.has(receiver) {
+        if self.notifier.has(receiver) {
             return Ok(ReceiverTest {
                 peer: own.clone(),
-                reply: self.telling.send_test_message(receiver, &notice).await,
+                reply: self.notifier.send_test_message(receiver, &notice).await,
             });
         }
         let unknown = || UnknownReceiverError(receiver.clone());

@@ -22,7 +22,7 @@ use super::name::{DnsName, name_and_parents, remove_first_labels};
 use super::peers::{DnsCandidate, dead_or_silent_regions, silent_regions};
 use super::region_choice::{RegionConditions, RegionOutcome, choose_region, region_order};
 use super::region_distances::RegionDistances;
-use super::settings::{NameSettings, Settings};
+use super::settings::{DnsSettings, NameSettings};
 
 /// The family of the addresses in an answer.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -86,7 +86,7 @@ pub(super) struct ChosenAddresses {
 
 impl Directory {
     /// Builds the directory for the names in the settings, with the current state of nodes and peers.
-    pub(super) fn new(settings: &Settings, view: Arc<View>, peers: Vec<DnsCandidate>, now: Instant) -> Self {
+    pub(super) fn new(settings: &DnsSettings, view: Arc<View>, peers: Vec<DnsCandidate>, now: Instant) -> Self {
         let names = &settings.names;
         let mut parents = HashMap::new();
         for settings in names {

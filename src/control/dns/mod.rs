@@ -38,6 +38,6 @@ pub use peers::{DnsCandidate, PeerAvailability};
 pub use region_choice::RegionOutcome;
 pub use region_distances::RegionDistances;
 pub use server::DnsServer;
-pub use settings::{NameSettings, Settings};
+pub use settings::{DnsSettings, NameSettings};
 pub use sockets::{DnsBindError, DnsSockets};
 pub use updater::DnsSources;

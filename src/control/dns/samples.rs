@@ -16,7 +16,7 @@ use hickory_proto::op::{Message, Query};
 use hickory_proto::rr::{Name, RecordType};
 
 use super::peers::{DnsCandidate, PeerAvailability};
-use super::settings::{NameSettings, Settings};
+use super::settings::{DnsSettings, NameSettings};
 
 /// An EDNS record without options: the sender accepts 1,232 bytes.
 pub(super) const EDNS: &[u8] = &[0, 0, 41, 0x04, 0xd0, 0, 0, 0, 0, 0, 0];
@@ -54,8 +54,8 @@ pub(super) fn listed(name: &str, pool: Option<&str>) -> NameSettings {
 }
 
 /// Returns settings with these names.
-pub(super) fn settings(names: Vec<NameSettings>) -> Settings {
-    Settings { listen: Vec::new(), public_addresses: Vec::new(), rate_limit: "1000/s".parse().unwrap(), names }
+pub(super) fn settings(names: Vec<NameSettings>) -> DnsSettings {
+    DnsSettings { listen: Vec::new(), public_addresses: Vec::new(), rate_limit: "1000/s".parse().unwrap(), names }
 }
 
 /// Returns a living peer with this address.

@@ -62,7 +62,7 @@ impl<F: SettingType> SettingType for TextOrList<F> {
 section! {
     /// DNS settings of a peer.
     #[derive(Clone, Debug, PartialEq)]
-    pub struct Settings {
+    pub struct DnsSettings {
         /// Addresses on which the peer answers queries, over UDP and TCP. With `[]` it answers none, but the answers of
         /// other peers contain its `public_addresses`.
         listen: Vec<SocketAddr> = TextOrList(ListOf(LISTEN, 16))

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use super::directory::Directory;
 use super::peers::{DnsCandidate, PeerAvailability, SilenceDetector, collect_dns_candidates};
 use super::region_distances::RegionDistances;
-use super::settings::Settings;
+use super::settings::DnsSettings;
 
 /// Maximum age of a directory. The load of regions and the times to other peers change without an event.
 const AGE_MAX: Duration = Duration::from_secs(1);
@@ -19,7 +19,7 @@ const AGE_MAX: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 pub struct DnsSources {
     /// Current DNS settings.
-    pub settings: watch::Receiver<Arc<Settings>>,
+    pub settings: watch::Receiver<Arc<DnsSettings>>,
     /// The state of this peer, the other peers, and the nodes.
     pub context: PeerContext,
     /// Distances between regions, which are the same at every peer.
@@ -36,7 +36,7 @@ impl DnsSources {
 
     fn read_dns_candidates(
         &self,
-        settings: &Settings,
+        settings: &DnsSettings,
         silence: &mut SilenceDetector,
         now: Instant,
     ) -> Vec<DnsCandidate> {
@@ -63,7 +63,7 @@ impl DnsSources {
 pub(super) struct DirectoryUpdater {
     sources: DnsSources,
     silence: SilenceDetector,
-    settings: Arc<Settings>,
+    settings: Arc<DnsSettings>,
     built_at: Instant,
 }
 

@@ -7,8 +7,8 @@ use evenkeel_core::model::{Check, CheckTarget, Health};
 use evenkeel_core::probe::{ProbeError, ProbeReport, ProbeSuccess, SimulatedNodes};
 use evenkeel_core::sys;
 
-use super::machine::{CheckFailure, Finding};
 use super::node_checker::NodeChecker;
+use super::vote::{CheckFailure, Finding};
 
 /// Runs health checks, either of real nodes or of simulated ones.
 #[derive(Clone, Debug)]

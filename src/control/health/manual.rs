@@ -19,8 +19,8 @@ use tokio::task::JoinSet;
 use tokio::time::timeout_at;
 
 use super::check_addresses::{CheckBackend, grade_report};
-use super::machine::CheckFailure;
 use super::replication_lag;
+use super::vote::CheckFailure;
 
 /// Number of checks that run at the same time.
 const AT_ONCE_MAX: usize = 32;

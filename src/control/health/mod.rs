@@ -1,6 +1,6 @@
 //! Health checks of nodes, and resolution of their host names.
 //!
-//! `machine.rs` decides about one check of one node, and `aggregate.rs` combines all checks of a node into one vote.
+//! `vote/` decides about one check of one node, and `aggregate.rs` combines all checks of a node into one vote.
 //! `monitor.rs` coordinates all nodes, `schedule.rs` and `dns.rs` determine what is due, `machines.rs` finds the
 //! machines behind a host name, and `hints.rs` tells other peers about failures at once. `saved_names.rs` has the
 //! addresses that a peer keeps for its next start. `replication_lag.rs` estimates how far a replica is behind, and
@@ -19,7 +19,6 @@ mod dead_nodes;
 mod dns;
 mod far_regions;
 mod hints;
-mod machine;
 mod machines;
 mod manual;
 mod monitor;
@@ -33,6 +32,7 @@ mod replication_lag;
 mod role_changes;
 mod saved_names;
 mod schedule;
+mod vote;
 
 pub use check_addresses::CheckBackend;
 pub use dead_nodes::dead_nodes_child;

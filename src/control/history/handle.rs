@@ -24,7 +24,7 @@ use super::query::{HistoryKind, HistoryPage, HistoryQuery, HistoryResponse, Reso
 use super::reader::{self, PageBuilder};
 use super::sampler::Sampler;
 use super::series::{RecordSeries, SampleInterval};
-use super::settings::Settings;
+use super::settings::HistorySettings;
 use super::store::HistoryStore;
 use super::writer::HistoryWriter;
 
@@ -79,8 +79,8 @@ struct DiskHistory {
 impl History {
     /// Creates the history of a peer from its `events`. With `settings`, it is also stored in a folder. This does not
     /// open any file.
-    pub fn new(own: PeerId, events: EventLog, settings: Option<(Settings, PathBuf)>) -> Self {
-        let disk = settings.map(|(Settings { interval, keep }, folder)| {
+    pub fn new(own: PeerId, events: EventLog, settings: Option<(HistorySettings, PathBuf)>) -> Self {
+        let disk = settings.map(|(HistorySettings { interval, keep }, folder)| {
             let (records, inbox) = sync_channel(SAMPLES_WAITING_MAX);
             events.start_history_queue();
             Arc::new(DiskHistory {
@@ -349,7 +349,7 @@ mod tests {
 
     #[test]
     fn every_record_of_a_dropped_batch_is_counted() {
-        let settings = Some((Settings::default(), PathBuf::from("unused")));
+        let settings = Some((HistorySettings::default(), PathBuf::from("unused")));
         let history = History::new("ams-1".parse().unwrap(), EventLog::default(), settings);
         let samples: Vec<NodeSample> = (0..130).map(|node| sample(node, 0)).collect();
         let dropped = || history.counts().unwrap().dropped.load(SeqCst);
@@ -365,7 +365,7 @@ mod tests {
     #[tokio::test]
     async fn a_history_is_released_when_its_last_thread_has_ended() {
         let folder = tempfile::tempdir().unwrap();
-        let settings = Some((Settings::default(), folder.path().to_owned()));
+        let settings = Some((HistorySettings::default(), folder.path().to_owned()));
         let history = History::new("ams-1".parse().unwrap(), EventLog::default(), settings);
         let disk = Arc::clone(history.disk.as_ref().unwrap());
         let (locked, is_locked) = oneshot::channel();

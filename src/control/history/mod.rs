@@ -52,7 +52,7 @@ pub use query::{
 };
 pub use recorder::ClusterEventRecorder;
 pub use series::{Retention, SampleInterval};
-pub use settings::Settings;
+pub use settings::HistorySettings;
 pub use timeline::{
     LATE_MS, NEAR_MS, TimelineEvent, merge_events, merge_region_samples, merge_samples, merge_speed_tests,
     widen_totals_query,

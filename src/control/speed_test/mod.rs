@@ -48,7 +48,7 @@ pub use matrix::{RegionLink, compute_region_links};
 pub use node_test::{ContainerMeasurer, MeasurementFuture};
 pub use progress::{SpeedTestProgress, SpeedTestStage};
 pub use results::select_latest_results;
-pub use setup::{Settings, SpeedSetup};
+pub use setup::{PeerSpeedSettings, SpeedSetup};
 pub use slots::TestTarget;
 
 /// Creates the speed tests of a peer: their handle, and the child that runs them. `messages` are those of other peers.

@@ -17,7 +17,7 @@ use crate::history::History;
 #[derive(Clone)]
 pub struct SpeedSetup {
     /// Settings for speed tests, updated by a reload.
-    pub settings: watch::Receiver<Arc<Settings>>,
+    pub settings: watch::Receiver<Arc<PeerSpeedSettings>>,
     /// TLS settings for connections to nodes.
     pub tls: NodeTlsCell,
     /// Measures from inside the container of a node.
@@ -42,7 +42,7 @@ impl SpeedSetup {
 section! {
     /// Settings for speed tests in the configuration of a peer.
     #[derive(Clone, Debug, PartialEq)]
-    pub struct Settings {
+    pub struct PeerSpeedSettings {
         /// Addresses that speed tests may reach beyond the public internet.
         allowed: AllowedTargets = inline(AllowedTargets::read),
         /// Time between two speed tests to a peer in each region, ± 10 %. Each test sends a million bytes, with at most
@@ -51,7 +51,7 @@ section! {
     }
 }
 
-impl Default for Settings {
+impl Default for PeerSpeedSettings {
     fn default() -> Self {
         defaults(Self::read)
     }

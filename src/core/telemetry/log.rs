@@ -36,7 +36,7 @@ const FORMAT: Choice<LogFormat> = Choice::new(&[("text", LogFormat::Text), ("jso
 section! {
     /// Settings of the log.
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
-    pub struct Settings {
+    pub struct LogSettings {
         /// Minimum level of the messages.
         level: LogLevel = LEVEL.default_value(LogLevel::default()),
         /// Format of the log: text for people, or one JSON object per line.
@@ -77,7 +77,7 @@ pub struct LoggerError;
 
 /// Sets up the logger of the process, which writes to standard error, and logs panics. Only the binary calls this,
 /// because a program that embeds Evenkeel has its own logger.
-pub fn init(settings: &Settings) -> Result<(), LoggerError> {
+pub fn init(settings: &LogSettings) -> Result<(), LoggerError> {
     let lines = tracing_subscriber::fmt::layer().with_writer(|| &LOG);
     let lines = match settings.format {
         // The layer itself respects NO_COLOR.

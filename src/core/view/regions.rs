@@ -160,8 +160,8 @@ impl Regions {
             |name: &RegionName| self.get(name).map(|region| &region.prefer[..]).filter(|list| !list.is_empty());
         let preferred = prefers(client).or_else(|| prefers(&self.own)).unwrap_or_default();
         // The regions that the client's region prefers are nearer to the client than the peer's region.
-        let says = prefers(client).is_some();
-        let (before, behind) = if says { (None, Some(&self.own)) } else { (Some(&self.own), None) };
+        let has_preference = prefers(client).is_some();
+        let (before, behind) = if has_preference { (None, Some(&self.own)) } else { (Some(&self.own), None) };
         std::iter::once(client).chain(before).chain(preferred).chain(behind)
     }
 }

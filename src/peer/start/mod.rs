@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use evenkeel_cluster::carry::Paths;
 use evenkeel_cluster::supervise::{AddChildError, ChildSpec};
-use evenkeel_control::speed_test;
+use evenkeel_control::speed_test::PeerSpeedSettings;
 use evenkeel_core::sys::{self, SharedSockets};
 use tokio::sync::watch;
 
@@ -22,7 +22,7 @@ use super::opening::wait_until_informed;
 use super::paths::PathsGuard;
 use super::resources::PeerResources;
 use super::session_cookie_keys::cookie_key_child;
-use super::settings::Settings;
+use super::settings::PeerSettings;
 use super::sockets::PeerSockets;
 use super::start_error::PeerStartError;
 
@@ -38,7 +38,7 @@ pub struct Peer {
     /// The DNS server; `None`: the settings have none.
     pub(super) dns: Option<PeerDns>,
     /// The settings of speed tests, such as the addresses that they may reach.
-    speed: watch::Sender<Arc<speed_test::Settings>>,
+    speed: watch::Sender<Arc<PeerSpeedSettings>>,
 }
 
 impl Peer {
@@ -47,7 +47,7 @@ impl Peer {
     ///
     /// `api` is the address of this peer's API, which other peers display.
     pub(crate) async fn start_on(
-        settings: Settings,
+        settings: PeerSettings,
         api: String,
         sockets: PeerSockets,
     ) -> Result<Self, PeerStartError> {
@@ -79,7 +79,7 @@ impl Peer {
             listeners: listeners.subscribe_display(),
             settings: Default::default(),
             tls,
-            asker: control.checker.clone(),
+            checker: control.checker.clone(),
             explainer: data.explainer(context),
             limiter: Arc::clone(&data.limiter),
             traces: data.traces.clone(),

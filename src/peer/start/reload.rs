@@ -11,7 +11,8 @@ use evenkeel_cluster::carry::CarryRule;
 use evenkeel_cluster::catalog::JsonObject;
 use evenkeel_cluster::link::TrustError;
 use evenkeel_control::alert::Receivers;
-use evenkeel_control::{dns, speed_test};
+use evenkeel_control::dns::DnsSettings;
+use evenkeel_control::speed_test::PeerSpeedSettings;
 use evenkeel_core::geo::GeoDatabase;
 use evenkeel_core::model::{Catalog, DriverName};
 use evenkeel_core::tls::{CertificateUse, TlsError, TlsProfile};
@@ -75,7 +76,7 @@ impl Peer {
 
     /// Replaces the webhooks that receive alerts, and the commands for alerts and health checks.
     pub fn set_receivers(&self, receivers: Receivers) {
-        self.handles.agreed.alerts.telling.set(receivers);
+        self.handles.agreed.alerts.notifier.set(receivers);
     }
 
     /// Replaces the addresses to which this peer carries new connections of others.
@@ -91,12 +92,12 @@ impl Peer {
     }
 
     /// Replaces the settings of speed tests. A running test keeps the old settings.
-    pub fn set_speed(&self, settings: speed_test::Settings) {
+    pub fn set_speed(&self, settings: PeerSpeedSettings) {
         self.speed.send_replace(Arc::new(settings));
     }
 
     /// Replaces the names for which the peer answers DNS queries, and the limit of the rate. The addresses stay.
-    pub fn set_dns(&self, settings: &dns::Settings) {
+    pub fn set_dns(&self, settings: &DnsSettings) {
         if let Some(dns) = &self.dns {
             dns.settings.send_replace(Arc::new(settings.clone()));
         }

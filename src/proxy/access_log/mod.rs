@@ -42,7 +42,7 @@ const DESTINATION: Text<LogDestination> =
 section! {
     /// Access log settings of a listener.
     #[derive(Clone, Debug, PartialEq)]
-    pub struct Settings {
+    pub struct AccessLogSettings {
         /// Format of a line.
         format: AccessLogFormat = FORMAT.default("json"),
         /// The destination of the access log lines.
@@ -77,7 +77,7 @@ fn read_destination(s: &mut SectionReader<'_>) -> Option<LogDestination> {
     }
 }
 
-impl Settings {
+impl AccessLogSettings {
     /// Warns if the log cannot be written at the moment.
     fn check(&self, s: &mut SectionReader<'_>) {
         match &self.to {
@@ -98,20 +98,20 @@ impl Settings {
 /// The access log of a listener.
 #[derive(Debug)]
 pub struct AccessLog {
-    pub(crate) settings: Settings,
+    pub(crate) settings: AccessLogSettings,
     pub(crate) writer: Arc<LogWriter>,
 }
 
 impl AccessLog {
     /// Opens an access log with a writer of its own.
-    pub fn open(settings: Settings) -> Result<Arc<Self>, LogOpenError> {
+    pub fn open(settings: AccessLogSettings) -> Result<Arc<Self>, LogOpenError> {
         let writer = LogWriter::open(&settings.to)?;
         Ok(Arc::new(Self { settings, writer }))
     }
 
     /// Logs a request or connection if it is sampled. Errors of the server are always logged.
     pub(crate) fn log_if_sampled(&self, record: &AccessLogRecord<'_>, rng: &mut Rng) {
-        let Settings { format, sample, query, .. } = &self.settings;
+        let AccessLogSettings { format, sample, query, .. } = &self.settings;
         let is_failure = record.note.server_error().is_some();
         if !is_failure && *sample != SamplingRate::ALL && rng.fraction() >= sample.get() {
             return;

@@ -8,7 +8,7 @@ use evenkeel_core::settings::{Bool, ListOf, SectionReader, SettingType, inline, 
 
 use super::protocol::Protocol;
 use super::tls::ListenerTls;
-use crate::access_log;
+use crate::access_log::AccessLogSettings;
 
 section! {
     /// A listener for client traffic.
@@ -41,7 +41,7 @@ section! {
             optional_table(|s| ListenerTls::read(s, protocol.as_ref().map_or(&[], Protocol::alpn_names))),
         /// The access log: one line for each request, or for each connection of a `tcp` or `proxy` listener. Without
         /// this section, nothing is logged.
-        access_log: Option<access_log::Settings> = optional_table(access_log::Settings::read),
+        access_log: Option<AccessLogSettings> = optional_table(AccessLogSettings::read),
     }
     check: Self::check
 }

@@ -16,14 +16,14 @@ use std::time::Duration;
 
 use evenkeel_core::settings::{SettingType, defaults, duration, integer, section};
 
-use super::traces;
+use crate::traces::TraceSettings;
 
 /// The default of `idle_connections`.
 pub(crate) const IDLE_CONNECTIONS_DEFAULT: usize = 64;
 
 /// Settings of the data plane.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Settings {
+pub struct ProxySettings {
     /// Number of worker threads, each with its own runtime and connections to nodes. Default: one for each core.
     pub workers: NonZeroUsize,
     /// The listeners for client traffic.
@@ -39,7 +39,7 @@ pub struct Settings {
     /// `None`: only the limits of the listeners apply.
     pub connections_max: Option<NonZeroU32>,
     /// Trace settings; `None`: requests are not traced.
-    pub traces: Option<traces::Settings>,
+    pub traces: Option<TraceSettings>,
 }
 
 section! {

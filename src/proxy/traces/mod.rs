@@ -26,7 +26,7 @@ use self::export::TraceExporter;
 use super::access_log::AccessLogRecord;
 
 pub(crate) use request_trace::RequestTrace;
-pub use settings::{SamplingAuthority, Settings};
+pub use settings::{SamplingAuthority, TraceSettings};
 
 /// Counters of the trace spans for the collector.
 #[derive(Debug, Default)]
@@ -50,14 +50,14 @@ pub struct TraceExportError {
 /// The trace settings and the connection to the collector, shared by all workers.
 #[derive(Debug)]
 pub struct Tracer {
-    pub(super) settings: Settings,
+    pub(super) settings: TraceSettings,
     exporter: TraceExporter,
 }
 
 impl Tracer {
     /// Starts the export of traces. `own` identifies this peer at the collector. This does not contact the collector,
     /// which may start later.
-    pub fn open(settings: Settings, own: &Member) -> Result<Arc<Self>, TraceExportError> {
+    pub fn open(settings: TraceSettings, own: &Member) -> Result<Arc<Self>, TraceExportError> {
         let exporter = TraceExporter::start(&settings.to, own);
         let exporter = exporter.map_err(|error| TraceExportError { to: settings.to.clone(), error })?;
         Ok(Arc::new(Self { settings, exporter }))

@@ -8,7 +8,7 @@ use evenkeel_core::sys::{self, Rng};
 use evenkeel_core::view::PickedNode;
 
 use super::context::{PARENT, TraceContext};
-use super::{SamplingAuthority, Settings};
+use super::{SamplingAuthority, TraceSettings};
 use crate::access_log::SamplingRate;
 use crate::http::fields::Fields;
 
@@ -52,7 +52,7 @@ pub(super) struct TracedAttempt {
 
 impl RequestTrace {
     /// Starts the trace of a request with these fields. `is_sender_trusted`: a trusted proxy has sent it.
-    pub(crate) fn begin(settings: &Settings, fields: &mut Fields, is_sender_trusted: bool, rng: &mut Rng) -> Self {
+    pub(crate) fn begin(settings: &TraceSettings, fields: &mut Fields, is_sender_trusted: bool, rng: &mut Rng) -> Self {
         let parent = {
             let mut parents = fields.iter().filter(|field| !field.dropped && field.name.eq_ignore_ascii_case(PARENT));
             match (parents.next(), parents.next()) {
@@ -178,7 +178,7 @@ mod tests {
         let mut fields = Fields::default();
         headers.iter().for_each(|(name, value)| fields.push(name.as_bytes(), value.as_bytes()));
         let to = "127.0.0.1:4317".parse().unwrap();
-        let settings = Settings { to, sample: SamplingRate::new(sample).unwrap(), follow };
+        let settings = TraceSettings { to, sample: SamplingRate::new(sample).unwrap(), follow };
         let trace = RequestTrace::begin(&settings, &mut fields, is_trusted, &mut Rng::from_seed(7));
         (trace, fields)
     }

@@ -22,7 +22,7 @@ fn parse_collector(text: &str) -> Result<NodeAddress, ValueError> {
 section! {
     /// Trace settings.
     #[derive(Clone, Debug, PartialEq)]
-    pub struct Settings {
+    pub struct TraceSettings {
         /// Address of the collector, usually with port 4317. If the collector is not available, requests are not
         /// affected; the spans are dropped and counted.
         to: NodeAddress = COLLECTOR.optional("no traces").then(|to, _| to),

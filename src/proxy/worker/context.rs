@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::listen::Listeners;
 use crate::request_limits::ProcessConnectionLimit;
-use crate::settings::Settings;
+use crate::settings::ProxySettings;
 use crate::sticky::CookieKeysCell;
 use crate::traces::Tracer;
 
@@ -21,7 +21,7 @@ use crate::traces::Tracer;
 #[derive(Clone)]
 pub struct WorkerContext {
     /// The settings of the data plane.
-    pub settings: Arc<Settings>,
+    pub settings: Arc<ProxySettings>,
     /// The bound listeners with their current settings.
     pub listeners: watch::Receiver<Listeners>,
     /// The view of all nodes.

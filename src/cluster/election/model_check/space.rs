@@ -14,7 +14,7 @@ use crate::election::ballot::{Ballot, Vote};
 use crate::election::clock::ClockReading;
 use crate::election::event::{Event, Leadership, Output};
 use crate::election::machine::{Election, ElectionRole};
-use crate::election::settings::{ElectionTiming, Settings};
+use crate::election::settings::{ElectionSettings, ElectionTiming};
 use crate::wire::{BallotMemory, ElectionMessage, Message, VotePhase, VoteResult};
 
 const PEERS_MAX: usize = 5;
@@ -118,7 +118,7 @@ impl Space {
         } else {
             ElectionTiming::without_delays()
         };
-        let settings = Settings { own: self.ids[peer].clone(), timing };
+        let settings = ElectionSettings { own: self.ids[peer].clone(), timing };
         let now = clock.map_or(ClockReading { at: self.base, asleep: Duration::ZERO }, |clock| self.now(clock));
         let machine =
             Election::with_rules(settings, disk.clone(), self.scenario.rules, now, &mut self.rng(peer, restarts));

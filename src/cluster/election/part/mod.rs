@@ -28,7 +28,7 @@ use crate::context::PeerContext;
 use crate::election::clock::ClockReading;
 use crate::election::event::ElectorsChange;
 use crate::election::machine::Election;
-use crate::election::settings::{ElectionTiming, Settings};
+use crate::election::settings::{ElectionSettings, ElectionTiming};
 use crate::election::store::{ElectionStore, ValuePin};
 use crate::gossip::{ElectionReport, PeerRow};
 use crate::link::{Channel, LinkEvent, LinkEvents, LinkState, MessageTarget, ReceivedMessage};
@@ -137,7 +137,12 @@ impl Part for Elector {
         }
         let mut rng = Rng::new();
         Ok(Self {
-            machine: Election::new(Settings { own: context.own.id.clone(), timing }, stored.ballot, now(), &mut rng),
+            machine: Election::new(
+                ElectionSettings { own: context.own.id.clone(), timing },
+                stored.ballot,
+                now(),
+                &mut rng,
+            ),
             published: Arc::clone(&context.state.load().election),
             context,
             store,

@@ -2,12 +2,12 @@
 
 use chitchat::{ChitchatConfig, ChitchatId, FailureDetectorConfig};
 
-use super::super::settings::{Seed, Settings};
+use super::super::settings::{GossipSettings, Seed};
 
 /// Maximum number of heartbeat intervals from which phi is computed.
 const PHI_WINDOW: usize = 1_000;
 
-pub(super) fn chitchat_config(settings: &Settings, own: ChitchatId) -> ChitchatConfig {
+pub(super) fn chitchat_config(settings: &GossipSettings, own: ChitchatId) -> ChitchatConfig {
     let timing = settings.timing;
     let addresses = settings.seeds.iter().filter_map(|seed| match seed {
         Seed::Address(address) => Some(address.to_string()),
@@ -78,7 +78,7 @@ mod tests {
 
     /// Returns how long a peer counts as alive after the last of these heartbeats.
     async fn time_alive_after(rises_ms: &[u64]) -> Duration {
-        let settings = Settings {
+        let settings = GossipSettings {
             cluster: "evenkeel".parse().unwrap(),
             id: "own".parse().unwrap(),
             region: RegionName::default(),

@@ -25,7 +25,7 @@ use super::peer_info::PeerRow;
 use super::publisher::Publisher;
 use super::reader::GossipReader;
 use super::seeds::HostNameSeeds;
-use super::settings::Settings;
+use super::settings::GossipSettings;
 use super::transport::LinkTransport;
 use super::{keys, public_addresses};
 use crate::context::PeerContext;
@@ -46,7 +46,7 @@ const LATE_INTERVALS: u32 = 2;
 /// Everything that gossip needs beside the context of its peer.
 pub struct GossipSetup {
     /// Gossip settings.
-    pub settings: Settings,
+    pub settings: GossipSettings,
     /// Transport to other peers.
     pub link: Arc<dyn Link>,
     /// Gossip messages that the link has received.
@@ -319,7 +319,7 @@ impl Gossip {
 }
 
 /// Returns the keys and values that are published from the start and never change.
-pub(super) fn static_values(settings: &Settings) -> Vec<(String, String)> {
+pub(super) fn static_values(settings: &GossipSettings) -> Vec<(String, String)> {
     let level = format!("{} {}", CatalogLevel::OWN, settings.setup);
     let texts = [
         (keys::REGION, settings.region.as_str()),

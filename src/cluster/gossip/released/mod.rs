@@ -21,7 +21,7 @@ use super::peer_info::ElectionReport;
 use super::publisher::Publisher;
 use super::reader::{GossipReader, GossipUpdate};
 use super::reported_containers::ContainerReport;
-use super::settings::{GossipTiming, Settings};
+use super::settings::{GossipSettings, GossipTiming};
 use super::value_pages::ReceivedPages;
 use crate::state::OwnReport;
 use crate::wire::BallotMemory;
@@ -90,7 +90,7 @@ fn sample_containers() -> ContainerReport {
 
 /// Returns all keys that a peer can publish about itself and about nodes.
 fn sample_state() -> NodeState {
-    let settings = Settings {
+    let settings = GossipSettings {
         cluster: "prod".parse().unwrap(),
         id: OBSERVER.parse().unwrap(),
         region: "eu-west".parse().unwrap(),

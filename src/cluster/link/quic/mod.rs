@@ -31,8 +31,8 @@ use self::state::{DialConfig, QuicCore, QuicState, run_timers};
 use self::transfer::ResponseTiming;
 use super::trust::PeerTlsConfig;
 use super::{
-    Channel, InboxSenders, Inboxes, Link, LinkEvents, LinkFuture, LinksSnapshot, MessageTarget, PeerRequestError,
-    Settings, TrustError, TrustSource,
+    Channel, InboxSenders, Inboxes, Link, LinkEvents, LinkFuture, LinkSettings, LinksSnapshot, MessageTarget,
+    PeerRequestError, TrustError, TrustSource,
 };
 use crate::wire::AdvertisedAddress;
 
@@ -68,8 +68,8 @@ pub struct QuicLink {
 
 impl QuicLink {
     /// Binds the port and accepts peers from now on. It must be called in a runtime, on which all tasks then run.
-    pub fn start(settings: &Settings) -> Result<(Self, Inboxes), LinkStartError> {
-        let Settings { own, listen, advertise, trust: source, timing, protocols } = settings;
+    pub fn start(settings: &LinkSettings) -> Result<(Self, Inboxes), LinkStartError> {
+        let LinkSettings { own, listen, advertise, trust: source, timing, protocols } = settings;
         let trust = PeerTlsConfig::new(source, *protocols, &own.cluster, &own.id)?;
         let (client, server) = endpoint::quic_configs(&trust, *timing)?;
         let bind_error = |error| LinkStartError::Bind { address: *listen, error };

@@ -47,7 +47,7 @@ impl Machine {
     }
 
     fn start_link(&self, id: &str, incarnation: u64, address: Option<SocketAddr>) -> (Arc<QuicLink>, Inboxes) {
-        let settings = Settings {
+        let settings = LinkSettings {
             own: PeerIdentity {
                 cluster: self.cluster.parse().unwrap(),
                 id: id.parse().unwrap(),
@@ -412,7 +412,7 @@ async fn invalid_packets_and_streams_do_not_affect_links() {
 async fn an_unavailable_port_or_invalid_address_is_an_error() {
     let machine = Machine::new();
     let ams = machine.start("ams", 1, None);
-    let settings = |listen: SocketAddr| Settings {
+    let settings = |listen: SocketAddr| LinkSettings {
         own: PeerIdentity {
             cluster: "prod".parse().unwrap(),
             id: "waw".parse().unwrap(),

@@ -107,7 +107,7 @@ impl AlertRunner {
                 self.tries.entry(due.clone()).or_insert(RetryState { since: now, pause: PAUSE_MIN, again_at: now });
             let failed_senders = &self.failed_senders;
             let is_sent_here =
-                |receiver: &ReceiverName| self.handle.telling.has(receiver) && !failed_senders.contains_key(receiver);
+                |receiver: &ReceiverName| self.handle.notifier.has(receiver) && !failed_senders.contains_key(receiver);
             if tries.again_at > now || !has_free_place(&self.on_their_way, &due.receiver, is_sent_here) {
                 continue;
             }

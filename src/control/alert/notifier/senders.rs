@@ -42,10 +42,10 @@ pub(super) async fn deliver_notice(
     let request = NoticeRequest { receiver: receiver.clone(), notice, wants_reply: false };
     for sender in list_senders(&members, failed) {
         let sent = if sender == members.own().id {
-            if !handle.telling.has(receiver) {
+            if !handle.notifier.has(receiver) {
                 continue;
             }
-            handle.telling.tell(receiver, &request.notice).await
+            handle.notifier.notify(receiver, &request.notice).await
         } else {
             let Some(link) = &handle.context().link else { continue };
             match link.call(&sender, &request, REMOTE_DELIVERY_TIMEOUT).await {

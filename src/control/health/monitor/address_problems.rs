@@ -13,7 +13,7 @@ use evenkeel_driver::{AddressProblem, ContainerDriver};
 
 use super::{HealthMonitor, MonitoredNode};
 use crate::health::check_addresses::CheckResult;
-use crate::health::machine::{CheckFailure, Finding};
+use crate::health::vote::{CheckFailure, Finding};
 
 /// Returns the result of a check of such a node.
 fn problem_finding(problem: &AddressProblem) -> Finding {

@@ -15,7 +15,7 @@ use evenkeel_core::view::observers::ObservedNode;
 use super::output::disabled_observation;
 use super::{FirstRoundStatus, HealthMonitor, MonitoredNode, NodeCheck, SavedNodeState};
 use crate::health::dns::NameQuery;
-use crate::health::machine::CheckState;
+use crate::health::vote::CheckState;
 
 impl HealthMonitor {
     /// Adds the nodes of the first catalog. `saved`: their state from before a restart.

@@ -10,7 +10,7 @@ use evenkeel_core::sys;
 use evenkeel_core::view::{Event, LocalStatus, NodeView, View, ViewChanges, first_view};
 
 use super::*;
-use crate::health::machine::SuspicionCause;
+use crate::health::vote::SuspicionCause;
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);

@@ -7,7 +7,7 @@ use evenkeel_core::view::observers::ALL_MAX;
 
 use super::{HealthMonitor, NodeCheck};
 use crate::health::hints::Hint;
-use crate::health::machine::SuspicionCause;
+use crate::health::vote::SuspicionCause;
 
 impl HealthMonitor {
     /// Checks a node that another peer saw fail. The hint alone proves nothing. If this peer cannot connect either,

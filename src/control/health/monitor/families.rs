@@ -12,7 +12,7 @@ use evenkeel_core::model::bounds::NODES_MAX;
 use evenkeel_core::model::{Health, Observation};
 
 use super::{FirstRoundStatus, HealthMonitor};
-use crate::health::machine::SuspicionCause;
+use crate::health::vote::SuspicionCause;
 
 /// Time without any machine that responds over IPv4, after which IPv6 is tried. If none has ever responded, it is tried
 /// at once.

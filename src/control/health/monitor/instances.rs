@@ -20,7 +20,7 @@ use evenkeel_core::view::observers::ObservedNode;
 use super::families::FamilyChoice;
 use super::{HealthMonitor, MonitoredNode};
 use crate::health::aggregate::combine_machines;
-use crate::health::machine::CheckState;
+use crate::health::vote::CheckState;
 
 /// Maximum time for which a machine that is missing in the DNS response is still used because no other one is up.
 const MISSING_MAX: Duration = Duration::from_secs(30);

@@ -19,7 +19,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use claims::AddressClaim;
 use evenkeel_core::model::bounds::CHECKS_IN_FLIGHT_MAX;
 use evenkeel_core::model::{
     Catalog, CheckTarget, Instance, Members, NodeAddress, NodeId, NodeKey, Observation, PoolName,
@@ -27,16 +26,17 @@ use evenkeel_core::model::{
 use evenkeel_core::sys::Rng;
 use evenkeel_core::view::observers::ObservedNode;
 use evenkeel_driver::AddressProblem;
-use instances::Expansion;
-use node_check::{DatabaseStatus, FirstRoundStatus, NodeCheck, PAUSE_MIN};
 
+use self::claims::AddressClaim;
+use self::instances::Expansion;
+use self::node_check::{DatabaseStatus, FirstRoundStatus, NodeCheck, PAUSE_MIN};
 use super::check_addresses::{CheckRequest, CheckResult};
 use super::dns::NameSchedule;
 use super::hints::HintQueue;
-use super::machine::{CheckFailure, Finding, SuspicionChange};
 use super::outage::Outage;
 use super::replication_lag::PrimaryLog;
 use super::schedule::{LatenessDetector, Schedule};
+use super::vote::{CheckFailure, Finding, SuspicionChange};
 
 /// Checks with an interval of at least [`BATCHED_FROM`] begin only at multiples of this time. With thousands of nodes,
 /// a check needs a third less CPU time if it runs right after others.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use evenkeel_core::model::{Check, CheckKind, Transport};
 
-use crate::health::machine::{CheckReason, CheckState};
+use crate::health::vote::{CheckReason, CheckState};
 
 /// Minimum time from the end of a check to the start of the next one, regardless of suspicions and hints.
 pub(super) const PAUSE_MIN: Duration = Duration::from_millis(100);

@@ -22,10 +22,10 @@ use tokio::sync::{mpsc, watch};
 use super::check_addresses::{CheckBackend, CheckResult, try_addresses_in_order};
 use super::dns::NameQuery;
 use super::hints::Hint;
-use super::machine::{CheckFailure, Finding, SuspicionCause, SuspicionChange};
 use super::manual::{ManualCheckResult, NodeFilter};
 use super::monitor::{HealthMonitor, SavedNodeState};
 use super::saved_names::SavedHostAddresses;
+use super::vote::{CheckFailure, Finding, SuspicionCause, SuspicionChange};
 
 /// Capacity of the queue that carries signs of failed nodes from the workers.
 const SUSPECTS_MAX: usize = 1_024;

@@ -5,7 +5,7 @@ use evenkeel_core::sys::{self, Rng};
 use super::*;
 use crate::access_log::{ExchangeNote, SamplingRate, TlsVersionName};
 use crate::http::fields::Fields;
-use crate::traces::{SamplingAuthority, Settings};
+use crate::traces::{SamplingAuthority, TraceSettings};
 
 fn attribute<'s>(span: &'s Span, name: &str) -> Option<&'s AttributeValue> {
     span.attributes.iter().find(|(key, _)| *key == name).map(|(_, value)| value)
@@ -19,7 +19,7 @@ fn spans(
     note: &ExchangeNote,
     attempts: &[(Option<u16>, Option<&'static str>)],
 ) -> Vec<Span> {
-    let settings = Settings {
+    let settings = TraceSettings {
         to: "127.0.0.1:4317".parse().unwrap(),
         sample: SamplingRate::ALL,
         follow: SamplingAuthority::default(),

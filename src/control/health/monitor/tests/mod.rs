@@ -5,7 +5,7 @@ use evenkeel_core::sys::{self, NameError, ResolvedName};
 use evenkeel_core::view::Event;
 
 use super::*;
-use crate::health::machine::SuspicionCause;
+use crate::health::vote::SuspicionCause;
 
 mod address_problems;
 mod change;
