@@ -114,6 +114,6 @@ async fn wait_for_leader(peers: &[RunningPeer]) -> Result<usize, String> {
 /// Returns the leader that a peer knows; `None` before the cluster has its first catalog.
 fn known_leader(peer: &RunningPeer) -> Option<PeerId> {
     let handles = peer.handles();
-    let status = handles.agreed.election_status();
+    let status = handles.election_status();
     status.leader(&handles.id).filter(|_| status.committed.is_some()).cloned()
 }

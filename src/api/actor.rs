@@ -64,7 +64,7 @@ impl Actor for ApiActor {
             bound.to_listener()?
         };
         let (stop, stopped) = watch::channel(());
-        let limiter = Arc::clone(&handles.limiter);
+        let limiter = Arc::clone(&handles.limits.limiter);
         let gate = Authenticator::new(Arc::clone(bound.settings()), Arc::clone(&limiter));
         let problems = Problems::new(handles.clone());
         let problem_search = service.spawn(problems.clone().keep_updated()).abort_handle();

@@ -88,7 +88,7 @@ fn describe_addresses(reports: &[(PeerId, AddressReport)]) -> Vec<(String, Float
 /// `GET /api/v1/addresses`: lists the floating addresses of all peers.
 pub(super) async fn list(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
     let page = PageRequest::from_params(&QueryParams::from_uri(&uri, &PageRequest::PARAMS)?)?;
-    let (reports, missing) = handles.agreed.addresses.read_all(handles.context()).await;
+    let (reports, missing) = handles.addresses.read_all(handles.context()).await;
     Ok(page.paginate_with_missing(describe_addresses(&reports), |(key, _)| key, |(_, of)| json!(of), missing))
 }
 
@@ -121,7 +121,7 @@ pub(super) async fn begin_move(
     QueryParams::from_uri(&uri, &[])?;
     let (by, MoveRequest { to }) =
         (headers.reject_conditions_and_key()?.into_unconditional_author()?, parse_optional_body(&body)?);
-    let (addresses, context) = (&handles.agreed.addresses, handles.context());
+    let (addresses, context) = (&handles.addresses, handles.context());
     let all = describe_addresses(&addresses.read_all(context).await.0);
     let found = all.iter().find(|(_, of)| text.parse() == Ok(of.address));
     let (_, FloatingAddressResponse { address, holder, .. }) =

@@ -92,12 +92,12 @@ pub(super) async fn test_receiver(
     uri: Uri,
 ) -> Result<Response, ApiError> {
     QueryParams::from_uri(&uri, &[])?;
-    let applied = handles.agreed.catalog.applied();
+    let applied = handles.catalog.applied();
     let policies = applied.catalog.pools().iter().map(|pool| applied.catalog.alerts_of(pool));
     let named = || policies.chain([applied.catalog.alerts(None)]).flat_map(|policy| &policy.notify);
     let unknown = || ApiError::unknown("receiver", &name, named().map(ReceiverName::as_str));
     let Ok(receiver) = name.parse::<ReceiverName>() else { return Err(unknown()) };
-    let Ok(ReceiverTest { peer, reply }) = handles.agreed.alerts.test_receiver(&receiver).await else {
+    let Ok(ReceiverTest { peer, reply }) = handles.alerts.test_receiver(&receiver).await else {
         return Err(unknown());
     };
     let hint = hint_for_reply(&reply);

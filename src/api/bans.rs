@@ -56,7 +56,7 @@ pub(super) struct BanRequest {
 /// `GET /api/v1/bans`: lists the bans.
 pub(super) async fn list(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
     let page = PageRequest::from_params(&QueryParams::from_uri(&uri, &PageRequest::PARAMS)?)?;
-    let mut bans: Vec<BanResponse> = handles.agreed.limits.bans().into_iter().map(BanResponse::from).collect();
+    let mut bans: Vec<BanResponse> = handles.limits.bans().into_iter().map(BanResponse::from).collect();
     bans.sort_unstable_by(|a, b| a.client.cmp(&b.client));
     Ok(page.paginate(bans, |ban| &ban.client, |ban| serde_json::json!(ban), &handles))
 }
@@ -75,7 +75,7 @@ pub(super) async fn add(
         client.parse().map_err(|why| ApiError::bad_body(format!("Invalid value for \"client\": {why}")))?;
     let duration = parse_duration(duration, Duration::from_secs(1)..=BAN_MAX)?.unwrap_or(DURATION_DEFAULT);
     let reason = format!("added by {}: {}", by.as_str(), check_reason("reason", reason)?);
-    let ban = handles.agreed.limits.ban(client, duration, reason.trim_end_matches(": ").to_owned());
+    let ban = handles.limits.ban(client, duration, reason.trim_end_matches(": ").to_owned());
     let ban = ban.map_err(|error| to_api_error(&format!("Cannot ban {client}"), error))?;
     tracing::info!(by = by.as_str(), %client, seconds = duration.as_secs(), "Banned a client");
     confirm(ban, &handles).await
@@ -90,7 +90,7 @@ pub(super) async fn remove(
     let client = QueryParams::from_uri(&uri, &["client"])?.get("client").and_then(|text| text.parse::<Cidr>().ok());
     let invalid = || ApiError::bad_query("The client is missing or invalid", "Example: ?client=203.0.113.7");
     let (client, by) = (client.ok_or_else(invalid)?, headers.reject_conditions_and_key()?.into_unconditional_author()?);
-    let ban = handles.agreed.limits.remove_ban(client);
+    let ban = handles.limits.remove_ban(client);
     let ban = ban.map_err(|error| to_api_error(&format!("Cannot remove the ban of {client}"), error))?;
     tracing::info!(by = by.as_str(), %client, "Removed the ban of a client");
     confirm(ban, &handles).await
@@ -98,7 +98,7 @@ pub(super) async fn remove(
 
 /// Responds with a ban when its change is on the disk of this peer.
 async fn confirm(ban: Ban, handles: &Handles) -> Result<Json<BanResponse>, ApiError> {
-    let unsaved = handles.agreed.limits.save().await.err().map(|error| (handles.id.clone(), error));
+    let unsaved = handles.limits.save().await.err().map(|error| (handles.id.clone(), error));
     ApiError::unless_saved(&unsaved.into_iter().collect())?;
     Ok(Json(ban.into()))
 }

@@ -38,7 +38,7 @@ pub(super) async fn get(
     caller: Option<Extension<Caller>>,
 ) -> Result<Response, ApiError> {
     QueryParams::from_uri(&uri, &[])?;
-    let applied = handles.agreed.catalog.applied();
+    let applied = handles.catalog.applied();
     let unmanaged = ManagedState::default();
     let caller = caller.as_deref();
     let desired = visible_catalog(caller, applied.desired());
@@ -79,8 +79,8 @@ struct CatalogFileResponse {
 
 impl CatalogFileResponse {
     fn from_handles(handles: &Handles, applied: &AppliedCatalog) -> Self {
-        let differs = encode_canonical(&handles.agreed.file.last_read()) != encode_canonical(applied.desired());
-        Self { follow: handles.agreed.file.is_followed, differs }
+        let differs = encode_canonical(&handles.catalog_file.last_read()) != encode_canonical(applied.desired());
+        Self { follow: handles.catalog_file.is_followed, differs }
     }
 }
 
@@ -106,7 +106,7 @@ pub(super) async fn diff(
     QueryParams::from_uri(&uri, &[])?;
     let desired = parse_desired(&body)?;
     // A catalog that `PUT` would reject has no difference to show.
-    let read = handles.agreed.catalog.applied().check(&desired).map_err(write_error)?;
+    let read = handles.catalog.applied().check(&desired).map_err(write_error)?;
     let catalog = Arc::new(handles.state().discovered.add_to(&read.catalog, None).unwrap_or(read.catalog));
     let mut shown = json!(difference_to_current(&handles, caller.as_deref(), &desired));
     shown["warnings"] = format_warnings(&handles, &catalog, &read.warnings).into();
@@ -122,7 +122,7 @@ fn format_warnings(handles: &Handles, catalog: &Arc<Catalog>, of_reading: &[Warn
 /// Compares a catalog with the current one. The difference has no changes of passwords if the caller may not see them:
 /// it would tell whether a guess is right.
 fn difference_to_current(handles: &Handles, caller: Option<&Caller>, desired: &JsonObject) -> CatalogDiff {
-    let applied = handles.agreed.catalog.applied();
+    let applied = handles.catalog.applied();
     let (now, desired) = (visible_catalog(caller, applied.desired()), visible_catalog(caller, desired));
     compare_documents(&now, &desired, applied.managed().unwrap_or(&ManagedState::default()))
 }
@@ -148,7 +148,7 @@ pub(super) async fn history(
     caller: Option<Extension<Caller>>,
 ) -> Result<Response, ApiError> {
     QueryParams::from_uri(&uri, &[])?;
-    let catalog = &handles.agreed.catalog;
+    let catalog = &handles.catalog;
     let history = catalog.history();
     let items: Vec<Value> = if Caller::can_see_secrets(caller.as_deref()) {
         history.iter().rev().map(|record| history_entry(record, Some(record.etag))).collect()
@@ -175,7 +175,7 @@ pub(super) async fn get_revision(
 ) -> Result<Response, ApiError> {
     QueryParams::from_uri(&uri, &[])?;
     let (record, desired) = desired_at(&handles, revision.parse().ok(), &revision).await?;
-    let catalog = &handles.agreed.catalog;
+    let catalog = &handles.catalog;
     let before = catalog.history().into_iter().take_while(|earlier| earlier.revision < record.revision).last();
     let before = match before {
         Some(before) => catalog.fetch_desired(before.etag).await,
@@ -229,13 +229,13 @@ async fn desired_at(
     revision: Option<u64>,
     requested: &str,
 ) -> Result<(CatalogHistoryEntry, JsonObject), ApiError> {
-    let history = handles.agreed.catalog.history();
+    let history = handles.catalog.history();
     let record = history.iter().find(|record| Some(record.change_number()) == revision).cloned();
     let record = record.ok_or_else(|| {
         let revisions: Vec<String> = history.iter().map(|record| record.change_number().to_string()).collect();
         ApiError::unknown_revision(requested, &revisions)
     })?;
-    let desired = handles.agreed.catalog.fetch_desired(record.etag).await;
+    let desired = handles.catalog.fetch_desired(record.etag).await;
     let desired = desired.ok_or_else(|| ApiError::revision_not_stored(record.change_number()))?;
     Ok((record, desired))
 }

@@ -66,7 +66,6 @@ impl CertificateResponse {
             next_step_at: (at_ms > now_ms).then(|| rfc3339_from_ms(at_ms)),
             error: certificate.failure().map(|failure| format!("{}. {}", failure.error, failure.advice)),
             dns_records: handles
-                .agreed
                 .catalog
                 .applied()
                 .catalog
@@ -97,8 +96,8 @@ impl CertificateResponse {
 
 /// Returns the certificates of the catalog, and then those in the files of this peer.
 pub(super) fn all_certificates(handles: &Handles) -> Vec<CertificateResponse> {
-    let (now_ms, files) = (sys::wall_now_ms(), handles.agreed.alerts.certificates.now());
-    let ordered = handles.agreed.certificates.list();
+    let (now_ms, files) = (sys::wall_now_ms(), handles.alerts.certificates.now());
+    let ordered = handles.certificates.list();
     let ordered = ordered.iter().map(|of| CertificateResponse::from_ordered(of, handles, now_ms));
     ordered.chain(files.iter().map(|file| CertificateResponse::from_file(file, now_ms))).collect()
 }
@@ -175,7 +174,7 @@ pub(super) async fn renew(
 ) -> Result<Json<CertificateResponse>, ApiError> {
     QueryParams::from_uri(&uri, &[])?;
     let (_, mut certificate) = find(&handles, &name)?;
-    handles.agreed.certificates.hurry(&mut certificate).await;
+    handles.certificates.hurry(&mut certificate).await;
     Ok(Json(CertificateResponse::from_ordered(&certificate, &handles, sys::wall_now_ms())))
 }
 
@@ -195,7 +194,7 @@ pub(super) async fn check(
     uri: Uri,
 ) -> Result<Json<CheckResponse>, ApiError> {
     QueryParams::from_uri(&uri, &[])?;
-    let findings = check_name(&handles.agreed.certificates, &parse_name(&name)?).await;
+    let findings = check_name(&handles.certificates, &parse_name(&name)?).await;
     Ok(Json(CheckResponse { ok: findings.iter().all(|finding| finding.ok), findings }))
 }
 
@@ -228,7 +227,7 @@ pub(super) async fn bind(
     let key =
         key.ok_or_else(|| ApiError::bad_body("The key must be base64url, and key and id have 1 to 1,024 bytes."))?;
     let binding = AccountBinding { key_id: key_id.clone(), key: key.into() };
-    ApiError::unless_saved(&handles.agreed.certificates.bind_account(&binding).await.unsaved)?;
+    ApiError::unless_saved(&handles.certificates.bind_account(&binding).await.unsaved)?;
     Ok(Json(BindingResponse { key_id }))
 }
 
@@ -246,7 +245,7 @@ fn parse_name(text: &str) -> Result<SiteName, ApiError> {
 
 /// Returns the certificate of the catalog that has this name.
 fn find(handles: &Handles, text: &str) -> Result<(SiteName, OrderedCertificate), ApiError> {
-    let (name, all) = (parse_name(text)?, handles.agreed.certificates.list());
+    let (name, all) = (parse_name(text)?, handles.certificates.list());
     let found = all.iter().find(|certificate| certificate.wanted.names.contains(&name)).cloned();
     let names = all.iter().flat_map(|certificate| &certificate.wanted.names).map(SiteName::as_str);
     found.map(|found| (name, found)).ok_or_else(|| ApiError::unknown("certificate", text, names))

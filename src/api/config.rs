@@ -17,7 +17,7 @@ use super::timestamp::rfc3339;
 pub(super) async fn get(State(state): State<ApiState>, uri: Uri) -> Result<Response, ApiError> {
     QueryParams::from_uri(&uri, &[])?;
     let handles = &state.handles;
-    let applied = handles.agreed.catalog.applied();
+    let applied = handles.catalog.applied();
     let pools = applied.catalog.pools();
     let of_scaled = pools.iter().find_map(|pool| pool.scaling.as_ref());
     let strategies: serde_json::Map<String, Value> =

@@ -85,7 +85,7 @@ fn parse_timeout(text: &str) -> Result<Duration, ApiError> {
 /// Describes the progress of a drain: the active requests on each peer, and the peers that are missing. `None` if the
 /// node is not being drained.
 pub(super) async fn drain_progress(handles: &Handles, id: &NodeId) -> Option<Value> {
-    let applied = handles.agreed.catalog.applied();
+    let applied = handles.catalog.applied();
     let CatalogSource::Committed { body, .. } = &applied.source else { return None };
     let managed = body.managed.nodes.get(id).filter(|node| node.is_draining())?;
     let cut_at = handles.view.load().node(id).and_then(|(_, node)| node.drain_deadline());

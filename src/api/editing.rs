@@ -29,7 +29,7 @@ impl WriteHeaders {
         let whole = self.reject_conditions_and_key()?;
         let until = sys::now() + RETRY_TIME_MAX;
         loop {
-            let applied = handles.agreed.catalog.applied();
+            let applied = handles.catalog.applied();
             let mut desired = applied.desired().clone();
             let result = change(&mut desired)?;
             let etag = match &applied.source {
@@ -39,7 +39,7 @@ impl WriteHeaders {
             };
             match whole.with_if_match(etag).write(handles, CatalogChange::Apply { desired }).await {
                 Err(error) if error.is_catalog_changed() => {
-                    while Arc::ptr_eq(&applied, &handles.agreed.catalog.applied()) && sys::now() < until {
+                    while Arc::ptr_eq(&applied, &handles.catalog.applied()) && sys::now() < until {
                         sleep(CHECK_INTERVAL).await;
                     }
                     if sys::now() >= until {

@@ -75,7 +75,7 @@ struct ElectorResponse {
 
 impl LeaderResponse {
     pub(super) fn from_handles(handles: &Handles) -> Self {
-        let status = handles.agreed.election_status();
+        let status = handles.election_status();
         let states = peers::peer_states(handles);
         let region = |id: &PeerId| states.iter().find(|peer| peer.id == *id).and_then(|peer| peer.region.clone());
         let state = |id: &PeerId| states.iter().find(|peer| peer.id == *id).map(|peer| peer.state);
@@ -92,9 +92,7 @@ impl LeaderResponse {
             since: rfc3339(wall_now.checked_sub(ago).unwrap_or(wall_now)),
             quorum: (!electors.is_empty()).then_some(electors.len() / 2 + 1),
             electors,
-            committed_revision: status
-                .committed
-                .map(|revision| handles.agreed.catalog.applied().change_number_at(revision)),
+            committed_revision: status.committed.map(|revision| handles.catalog.applied().change_number_at(revision)),
             cluster_id: status.cluster.map(|id: ClusterId| id.to_string()),
             warnings: warnings(handles, &status),
         }
@@ -151,7 +149,7 @@ pub(super) async fn add(
 ) -> Result<Response, ApiError> {
     QueryParams::from_uri(&uri, &[])?;
     let (by, ElectorRequest { id }) = (headers.into_unconditional_author()?, parse_body(&bytes)?);
-    electors_response(handles.agreed.catalog.change_electors(ElectorsChange::Add(id), by).await, StatusCode::CREATED)
+    electors_response(handles.catalog.change_electors(ElectorsChange::Add(id), by).await, StatusCode::CREATED)
 }
 
 /// `DELETE /api/v1/electors/{id}?forget=`: removes an elector by a majority vote, or with `forget=true` only on this
@@ -166,17 +164,16 @@ pub(super) async fn remove(
     let by = headers.into_unconditional_author()?;
     let peer: PeerId = id.parse().map_err(|_| ApiError::unknown("peer", &id, std::iter::empty()))?;
     match params.get("forget") {
-        None | Some("false") => electors_response(
-            handles.agreed.catalog.change_electors(ElectorsChange::Remove(peer), by).await,
-            StatusCode::OK,
-        ),
+        None | Some("false") => {
+            electors_response(handles.catalog.change_electors(ElectorsChange::Remove(peer), by).await, StatusCode::OK)
+        }
         Some("true") => {
             wait_without_leader(&handles).await;
             if let Some(reason) = reason_to_keep_elector(&peer, &handles.state().peers) {
                 return Err(electors_error(&ChangeElectorsError::Declined(reason)));
             }
-            handles.agreed.catalog.forget_elector(peer, by).await.map_err(|why| electors_error(&why))?;
-            let electors = handles.agreed.election_status().electors.clone();
+            handles.catalog.forget_elector(peer, by).await.map_err(|why| electors_error(&why))?;
+            let electors = handles.election_status().electors.clone();
             let electors: Vec<PeerId> = electors.iter().flat_map(Electors::iter).cloned().collect();
             Ok(Json(json!({ "electors": electors, "here_alone": true })).into_response())
         }
@@ -188,7 +185,7 @@ pub(super) async fn remove(
 /// does not know the others.
 async fn wait_without_leader(handles: &Handles) {
     let is_settled = || {
-        let status = handles.agreed.election_status();
+        let status = handles.election_status();
         status.leader(&handles.id).is_some() || status.is_leaderless(&handles.id, sys::now())
     };
     while !is_settled() {

@@ -101,7 +101,7 @@ fn describe_missing_certificate(
         }
         _ => return None,
     };
-    let reason = status.settings.describe_missing_certificate(&handles.agreed.catalog.applied().catalog, &host)?;
+    let reason = status.settings.describe_missing_certificate(&handles.catalog.applied().catalog, &host)?;
     Some(format!("HTTPS fails, because {reason}"))
 }
 

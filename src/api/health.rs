@@ -155,7 +155,7 @@ struct CatalogStatusResponse {
 
 impl CatalogStatusResponse {
     fn from_handles(handles: &Handles) -> Self {
-        let applied = handles.agreed.catalog.applied();
+        let applied = handles.catalog.applied();
         Self { revision: applied.last_change_number(), behind: catalog::unusable_revision(&applied) }
     }
 }

@@ -53,7 +53,7 @@ pub(super) struct NodeSources<'a> {
 
 impl<'a> NodeSources<'a> {
     pub(super) fn new(handles: &'a Handles) -> Self {
-        let used = handles.agreed.discovery.instances().into_iter().filter(|instance| instance.refusal.is_none());
+        let used = handles.discovery.instances().into_iter().filter(|instance| instance.refusal.is_none());
         Self { handles, discovered: used.map(|instance| (instance.id.clone(), instance)).collect() }
     }
 
@@ -94,7 +94,7 @@ pub(super) async fn list(State(handles): State<Handles>, uri: Uri) -> Result<Res
         source: SourceResponse::from_instance(of),
         refusal: of.refusal.clone(),
     };
-    Ok(page.paginate(handles.agreed.discovery.instances(), |of| of.id.as_str(), show, &handles))
+    Ok(page.paginate(handles.discovery.instances(), |of| of.id.as_str(), show, &handles))
 }
 
 /// Formats a time in the past or the future by the wall clock.

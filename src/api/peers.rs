@@ -127,7 +127,7 @@ pub(super) fn all_peers(handles: &Handles) -> Vec<PeerResponse> {
     let Some(cluster) = &handles.cluster else {
         return vec![own_peer(handles, None, doubtful(&handles.id))];
     };
-    let (now, applied) = (sys::now(), handles.agreed.catalog.applied());
+    let (now, applied) = (sys::now(), handles.catalog.applied());
     let (links, paths) = (cluster.link.known(), handles.path_statuses());
     let mut peers = vec![own_peer(handles, Some(cluster), doubtful(&handles.id))];
     for row in handles.state().peers.iter() {
@@ -184,7 +184,7 @@ fn own_peer(handles: &Handles, cluster: Option<&ClusterHandles>, doubtful: bool)
         incarnation: cluster.map(|cluster| cluster.incarnation),
         leaving: handles.readiness.check() == Err(crate::peer::NotReadyError::Draining),
         doubtful,
-        catalog_version: handles.agreed.catalog.applied().last_change_number(),
+        catalog_version: handles.catalog.applied().last_change_number(),
         last_heard_ms: None,
         link: None,
         paths: Vec::new(),

@@ -88,7 +88,7 @@ pub(super) async fn register(
     let weight = weight.ok_or_else(|| invalid("weight", &format_args!("it must be 1 to {}", Weight::MAX)))?;
     let ttl = parse_duration(ttl.as_deref().unwrap_or(TTL_DEFAULT), TTL_MIN, TTL_MAX);
     let ttl = ttl.map_err(|why| invalid("ttl", &why))?;
-    let (discovery, until) = (&handles.agreed.discovery, format_instant(sys::now() + ttl));
+    let (discovery, until) = (&handles.discovery, format_instant(sys::now() + ttl));
     let registration = Registration { pool, address, weight, region, ttl, is_draining: draining };
     let node = discovery.register(registration).map_err(to_api_error)?;
     let active_requests = if draining { discovery.active_requests(&node).await } else { None };
@@ -107,7 +107,7 @@ pub(super) async fn deregister(
     let port = params.get("port").and_then(|port| port.parse::<NonZeroU16>().ok());
     let port = port.ok_or_else(|| ApiError::bad_query("The port is missing or invalid", "Example: ?port=8000"))?;
     let address = SocketAddr::new(permit_address(&extensions, params.parse_client_ip("address")?)?, port.get());
-    let (node, removed, delivery) = handles.agreed.discovery.deregister(&pool, address).await.map_err(to_api_error)?;
+    let (node, removed, delivery) = handles.discovery.deregister(&pool, address).await.map_err(to_api_error)?;
     ApiError::unless_saved(&delivery.unsaved)?;
     Ok(Json(LeaseEndResponse { node, removed }))
 }

@@ -96,7 +96,7 @@ async fn build_report(handles: &Handles, uri: &Uri) -> Result<(Report, Vec<PeerI
     let ((samples, missing), (events, _), (mut speed_tests, _), (past, without)) = tokio::join!(
         fetch_report_samples(handles, from_ms, until_ms),
         ended_plans(handles, from_ms, until_ms),
-        handles.agreed.speed.all_results(None),
+        handles.speed_tests.all_results(None),
         past_speed_tests(handles, from_ms, until_ms),
     );
     let finer = fetch_samples_for_short_trends(handles, &samples, until_ms).await;

@@ -53,7 +53,7 @@ pub(super) async fn put(
     let pool = parse_pool(kind, &uri)?;
     let (mode, content) = (headers.mode, parse_object(&body)?);
     let name = ResourceName { kind, id };
-    let before = handles.agreed.catalog.applied();
+    let before = handles.catalog.applied();
     let change = CatalogChange::Put { name: name.clone(), pool, content, mode };
     let written = headers.write(&handles, change).await?;
     // If the write had to be repeated at a second leader, the result does not say whether the resource is new.
@@ -81,7 +81,7 @@ pub(super) async fn delete(
 /// is unreachable. Rejects the deletion of other started nodes: they are listed like the nodes that users write, but
 /// have to be stopped.
 fn must_forget_instead_of_delete(handles: &Handles, id: &str) -> Result<bool, ApiError> {
-    let applied = handles.agreed.catalog.applied();
+    let applied = handles.catalog.applied();
     let Some(managed) = managed(&applied) else { return Ok(false) };
     let Some((node, started)) = managed.started.get_key_value(id) else { return Ok(false) };
     let (_, executor) = managed.locate_started_node(node, started);
@@ -154,7 +154,7 @@ fn resource_path(ResourceName { kind, id }: &ResourceName) -> String {
 pub(super) async fn list(kind: ResourceKind, State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
     let params = QueryParams::from_uri(&uri, &PageRequest::PARAMS)?;
     let page = PageRequest::from_params(&params)?;
-    let applied = handles.agreed.catalog.applied();
+    let applied = handles.catalog.applied();
     let written = list_resources(applied.desired(), kind).into_iter();
     let mut resources: BTreeMap<&str, Cow<'_, JsonObject>> =
         written.map(|(id, _, of)| (id, Cow::Borrowed(of))).collect();
@@ -180,7 +180,7 @@ pub(super) async fn get_resource(
     uri: Uri,
 ) -> Result<Response, ApiError> {
     QueryParams::from_uri(&uri, &[])?;
-    let applied = handles.agreed.catalog.applied();
+    let applied = handles.catalog.applied();
     let name = ResourceName { kind, id };
     let Some((_, resource)) = find_resource(applied.desired(), &name) else {
         let ids = list_resources(applied.desired(), kind).into_iter().map(|(id, ..)| id);

@@ -58,7 +58,7 @@ impl SilenceResponse {
 /// `GET /api/v1/alerts/silences`: lists the active silences.
 pub(super) async fn list(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
     let page = PageRequest::from_params(&QueryParams::from_uri(&uri, &PageRequest::PARAMS)?)?;
-    let (applied, now_ms) = (handles.agreed.catalog.applied(), sys::wall_now_ms());
+    let (applied, now_ms) = (handles.catalog.applied(), sys::wall_now_ms());
     let silences = applied.managed().into_iter().flat_map(|managed| &managed.silences);
     let active = silences.filter(|(_, silence)| silence.is_active(now_ms)).collect();
     Ok(page.paginate(
@@ -112,7 +112,7 @@ pub(super) async fn begin(
     if is_limited == all {
         return Err(ApiError::bad_body("Set a pool, a region or a condition, or only \"all\": true."));
     }
-    let applied = handles.agreed.catalog.applied();
+    let applied = handles.catalog.applied();
     let pool = pool.map(|name| {
         let found = applied.catalog.pools().iter().find(|pool| pool.name.as_str() == name);
         let names = || applied.catalog.pools().iter().map(|pool| pool.name.as_str());

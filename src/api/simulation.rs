@@ -22,7 +22,7 @@ pub struct SimulatedApi(Router);
 impl SimulatedApi {
     /// Creates the API of a peer.
     pub fn new(handles: &Handles, settings: ApiSettings) -> Self {
-        let gate = Authenticator::new(Arc::new(ArcSwap::from_pointee(settings)), Arc::clone(&handles.limiter));
+        let gate = Authenticator::new(Arc::new(ArcSwap::from_pointee(settings)), Arc::clone(&handles.limits.limiter));
         let problems = Problems::new(handles.clone());
         Self(create_router(handles.clone(), gate, Default::default(), Default::default(), problems))
     }

@@ -43,7 +43,7 @@ pub(super) async fn list(State(handles): State<Handles>, uri: Uri) -> Result<Res
     let page = PageRequest::from_params(&params)?;
     let (node, in_pool) = (params.parse_name::<NodeId>("node")?, params.parse_name::<PoolName>("pool")?);
     let region = params.parse_name::<RegionName>("region")?;
-    let (found, missing) = handles.agreed.speed.all_results(None).await;
+    let (found, missing) = handles.speed_tests.all_results(None).await;
     let fits = |found: &SpeedTestResult| {
         let pool = match &found.of {
             SpeedTestSubject::Node { pool, .. } => Some(pool),
@@ -97,7 +97,7 @@ async fn history(
         })?,
     };
     let node: NodeId = id.parse().map_err(|_| unknown_node(handles, id))?;
-    let (mut found, missing) = handles.agreed.speed.all_results(Some(node.clone())).await;
+    let (mut found, missing) = handles.speed_tests.all_results(Some(node.clone())).await;
     if found.is_empty() && handles.view.load().node(&node).is_none() {
         return Err(unknown_node(handles, id));
     }
@@ -114,7 +114,7 @@ fn unknown_node(handles: &Handles, id: &str) -> ApiError {
 /// `GET /api/v1/speed-tests/matrix`: round-trip times and speeds between regions.
 pub(super) async fn region_matrix(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
     QueryParams::from_uri(&uri, &[])?;
-    let (found, missing) = handles.agreed.speed.all_results(None).await;
+    let (found, missing) = handles.speed_tests.all_results(None).await;
     let between: Vec<Value> = compute_region_links(&select_latest_results(found, &handles.view.load()))
         .iter()
         .map(|between| {
@@ -136,7 +136,7 @@ pub(super) async fn region_matrix(State(handles): State<Handles>, uri: Uri) -> R
 /// Evenkeel replaces.
 pub(super) async fn summary(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
     QueryParams::from_uri(&uri, &[])?;
-    let (found, missing) = handles.agreed.speed.all_results(None).await;
+    let (found, missing) = handles.speed_tests.all_results(None).await;
     let view = handles.view.load();
     let mut found = select_latest_results(found, &view);
     found.retain(|found| found.of.node().is_some());
@@ -261,7 +261,7 @@ fn start_tests(
         (false, true, true) => SpeedTestJob::of_peers(&view, request.size),
         _ => return Err(ApiError::bad_body("Set exactly one of \"nodes\", \"all\" and \"peers\".")),
     };
-    let Some(place) = handles.agreed.speed.place() else {
+    let Some(place) = handles.speed_tests.place() else {
         return Err(ApiError::unavailable(
             ServerErrorCode::TooManyJobs,
             "This peer already runs too many speed tests",
@@ -310,7 +310,7 @@ async fn stream_results(handles: &Handles, job: SpeedTestJob, answered: SpeedTes
             }
         }
     };
-    tokio::join!(handles.agreed.speed.run(job, sender), reading);
+    tokio::join!(handles.speed_tests.run(job, sender), reading);
     let last = match answered {
         SpeedTestsFormat::ByLine => json!({ "event": "end", "tests": tests, "not_done": not_done.len() }),
         SpeedTestsFormat::Alone if results.len() + not_done.len() == 1 => {

@@ -46,7 +46,7 @@ pub(super) struct UsersChangeResponse {
 /// `GET /api/v1/site-users` and `GET /api/v1/proxy-users`: list the users.
 pub(super) async fn list(kind: UserKind, State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
     let page = PageRequest::from_params(&QueryParams::from_uri(&uri, &PageRequest::PARAMS)?)?;
-    let mut users = handles.agreed.users.list(kind).map_err(to_api_error)?;
+    let mut users = handles.users.list(kind).map_err(to_api_error)?;
     users.sort_unstable();
     let users = users.into_iter().map(|(name, set_ms)| UserResponse { name, changed: rfc3339_from_ms(set_ms) });
     Ok(page.paginate(users.collect(), |user: &UserResponse| &user.name, |user| serde_json::json!(user), &handles))
@@ -72,7 +72,7 @@ pub(super) async fn set(
             "Invalid name {name:?}: after \"region-\" or \"session-\", clients choose an exit"
         )));
     }
-    let delivery = handles.agreed.users.set(kind, &users).await.map_err(to_api_error)?;
+    let delivery = handles.users.set(kind, &users).await.map_err(to_api_error)?;
     tracing::info!(by = by.as_str(), kind = kind.as_str(), users = users.len(), "Set the passwords of users");
     describe_change(users.into_iter().map(|user| user.name).collect(), delivery)
 }
@@ -87,11 +87,11 @@ pub(super) async fn remove(
 ) -> Result<Json<UsersChangeResponse>, ApiError> {
     QueryParams::from_uri(&uri, &[])?;
     let by = headers.reject_conditions_and_key()?.into_unconditional_author()?;
-    let users = handles.agreed.users.list(kind).map_err(to_api_error)?;
-    if !handles.agreed.users.can_remove(kind, &name) {
+    let users = handles.users.list(kind).map_err(to_api_error)?;
+    if !handles.users.can_remove(kind, &name) {
         return Err(ApiError::unknown("user", &name, users.iter().map(|(known, _)| known.as_str())));
     }
-    let delivery = handles.agreed.users.remove(kind, &name).await;
+    let delivery = handles.users.remove(kind, &name).await;
     tracing::info!(by = by.as_str(), kind = kind.as_str(), user = name, "Removed a user");
     describe_change(vec![name], delivery)
 }

@@ -193,12 +193,12 @@ impl WriteHeaders {
         let is_of_silences = matches!(change, CatalogChange::Silence(_));
         let is_of_regions = matches!(change, CatalogChange::Shift(_) | CatalogChange::Drill(_));
         let hides_etag = !sees_secrets && change.resource().is_none();
-        let applied = handles.agreed.catalog.applied();
+        let applied = handles.catalog.applied();
         let if_match = required_etag(if_match, sees_secrets, &change, &applied).map_err(write_error)?;
         let write = CatalogWrite { change, if_match, id, by, via: handles.id.clone(), at_ms: sys::wall_now_ms() };
-        let mut written = handles.agreed.file.write_after_file(write).await.map_err(|why| match (why, mode) {
+        let mut written = handles.catalog_file.write_after_file(write).await.map_err(|why| match (why, mode) {
             (CatalogWriteError::Changed { .. }, _) if hides_etag => {
-                let etag = visible_etag(&handles.agreed.catalog.applied()).to_string();
+                let etag = visible_etag(&handles.catalog.applied()).to_string();
                 write_error(CatalogWriteError::Changed { etag })
             }
             (CatalogWriteError::Conflict { message }, _) if is_of_regions => {
@@ -231,7 +231,7 @@ impl WriteHeaders {
         let revision = written.revision;
         written.revision = match written.change_number.take() {
             Some(number) => number,
-            None => revision_shown_to_users(&written, &handles.agreed.catalog.applied()),
+            None => revision_shown_to_users(&written, &handles.catalog.applied()),
         };
         written.applied = written.applied && applied.is_some();
         if !sees_secrets {
@@ -244,7 +244,7 @@ impl WriteHeaders {
         if let Some(applied) = applied.filter(|_| is_of_file) {
             written.warnings.extend(handles.catalog_warnings(&applied.catalog).iter().map(ToString::to_string));
         }
-        if handles.agreed.file.is_followed && is_of_file && written.changed {
+        if handles.catalog_file.is_followed && is_of_file && written.changed {
             written.warnings.push(FOLLOWS_FILE.to_owned());
         }
         Ok((revision, written))
@@ -269,7 +269,7 @@ pub(super) async fn wait_for_current_view(handles: &Handles) -> (Arc<View>, Opti
     let mut catalogs = handles.view.catalogs();
     let there = async {
         loop {
-            let (view, applied) = (handles.view.load(), handles.agreed.catalog.applied());
+            let (view, applied) = (handles.view.load(), handles.catalog.applied());
             if view.is_of(&applied.catalog) {
                 return Some((view, applied));
             }

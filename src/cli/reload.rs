@@ -243,7 +243,7 @@ impl SettingsReloader {
         if self.settings.peer.providers == new_settings.peer.providers {
             return false;
         }
-        running.peer().handles().agreed.users.logins.set_providers(&new_settings.peer.providers);
+        running.peer().handles().users.logins.set_providers(&new_settings.peer.providers);
         self.settings.peer.providers.clone_from(&new_settings.peer.providers);
         tracing::info!("Settings reloaded: providers for logins updated");
         true
@@ -326,7 +326,7 @@ impl SettingsReloader {
         // With `follow_file`, the file also differs if users have changed the catalog since it was last read.
         let differs = match follows {
             true => {
-                let applied = running.peer().handles().agreed.catalog.applied();
+                let applied = running.peer().handles().catalog.applied();
                 encode_canonical(pending_file.unwrap_or(applied.desired()))
                     != encode_canonical(&new_settings.peer.desired)
             }

@@ -1,22 +1,15 @@
-//! Starts the link of a peer to the others of its cluster, and creates the parts that only a peer with a link has.
+//! Starts the link of a peer to the others of its cluster.
 
 use std::io;
 use std::sync::Arc;
 
-use evenkeel_cluster::carry::paths_child;
-use evenkeel_cluster::context::PeerContext;
-use evenkeel_cluster::drains::drain_start_times_child;
-use evenkeel_cluster::election::founding_child;
-use evenkeel_cluster::gossip::{self, GossipSettings, GossipSetup, GossipTiming, gossip_child};
 use evenkeel_cluster::link::memory::SimulatedNetwork;
-use evenkeel_cluster::link::{self, Inboxes, Link, LinkSettings, LinkTiming, QuicLink, ReceivedMessage};
-use evenkeel_cluster::supervise::ChildSpec;
+use evenkeel_cluster::link::{self, Inboxes, Link, LinkSettings, LinkTiming, QuicLink};
 use evenkeel_cluster::wire::AdvertisedAddress;
 use evenkeel_core::model::Preset;
 use evenkeel_core::sys::Incarnations;
 use evenkeel_core::sys::simulation::simulated;
 use tokio::runtime;
-use tokio::sync::{Mutex, mpsc};
 
 use super::handles::ClusterHandles;
 use super::paths::create_paths;
@@ -29,7 +22,7 @@ pub(super) struct ClusterLink {
     /// The link in `handles`, unless it is simulated.
     pub(super) quic: Option<Arc<QuicLink>>,
     pub(super) handles: ClusterHandles,
-    incarnations: Incarnations,
+    pub(super) incarnations: Incarnations,
 }
 
 impl ClusterLink {
@@ -71,34 +64,5 @@ impl ClusterLink {
             settings.cluster.as_ref().filter(|_| quic.is_some()).map(|of| create_paths(settings, of, incarnation));
         let handles = ClusterHandles { name, preset, advertise, api, incarnation, link, paths, gossip };
         Ok((Some(Self { quic, handles, incarnations }), inboxes))
-    }
-
-    /// Returns the children that find the other peers and exchange reports with them.
-    pub(super) fn children(
-        &self,
-        context: &PeerContext,
-        (settings, cluster): (&PeerSettings, &ClusterSettings),
-        messages: mpsc::Receiver<ReceivedMessage>,
-    ) -> Vec<ChildSpec> {
-        let ClusterHandles { name, preset, advertise, api, link, gossip: counts, .. } = self.handles.clone();
-        let settings = GossipSettings {
-            cluster: name,
-            id: context.own.id.clone(),
-            region: context.own.region.clone(),
-            advertise,
-            api,
-            public_addresses: settings.dns.as_ref().map(|dns| dns.public_addresses.clone()).unwrap_or_default(),
-            setup: gossip::PeerSetup { preset, has_pools: !settings.catalog.pools().is_empty() },
-            seeds: cluster.seeds.clone(),
-            timing: GossipTiming::from_preset(preset),
-        };
-        let (inbox, incarnations) = (Arc::new(Mutex::new(messages)), self.incarnations.clone());
-        let mut children = vec![
-            gossip_child(context, GossipSetup { settings, link, inbox, counts, incarnations }),
-            drain_start_times_child(context),
-            founding_child(context, &cluster.founders, &cluster.seeds, advertise),
-        ];
-        children.extend(self.handles.paths.clone().map(|paths| paths_child(context, paths)));
-        children
     }
 }

@@ -6,19 +6,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_cluster::context::PeerContext;
-use evenkeel_cluster::supervise::{AddChildError, ChildSpec};
+use evenkeel_cluster::supervise::ChildSpec;
+use evenkeel_control::addresses::FloatingAddress;
 use evenkeel_core::geo::GeoCell;
 use evenkeel_core::keys::KeyRing;
+use evenkeel_core::login::Logins;
+use evenkeel_core::model::TrafficFailure;
 use evenkeel_core::rate_limit::Limiter;
 use evenkeel_core::sys;
 use evenkeel_proxy::explain::{ExplainContext, Explainer};
 use evenkeel_proxy::request_limits::ProcessConnectionLimit;
 use evenkeel_proxy::traces::Tracer;
 use evenkeel_proxy::{CookieKeysCell, ProxySettings, TrafficPhase, WorkerContext};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
-use super::control_plane::ControlPlane;
 use super::listener_list::PeerListeners;
 use super::resources::PeerResources;
 use super::settings::PeerSettings;
@@ -41,7 +43,10 @@ pub(super) struct DataPlane {
     /// The GeoIP database, which maps addresses to locations.
     pub(super) geo: GeoCell,
     pub(super) limiter: Arc<Limiter>,
-    pub(super) traces: Option<Arc<Tracer>>,
+    traces: Option<Arc<Tracer>>,
+    /// Queue for signs of failed nodes, which a simulation sends in place of the workers.
+    #[cfg(feature = "simulation")]
+    pub(super) suspects: mpsc::Sender<TrafficFailure>,
     pub(super) phase: watch::Sender<TrafficPhase>,
     /// The floating addresses that another peer has just taken.
     pub(super) moved_addresses: watch::Sender<Vec<IpAddr>>,
@@ -75,21 +80,24 @@ impl DataPlaneOpener {
 }
 
 impl DataPlane {
-    /// Starts the data plane. Its workers accept connections after [`DataPlaneOpener::open`].
-    pub(super) async fn start(
+    /// Creates the data plane and its workers, which accept connections after [`DataPlaneOpener::open`].
+    pub(super) fn new(
         settings: &PeerSettings,
-        resources: &PeerResources,
-        ControlPlane { context, agreed, suspects, supervisor, .. }: &ControlPlane,
-    ) -> Result<Self, AddChildError> {
-        let PeerResources { listeners, traces, tls, saved, .. } = resources;
+        PeerResources { context, listeners, traces, tls, saved, .. }: &PeerResources,
+        limiter: &Arc<Limiter>,
+        logins: &Arc<Logins>,
+        suspects: mpsc::Sender<TrafficFailure>,
+    ) -> (Self, Vec<ChildSpec>) {
         let plane = Self {
             own_cookie_key: watch::Sender::new(saved.own_cookie_key.clone()),
             settings: Arc::new(settings.proxy.clone()),
             listeners: listeners.clone(),
             cookie_keys: saved.cookie_keys.clone(),
             geo: GeoCell::default(),
-            limiter: Arc::clone(&agreed.limits.limiter),
+            limiter: Arc::clone(limiter),
             traces: traces.clone(),
+            #[cfg(feature = "simulation")]
+            suspects: suspects.clone(),
             phase: watch::Sender::new(TrafficPhase::Starting),
             moved_addresses: watch::Sender::default(),
             running: Arc::new(watch::Sender::new(0)),
@@ -103,11 +111,11 @@ impl DataPlane {
             tls: tls.clone(),
             shared_tls: context.tls.clone(),
             cookie_keys: plane.cookie_keys.clone(),
-            logins: Arc::clone(&agreed.users.logins),
-            is_peer: super::limits::peer_addresses(settings, context),
+            logins: Arc::clone(logins),
+            is_peer: peer_addresses(settings, context),
             geo: plane.geo.clone(),
-            traces: plane.traces.clone(),
-            suspects: suspects.clone(),
+            traces: traces.clone(),
+            suspects,
             silences: watch::Sender::default(),
             phase: plane.phase.subscribe(),
             moved_addresses: (!settings.addresses.is_empty()).then(|| plane.moved_addresses.subscribe()),
@@ -116,10 +124,8 @@ impl DataPlane {
             running: Arc::clone(&plane.running),
             relieved: Arc::clone(&plane.relieved),
         };
-        for index in (0..plane.settings.workers.get()).filter(|_| !sys::simulation::is_simulated()) {
-            supervisor.add(worker_child(index, shared.clone())).await?;
-        }
-        Ok(plane)
+        let count = if sys::simulation::is_simulated() { 0 } else { plane.settings.workers.get() };
+        (plane, (0..count).map(|index| worker_child(index, shared.clone())).collect())
     }
 
     /// Returns the means to let the workers accept connections.
@@ -228,4 +234,18 @@ impl DataPlane {
 fn worker_child(index: usize, shared: WorkerContext) -> ChildSpec {
     let start = move || ready(evenkeel_proxy::start_worker(index, shared.clone()).map_err(|error| error.to_string()));
     ChildSpec::fallible(&format!("proxy-{index}"), start).critical()
+}
+
+/// Returns a function that says whether an address belongs to another peer, or is a floating or public one of this
+/// peer.
+fn peer_addresses(settings: &PeerSettings, context: &PeerContext) -> Arc<dyn Fn(IpAddr) -> bool + Send + Sync> {
+    let public = settings.dns.iter().flat_map(|dns| dns.public_addresses.iter().copied());
+    let advertised = settings.cluster.as_ref().and_then(|cluster| cluster.advertise).map(|address| address.get().ip());
+    let own: Vec<IpAddr> = settings.addresses.iter().map(FloatingAddress::ip).chain(public).chain(advertised).collect();
+    let state = context.state.clone();
+    Arc::new(move |ip| {
+        let peers = Arc::clone(&state.load().peers);
+        own.contains(&ip)
+            || peers.iter().any(|peer| peer.address.ip().to_canonical() == ip || peer.public_addresses.contains(&ip))
+    })
 }

@@ -6,25 +6,35 @@ use std::time::Instant;
 
 use arc_swap::ArcSwapOption;
 use evenkeel_cluster::carry::Paths;
+use evenkeel_cluster::catalog::{CatalogFile, CatalogHandle};
 use evenkeel_cluster::context::PeerContext;
+use evenkeel_cluster::election::ElectionStatus;
 use evenkeel_cluster::gossip::GossipCounters;
 use evenkeel_cluster::link::Link;
 use evenkeel_cluster::readiness::{NotReadyError, Readiness};
-use evenkeel_cluster::state::State;
+use evenkeel_cluster::secrets::Secrets;
+use evenkeel_cluster::state::{State, StateCell};
 use evenkeel_cluster::supervise::ChildStatusBoard;
+use evenkeel_control::addresses::AddressHandle;
+use evenkeel_control::alert::AlertHandle;
+use evenkeel_control::certificates::CertificateHandle;
+use evenkeel_control::discovery::DiscoveryHandle;
 use evenkeel_control::dns::DnsHandle;
+use evenkeel_control::failover::FailoverHandle;
 use evenkeel_control::health::CheckBackend;
 use evenkeel_control::history::History;
+use evenkeel_control::limits::LimitsHandle;
+use evenkeel_control::speed_test::SpeedHandle;
+use evenkeel_control::users::UsersHandle;
 use evenkeel_core::model::{ClusterName, PeerId, Preset, RegionName};
 use evenkeel_core::peer_path::PathStatus;
-use evenkeel_core::rate_limit::Limiter;
+use evenkeel_core::sys::DataFolder;
 use evenkeel_core::tls::NodeTlsCell;
 use evenkeel_core::view::ViewCell;
 use evenkeel_proxy::explain::Explainer;
 use evenkeel_proxy::traces::Tracer;
 
 use super::bound_listeners::BoundListeners;
-use super::consensus_handles::ConsensusHandles;
 use super::settings_status::SettingsStatus;
 
 /// Handles to the parts of a running peer.
@@ -40,41 +50,58 @@ pub struct Handles {
     pub started: Instant,
     /// Open listeners of the peer.
     pub listeners: BoundListeners,
-    /// The settings in effect; `None` until they are noted.
-    pub(crate) settings: Arc<ArcSwapOption<SettingsStatus>>,
-    /// TLS configuration for connections to nodes.
-    pub(crate) tls: NodeTlsCell,
-    /// Backend for the health checks that an operator requests.
-    pub(crate) checker: CheckBackend,
-    /// Explains how the peer would handle a given request.
-    pub(crate) explainer: Explainer,
-    /// Counters for rate limits and concurrency limits.
-    pub(crate) limiter: Arc<Limiter>,
-    /// Exporter of request traces; `None`: tracing is off.
-    pub(crate) traces: Option<Arc<Tracer>>,
     /// Status of the supervised parts.
     pub children: ChildStatusBoard,
     /// Readiness for traffic, or the reason why the peer is not ready.
     pub readiness: Readiness,
-    /// Handles to the catalog, the election and the services that depend on them.
-    pub agreed: ConsensusHandles,
-    /// The history of the peer: past events and samples.
-    pub(crate) history: History,
-    /// Handle to the DNS server; `None`: the peer has none.
-    pub(crate) dns: Option<DnsHandle>,
     /// Handles to the cluster side; `None`: a cluster of one.
     pub cluster: Option<ClusterHandles>,
+    #[doc(hidden)]
+    pub agreed: ConsensusHandles,
+    /// The catalog of the cluster. Public for the tests of the workspace only.
+    #[doc(hidden)]
+    pub catalog: CatalogHandle,
+    /// The catalog from this peer's settings file.
+    pub(crate) catalog_file: CatalogFile,
+    pub(crate) secrets: Secrets,
+    pub(crate) certificates: CertificateHandle,
+    pub(crate) discovery: DiscoveryHandle,
+    pub(crate) limits: LimitsHandle,
+    pub(crate) users: UsersHandle,
+    pub(crate) speed_tests: SpeedHandle,
+    pub(crate) failover: FailoverHandle,
+    pub(crate) alerts: AlertHandle,
+    /// Runs the health checks that an operator requests.
+    pub(crate) checker: CheckBackend,
+    pub(crate) history: History,
+    pub(crate) addresses: AddressHandle,
+    /// `None`: the peer has no DNS server.
+    pub(crate) dns: Option<DnsHandle>,
+    /// Explains how the peer would handle a given request.
+    pub(crate) explainer: Explainer,
+    /// Exporter of request traces; `None`: tracing is off.
+    pub(crate) traces: Option<Arc<Tracer>>,
+    /// The settings in effect; `None` until they are noted.
+    pub(crate) settings: Arc<ArcSwapOption<SettingsStatus>>,
+    /// TLS configuration for connections to nodes.
+    pub(crate) tls: NodeTlsCell,
+    pub(crate) data_folder: DataFolder,
 }
 
 impl Handles {
     /// Returns the context that all parts of the peer share.
     pub(crate) fn context(&self) -> &PeerContext {
-        self.agreed.catalog.context()
+        self.catalog.context()
     }
 
     /// Returns what the peer knows about its cluster now.
     pub(crate) fn state(&self) -> Arc<State> {
         self.context().state.load()
+    }
+
+    /// Returns the leader and the electors, as this peer knows them.
+    pub fn election_status(&self) -> Arc<ElectionStatus> {
+        Arc::clone(&self.state().election)
     }
 
     /// Returns the paths for traffic through other peers.
@@ -84,7 +111,7 @@ impl Handles {
 
     /// Returns the error with which this peer cannot write to its disk; `None` if it can.
     pub(crate) fn disk_error(&self) -> Option<String> {
-        self.state().election.disk_failing.as_deref().or(self.agreed.data_folder.disk_error()).map(str::to_owned)
+        self.state().election.disk_failing.as_deref().or(self.data_folder.disk_error()).map(str::to_owned)
     }
 
     /// Returns `Ok` if this peer can receive traffic, and otherwise the reason why not.
@@ -114,4 +141,16 @@ pub struct ClusterHandles {
     pub(crate) paths: Option<Paths>,
     /// Counters of gossip traffic.
     pub(crate) gossip: Arc<GossipCounters>,
+}
+
+/// The earlier place of [`Handles::election_status`], for programs that embed a peer.
+#[derive(Clone, Debug)]
+#[doc(hidden)]
+pub struct ConsensusHandles(pub(crate) StateCell);
+
+impl ConsensusHandles {
+    /// Returns the election status of this peer.
+    pub fn election_status(&self) -> Arc<ElectionStatus> {
+        Arc::clone(&self.0.load().election)
+    }
 }

@@ -29,9 +29,9 @@ impl Peer {
     /// more.
     pub(crate) fn release(self) -> (ReleasedPeer, impl Future<Output = DataFolder>) {
         let Self { handles, control, data, paths, dns, .. } = self;
-        let folder = handles.agreed.data_folder.clone();
+        let folder = handles.data_folder.clone();
         let view = handles.view.clone();
-        let addresses = JoinSet::from_iter([handles.agreed.addresses.clone().keep_held()]);
+        let addresses = JoinSet::from_iter([handles.addresses.clone().keep_held()]);
         drop((handles, dns));
         data.detach_workers();
         paths.get().into_iter().for_each(Paths::hand_over);

@@ -1,23 +1,27 @@
-//! Opens what a peer needs before its parts start: TLS, traces and the data folder.
+//! Opens what a peer needs before its parts start: sockets, TLS, traces and the data folder.
+//!
+//! The listening sockets of a peer. They are bound before anything else, because an address in use is the most frequent
+//! error, and are passed on to the process that replaces this one.
 
 use std::io;
 use std::sync::Arc;
 
 use evenkeel_cluster::context::PeerContext;
+use evenkeel_control::addresses::check_permissions;
 use evenkeel_control::dns::DnsSockets;
 use evenkeel_control::history::History;
 use evenkeel_control::speed_test::PeerSpeedSettings;
 use evenkeel_core::model::Member;
-use evenkeel_core::sys::spawn_blocking;
+use evenkeel_core::sys::{SharedSockets, spawn_blocking};
 use evenkeel_core::tls::{self, NodeTls, NodeTlsCell};
 use evenkeel_core::view;
 use evenkeel_proxy::traces::Tracer;
+use evenkeel_proxy::{Listeners, ProxySettings};
 use tokio::sync::{mpsc, watch};
 
 use super::listener_list::PeerListeners;
 use super::saved_state::SavedState;
 use super::settings::PeerSettings;
-use super::sockets::PeerSockets;
 use super::start_error::PeerStartError;
 
 /// Name of the folder for the history, inside the peer's data folder.
@@ -42,7 +46,7 @@ impl PeerResources {
     /// Prepares TLS and traces, and reads the data folder. Also returns the queue of the view.
     pub(super) async fn open(
         settings: &Arc<PeerSettings>,
-        PeerSockets { listeners, dns, .. }: PeerSockets,
+        PeerSockets { listeners, dns, is_restart }: PeerSockets,
     ) -> Result<(Self, mpsc::Receiver<view::Event>), PeerStartError> {
         settings.apply_node_socket_rules();
         let own = Member { id: settings.id.clone(), region: settings.region.clone() };
@@ -52,9 +56,32 @@ impl PeerResources {
         let saved = spawn_blocking(move || SavedState::load(&to_load)).await;
         let (saved, applied) = saved.map_err(|error| PeerStartError::Thread(io::Error::other(error)))??;
         let (context, view_queue) = PeerContext::new(own, applied);
+        // This comes before gossip starts, or another peer could take its turn to restart.
+        context.state.update(|state| state.report.is_restarting = is_restart);
         let on_disk = settings.history.map(|settings| (settings, saved.folder.path().join(HISTORY_FOLDER)));
         let history = History::new(settings.id.clone(), context.events.clone(), on_disk);
         let (speed, listeners) = (watch::Sender::new(Arc::new(settings.speed.clone())), PeerListeners::new(listeners));
         Ok((Self { context, history, speed, listeners, dns, traces, tls, saved }, view_queue))
+    }
+}
+
+/// The bound sockets of a peer that is about to start.
+#[derive(Debug)]
+pub(crate) struct PeerSockets {
+    pub(super) listeners: Listeners,
+    /// The sockets of the DNS server; `None`: the settings have none.
+    pub(super) dns: Option<DnsSockets>,
+    /// True if the peer takes the place of a running one.
+    pub(super) is_restart: bool,
+}
+
+impl PeerSockets {
+    /// Binds the listeners and the DNS server. Uses inherited sockets where there are any.
+    pub(crate) fn bind(settings: &PeerSettings, inherited: &mut SharedSockets) -> Result<Self, PeerStartError> {
+        check_permissions(&settings.addresses)?;
+        let ProxySettings { listeners, workers, .. } = &settings.proxy;
+        let listeners = evenkeel_proxy::bind_inherited(listeners, workers.get(), inherited)?;
+        let dns = settings.dns.as_ref().map(|dns| DnsSockets::bind_inherited(&dns.listen, inherited)).transpose()?;
+        Ok(Self { listeners, dns, is_restart: inherited.are_served() })
     }
 }

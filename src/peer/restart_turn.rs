@@ -41,7 +41,7 @@ impl Peer {
 
     /// Tells the other peers whether this one restarts.
     pub(crate) fn announce_restart(&self, is_restarting: bool) {
-        self.control.context.state.update(|state| state.report.is_restarting = is_restarting);
+        self.handles.context().state.update(|state| state.report.is_restarting = is_restarting);
     }
 
     fn peers_to_wait_for(&self, announced_by: Option<&PeerId>) -> Vec<PeerId> {

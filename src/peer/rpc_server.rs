@@ -1,16 +1,16 @@
 //! Answers queries of other peers.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Instant;
 
-use evenkeel_cluster::carry::Paths;
 use evenkeel_cluster::catalog::Etag;
 use evenkeel_cluster::context::PeerContext;
 use evenkeel_cluster::link::PeerRequest;
 use evenkeel_cluster::part::{Inbox, Part, Step, catch_panic};
 use evenkeel_cluster::supervise::ChildSpec;
 use evenkeel_cluster::wire::{Kind, Query, QueryResponse, WireError};
-use evenkeel_control::health::{CheckBackend, ManualChecker};
+use evenkeel_control::health::ManualChecker;
 use evenkeel_core::model::PeerId;
 use evenkeel_core::model::bounds::QUESTIONS_OF_A_KIND_MAX;
 use evenkeel_driver::ExecutorRequest;
@@ -18,7 +18,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 
-use super::consensus_handles::ConsensusHandles;
+use super::handles::{ClusterHandles, Handles};
 use super::history::answer_history_query;
 
 /// A kind of query from another peer. Each kind has its own concurrency limit, so that slow queries do not block
@@ -67,21 +67,16 @@ impl QueryKind {
 
 /// Returns the child that answers queries of other peers. It answers a limited number of queries of each kind at a
 /// time, and rejects more at once.
-pub(super) fn queries_child(
-    agreed: &ConsensusHandles,
-    (checks, paths): (CheckBackend, Option<Paths>),
-    queries: mpsc::Receiver<PeerRequest>,
-) -> ChildSpec {
-    let server =
-        QueryServer { agreed: agreed.clone(), checker: ManualChecker::new(checks), paths, running: BTreeMap::new() };
-    ChildSpec::part::<QueryServer>(agreed.catalog.context(), server, Inbox::default().with(queries, Event::Asked))
+pub(super) fn peer_requests_child(handles: &Handles, queries: mpsc::Receiver<PeerRequest>) -> ChildSpec {
+    let checker = ManualChecker::new(handles.checker.clone());
+    let server = QueryServer { handles: Arc::new(handles.clone()), checker, running: BTreeMap::new() };
+    ChildSpec::part::<QueryServer>(handles.context(), server, Inbox::default().with(queries, Event::Asked))
 }
 
 #[derive(Clone)]
 struct QueryServer {
-    agreed: ConsensusHandles,
+    handles: Arc<Handles>,
     checker: ManualChecker,
-    paths: Option<Paths>,
     /// Number of queries that are being answered.
     running: BTreeMap<QueryKind, usize>,
 }
@@ -105,7 +100,7 @@ impl Part for QueryServer {
             Event::Asked(request) => request,
             Event::Answered(kind) => return *self.running.entry(kind).or_default() -= 1,
         };
-        let (from, query) = match read_query(&bytes, &from, &self.agreed.catalog.context().own.id) {
+        let (from, query) = match read_query(&bytes, &from, &self.handles.id) {
             Ok(read) => read,
             Err(error) => return tracing::debug!(peer = %from, %error, "Cannot decode a request from another peer"),
         };
@@ -115,8 +110,7 @@ impl Part for QueryServer {
             return;
         }
         *running += 1;
-        let answering =
-            catch_panic(answer(self.agreed.clone(), (self.checker.clone(), self.paths.clone()), from, query));
+        let answering = catch_panic(answer(Arc::clone(&self.handles), self.checker.clone(), from, query));
         step.spawn(async move {
             match answering.await.ok().flatten().map(|response| response.encode()) {
                 Some(Ok(bytes)) => reply.send(bytes.into()),
@@ -147,13 +141,8 @@ fn read_query(bytes: &[u8], sender: &PeerId, own: &PeerId) -> Result<(PeerId, Qu
 
 /// Returns the response to a query of another peer; `None`: the query cannot be read or has no response, and the
 /// other peer does not wait for one.
-async fn answer(
-    agreed: ConsensusHandles,
-    (checker, paths): (ManualChecker, Option<Paths>),
-    from: PeerId,
-    query: Query,
-) -> Option<QueryResponse> {
-    let ConsensusHandles { catalog, failover, speed, alerts, certificates, addresses, discovery, limits, .. } = &agreed;
+async fn answer(handles: Arc<Handles>, checker: ManualChecker, from: PeerId, query: Query) -> Option<QueryResponse> {
+    let Handles { catalog, failover, alerts, secrets, addresses, discovery, limits, .. } = &*handles;
     let context = catalog.context();
     match query {
         Query::Value(hash) => Some(QueryResponse::Bytes(catalog.read_value(hash).await)),
@@ -172,20 +161,19 @@ async fn answer(
         Query::Report => encode_outcome(&failover.report().await),
         Query::Events => encode_outcome(&context.events.all()),
         Query::History(ask) => {
-            answer_history_query(&alerts.history, parse_json(&ask)?).await.map(QueryResponse::Outcome)
+            answer_history_query(&handles.history, parse_json(&ask)?).await.map(QueryResponse::Outcome)
         }
-        Query::Speed(ask) => speed.handle_peer_request(from, &ask).await.map(QueryResponse::Outcome),
+        Query::Speed(ask) => handles.speed_tests.handle_peer_request(from, &ask).await.map(QueryResponse::Outcome),
         Query::Check(which) => encode_outcome(&checker.check_nodes(&context.view.load(), &parse_json(&which)?).await),
         Query::CheckAddress(check) => encode_outcome(&failover.check_here(&parse_json(&check)?).await),
         Query::Rebalance(spread) => encode_outcome(&context.rebalance_local(&parse_json(&spread)?).await),
-        Query::Secrets(request) => {
-            encode_outcome(&certificates.secrets.handle_request(&from, parse_json(&request)?).await)
-        }
+        Query::Secrets(request) => encode_outcome(&secrets.handle_request(&from, parse_json(&request)?).await),
         Query::Addresses(request) => encode_outcome(&addresses.handle_request(from, parse_json(&request)?).await?),
         Query::Discovery(request) => encode_outcome(&discovery.handle_request(from, parse_json(&request)?)),
         Query::Limits(request) => encode_outcome(&limits.handle_request(from, &request)?),
         Query::Path(request) => {
-            encode_outcome(&paths?.handle_request(context.link.as_deref()?, &from, &parse_json(&request)?))
+            let ClusterHandles { paths, link, .. } = handles.cluster.as_ref()?;
+            encode_outcome(&paths.as_ref()?.handle_request(&**link, &from, &parse_json(&request)?))
         }
         Query::Traffic => encode_outcome(&alerts.status_report()),
         Query::Notice(notice) => encode_outcome(&alerts.send_notice_for_peer(parse_json(&notice)?).await),
@@ -213,11 +201,11 @@ mod tests {
     use evenkeel_cluster::supervise::{ChildStatusBoard, Supervisor};
     use evenkeel_core::model::{Member, RegionName, ValueHash};
     use evenkeel_core::sys::Rng;
-    use evenkeel_core::tls::ClientConfigs;
+
     use tokio::task::JoinSet;
 
     use super::*;
-    use crate::peer::testing::consensus_handles;
+    use crate::peer::testing::idle_handles;
 
     #[test]
     fn a_query_is_relayed_once_and_never_with_secrets() {
@@ -259,12 +247,11 @@ mod tests {
         store.write(hash, &bytes).unwrap();
         let own = Member { id: to.clone(), region: RegionName::default() };
         // The catalog does not run, so each write waits until its timeout.
-        let (agreed, _catalog) = consensus_handles(&PeerContext::new(own, AppliedCatalog::default()).0, folder.path());
+        let (handles, _catalog) = idle_handles(&PeerContext::new(own, AppliedCatalog::default()).0, folder.path());
         let supervisor = Supervisor::start(ChildStatusBoard::default(), Rng::from_seed(1)).await.unwrap();
-        let checks = CheckBackend::Nodes(ClientConfigs::trusting([]).unwrap().into());
-        supervisor.add(queries_child(&agreed, (checks, None), inboxes.query)).await.unwrap();
+        supervisor.add(peer_requests_child(&handles, inboxes.query)).await.unwrap();
 
-        let write = agreed.catalog.new_write(CatalogChange::Apply { desired: JsonObject::new() }, Author::new("ada"));
+        let write = handles.catalog.new_write(CatalogChange::Apply { desired: JsonObject::new() }, Author::new("ada"));
         let write = serde_json::to_vec(&write).unwrap();
         let write = Bytes::from(Query::Write(write).encode().unwrap());
         let mut waiting = JoinSet::new();

@@ -52,19 +52,19 @@ impl Peer {
         let listeners = evenkeel_proxy::bind_inherited(&settings.proxy.listeners, 0, &mut SharedSockets::default())?;
         let peer =
             Self::start_on(settings, String::new(), PeerSockets { listeners, dns: None, is_restart: false }).await?;
-        let agreed = &peer.handles.agreed;
-        agreed.failover.executor().set_drivers(drivers);
+        let handles = &peer.handles;
+        handles.failover.executor().set_drivers(drivers);
         peer.open(ready(()));
         let parts = SimulatedParts {
-            context: peer.control.context.clone(),
+            context: handles.context().clone(),
             gossip: peer.handles.cluster.as_ref().map(|cluster| Arc::clone(&cluster.gossip)).unwrap_or_default(),
-            suspects: peer.control.suspects.clone(),
-            logins: Arc::clone(&agreed.users.logins),
+            suspects: peer.data.suspects.clone(),
+            logins: Arc::clone(&handles.users.logins),
             cookie_keys: peer.data.cookie_keys.clone(),
-            certificates: agreed.certificates.clone(),
-            discovery: agreed.discovery.clone(),
-            limits: agreed.limits.clone(),
-            folder: agreed.data_folder.clone(),
+            certificates: handles.certificates.clone(),
+            discovery: handles.discovery.clone(),
+            limits: handles.limits.clone(),
+            folder: handles.data_folder.clone(),
         };
         Ok((peer, parts))
     }

@@ -7,23 +7,29 @@ use std::sync::Arc;
 use evenkeel_cluster::catalog::{CatalogFile, CatalogHandle, CatalogSetup};
 use evenkeel_cluster::context::PeerContext;
 use evenkeel_cluster::secrets::{SavedSecrets, Secrets};
-use evenkeel_cluster::supervise::ChildSpec;
+use evenkeel_cluster::supervise::{ChildSpec, ChildStatusBoard};
 use evenkeel_control::addresses::AddressHandle;
 use evenkeel_control::alert::{AlertHandle, Notifier, Receivers};
 use evenkeel_control::certificates::CertificateHandle;
 use evenkeel_control::containers::ContainerEngines;
 use evenkeel_control::failover::failover_child;
+use evenkeel_control::health::CheckBackend;
 use evenkeel_control::history::History;
 use evenkeel_control::speed_test::{PeerSpeedSettings, SpeedSetup, speed_test_child};
-use evenkeel_core::sys::{DataFolder, Rng};
+use evenkeel_core::geo::GeoCell;
+use evenkeel_core::keys::KeyRing;
+use evenkeel_core::sys::{self, DataFolder, Rng};
 use evenkeel_core::tls::{CertificateList, ClientConfigs, NodeTlsCell};
 use evenkeel_driver::Executor;
+use evenkeel_proxy::CookieKeys;
+use evenkeel_proxy::explain::{ExplainContext, Explainer};
 use tokio::sync::{mpsc, watch};
 
-use super::ConsensusHandles;
+use super::bound_listeners::BoundListener;
+use super::{ConsensusHandles, Handles};
 
 /// Returns handles whose requests fail at once, except writes to the catalog: they wait while its child exists.
-pub(crate) fn consensus_handles(context: &PeerContext, folder: &Path) -> (ConsensusHandles, ChildSpec) {
+pub(crate) fn idle_handles(context: &PeerContext, folder: &Path) -> (Handles, ChildSpec) {
     let tls: NodeTlsCell = ClientConfigs::trusting([]).unwrap().into();
     let (catalog, catalog_child) = CatalogHandle::new(context, CatalogSetup::in_folder(folder, mpsc::channel(1).0));
     let executor = Executor::new(BTreeMap::new(), folder.join("driver"), Rng::from_seed(1));
@@ -32,7 +38,7 @@ pub(crate) fn consensus_handles(context: &PeerContext, folder: &Path) -> (Consen
     let setup = SpeedSetup {
         settings: watch::channel(Arc::new(PeerSpeedSettings::default())).1,
         tls: tls.clone(),
-        containers: containers.clone(),
+        containers,
         history: history.clone(),
         listens: Arc::new(Vec::new),
     };
@@ -45,7 +51,7 @@ pub(crate) fn consensus_handles(context: &PeerContext, folder: &Path) -> (Consen
         own: watch::Sender::default(),
         current: Arc::default(),
         notifier: Notifier::new(Receivers::default(), tls.clone()),
-        history,
+        history: history.clone(),
         writer_pools: Arc::new(BTreeSet::new),
         certificates: CertificateList::default(),
         problems: Arc::new(Vec::new),
@@ -65,20 +71,38 @@ pub(crate) fn consensus_handles(context: &PeerContext, folder: &Path) -> (Consen
         (&[], &tls),
         (&data_folder, Default::default()),
     );
-    let logins = Arc::new(evenkeel_core::login::Logins::new(&limits.limiter, tls));
+    let logins = Arc::new(evenkeel_core::login::Logins::new(&limits.limiter, tls.clone()));
     let (users, _) = evenkeel_control::users::UsersHandle::new(certificates.secrets.clone(), logins);
-    let handles = ConsensusHandles {
+    let cookie_keys = CookieKeys::from_key_ring(&KeyRing::of_loopback(&"evenkeel".parse().unwrap())).into();
+    let beside = ExplainContext { cookie_keys, geo: GeoCell::default(), limiter: Arc::clone(&limits.limiter) };
+    let handles = Handles {
+        id: context.own.id.clone(),
+        region: context.own.region.clone(),
+        view: context.view.clone(),
+        started: sys::now(),
+        listeners: watch::channel::<Arc<[BoundListener]>>(Arc::new([])).1.into(),
+        children: ChildStatusBoard::default(),
+        readiness: context.readiness.clone(),
+        cluster: None,
+        agreed: ConsensusHandles(context.state.clone()),
         catalog,
-        file,
-        failover,
-        containers,
-        speed,
-        alerts,
+        catalog_file: file,
+        secrets: certificates.secrets.clone(),
         certificates,
-        addresses,
         discovery,
         limits,
         users,
+        speed_tests: speed,
+        failover,
+        alerts,
+        checker: CheckBackend::Nodes(ClientConfigs::trusting([]).unwrap().into()),
+        history,
+        addresses,
+        dns: None,
+        explainer: Explainer::new(watch::channel(Arc::from([])).1, context.view.clone(), beside),
+        traces: None,
+        settings: Arc::default(),
+        tls,
         data_folder,
     };
     (handles, catalog_child)

@@ -126,7 +126,7 @@ fn peers_work_with_a_peer_of_a_later_version_and_keep_its_unknown_keys() {
     let Value::Object(desired) = desired else { unreachable!() };
     let seed = cluster_tests::ports::free();
     let later = LaterVersion::start(seed, desired);
-    let agreed = later.running.handles().agreed.catalog.clone();
+    let agreed = later.running.handles().catalog.clone();
     wait_until("the later version to become the leader and to commit its catalog", || {
         agreed.applied().revision().is_some()
     });

@@ -195,7 +195,7 @@ pub(in crate::api) async fn create(
     ] {
         content.insert(key.to_owned(), value);
     }
-    let applied = handles.agreed.catalog.applied();
+    let applied = handles.catalog.applied();
     let routes = list_resources(applied.desired(), ResourceKind::Route).into_iter().map(|(id, _, route)| (id, route));
     let routes: BTreeMap<&str, &JsonObject> = routes.collect();
     let id = choose_route_name(&rule.name, &content, &routes).ok_or_else(|| {
@@ -248,7 +248,7 @@ fn possible_route_names(name: &str) -> Option<impl Iterator<Item = String>> {
 /// they are evaluated.
 pub(in crate::api) async fn rules(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
     QueryParams::from_uri(&uri, &[])?;
-    let applied = handles.agreed.catalog.applied();
+    let applied = handles.catalog.applied();
     let mut rules: Vec<Value> = list_resources(applied.desired(), ResourceKind::Route)
         .into_iter()
         .map(|(id, _, route)| rule_from_route(id, route))

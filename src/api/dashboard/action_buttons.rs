@@ -24,7 +24,7 @@ fn buttons(page: &PageContext, candidates: &[(&str, bool)], subject: &str) -> Ma
 
 /// Returns whether scaling has started the node, so that it is not among those that users have written.
 fn is_started(page: &PageContext, node: &NodeId) -> bool {
-    let applied = page.dashboard.handles.agreed.catalog.applied();
+    let applied = page.dashboard.handles.catalog.applied();
     applied.managed().is_some_and(|managed| managed.started.contains_key(node))
 }
 

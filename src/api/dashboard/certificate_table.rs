@@ -15,7 +15,7 @@ use crate::api::timestamp::parse_time;
 pub(super) async fn show(page: PageContext) -> Response {
     let all = all_certificates(&page.dashboard.handles);
     let (files, ordered): (Vec<_>, Vec<_>) = all.iter().partition(|certificate| certificate.file_of.is_some());
-    let has_authority = page.dashboard.handles.agreed.catalog.applied().catalog.acme().is_some();
+    let has_authority = page.dashboard.handles.catalog.applied().catalog.acme().is_some();
     let add =
         Action::find("add-certificate").filter(|add| has_authority && page.can_change() && page.visitor.may(add.role));
     let content = html! {

@@ -75,7 +75,7 @@ pub(super) async fn show(page: PageContext) -> Response {
     let (catalog, plans, refused, tests) = tokio::join!(catalog, plans, refused, tests);
     let events: Option<Vec<Arc<EventList>>> = [catalog, plans, refused, tests].into_iter().collect();
     let changes = events.as_deref().map(user_changes);
-    let history = dashboard.handles.agreed.catalog.history();
+    let history = dashboard.handles.catalog.history();
     let revisions: Vec<u64> =
         history.iter().map(evenkeel_cluster::catalog::CatalogHistoryEntry::change_number).collect();
     let content = html! {

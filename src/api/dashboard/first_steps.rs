@@ -30,7 +30,7 @@ pub(super) fn first_steps(handles: &Handles) -> Markup {
     html! {
         h1 { "Add your servers" }
         p { "Evenkeel is running, but has no servers to send requests to." }
-        @if handles.agreed.file.is_followed {
+        @if handles.catalog_file.is_followed {
             p { "Write their addresses into the settings file of this peer, in place of its pools and routes:" }
             pre tabindex="0" { (lines) }
         } @else {

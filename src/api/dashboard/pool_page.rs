@@ -67,7 +67,7 @@ pub(super) async fn show_region(page: PageContext, Path(name): Path<String>) -> 
     let view = dashboard.handles.view.load();
     let nodes = || view.pools().flat_map(|pool| &pool.nodes).map(|node| view.region_of(&node.node));
     let written = || view.regions().get(&name.parse().ok()?);
-    let applied = dashboard.handles.agreed.catalog.applied();
+    let applied = dashboard.handles.catalog.applied();
     let shift = applied.managed().and_then(|managed| managed.shifts.get(&name.parse::<RegionName>().ok()?));
     let found = nodes().find(|region| region.as_str() == name).cloned();
     let found = found.or_else(|| written().map(|region| region.name.clone()));

@@ -19,7 +19,7 @@ const VALUE_CHARS_SHOWN: usize = 200;
 
 /// `GET /ui/routes`: the routes.
 pub(super) async fn show(page: PageContext) -> Response {
-    let applied = page.dashboard.handles.agreed.catalog.applied();
+    let applied = page.dashboard.handles.catalog.applied();
     let written = list_resources(applied.desired(), ResourceKind::Route).into_iter();
     let written: BTreeMap<&str, &JsonObject> = written.map(|(name, _, route)| (name, route)).collect();
     let mut routes: Vec<&Route> = applied.catalog.routes().iter().collect();

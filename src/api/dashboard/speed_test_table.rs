@@ -27,7 +27,7 @@ impl Dashboard {
     /// Returns the results of the node's speed tests, the oldest first.
     pub(super) async fn speed_tests_if_loaded(&self, node: &NodeId) -> Option<Arc<Vec<SpeedTestResult>>> {
         let (handles, id) = (self.handles.clone(), node.clone());
-        let load = |_| async move { handles.agreed.speed.all_results(Some(id)).await.0 };
+        let load = |_| async move { handles.speed_tests.all_results(Some(id)).await.0 };
         self.speed_tests.get(node.as_str(), (SPEED_TESTS_AGE, Self::PATIENCE), load).await
     }
 }

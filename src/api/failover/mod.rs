@@ -55,7 +55,7 @@ pub(super) fn check_reason(key: &str, words: Option<String>) -> Result<String, A
 }
 
 fn find_server(handles: &Handles, id: &str) -> Result<ServerId, ApiError> {
-    let applied = handles.agreed.catalog.applied();
+    let applied = handles.catalog.applied();
     let names = || applied.catalog.servers().iter().map(|server| server.id.as_str());
     let found = applied.catalog.servers().iter().find(|server| server.id.as_str() == id);
     // A discovered server stays on the blacklist while its source does not list it.
@@ -64,14 +64,14 @@ fn find_server(handles: &Handles, id: &str) -> Result<ServerId, ApiError> {
 }
 
 fn find_pool(handles: &Handles, name: &str) -> Result<PoolName, ApiError> {
-    let applied = handles.agreed.catalog.applied();
+    let applied = handles.catalog.applied();
     let names = || applied.catalog.pools().iter().map(|pool| pool.name.as_str());
     let found = applied.catalog.pools().iter().find(|pool| pool.name.as_str() == name);
     found.map(|pool| pool.name.clone()).ok_or_else(|| ApiError::unknown("pool", name, names()))
 }
 
 fn find_region(handles: &Handles, name: &str) -> Result<RegionName, ApiError> {
-    let (applied, view) = (handles.agreed.catalog.applied(), handles.view.load());
+    let (applied, view) = (handles.catalog.applied(), handles.view.load());
     let mut regions = list_regions(&applied.catalog);
     // Nodes without a region of their own are in the region of the peers.
     regions.extend(view.members().iter().map(|member| &member.region));

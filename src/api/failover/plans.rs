@@ -110,7 +110,7 @@ async fn scale_pool_in_country(
 ) -> Result<Response, ApiError> {
     let params = QueryParams::from_uri(uri, &["pool"])?;
     let region: RegionName = find_region(handles, country)?;
-    let applied = handles.agreed.catalog.applied();
+    let applied = handles.catalog.applied();
     let pool = match params.get("pool") {
         Some(pool) => find_pool(handles, pool)?,
         None => {
@@ -158,7 +158,7 @@ pub(in crate::api) async fn resolve_plan(
     headers: WriteHeaders,
 ) -> Result<Response, ApiError> {
     QueryParams::from_uri(&uri, &[])?;
-    let applied = handles.agreed.catalog.applied();
+    let applied = handles.catalog.applied();
     let plans: Vec<String> =
         managed(&applied).map(|managed| managed.intents.keys().map(ToString::to_string).collect()).unwrap_or_default();
     let id = intent.parse().map_err(|_| ApiError::unknown("plan", &intent, plans.iter().map(String::as_str)))?;
@@ -185,7 +185,7 @@ async fn request_plan(handles: &Handles, headers: WriteHeaders, action: Operatio
         ));
     }
     let by = headers.into_unconditional_author()?.as_str().to_owned();
-    match handles.agreed.failover.operate(Operation { what: action, by, evidence: None }).await {
+    match handles.failover.operate(Operation { what: action, by, evidence: None }).await {
         OperationResponse::Planned { intent, node, to, candidates } => {
             let shown = json!({ "intent": intent, "node": node, "to": to, "candidates": candidates });
             Ok((StatusCode::ACCEPTED, Json(shown)).into_response())

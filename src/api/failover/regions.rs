@@ -84,7 +84,7 @@ async fn begin_shift(
     if !(1..=100).contains(&percent) {
         return Err(ApiError::bad_body(format!("Invalid value {percent} for \"percent\". Use 1 to 100.")));
     }
-    let default = handles.agreed.catalog.applied().catalog.region_failover_policy().manual;
+    let default = handles.catalog.applied().catalog.region_failover_policy().manual;
     let duration = parse_duration(duration, DAYS_30)?.unwrap_or(default);
     let to = to.map(|to| find_region(handles, &to)).transpose()?;
     let region = find_region(handles, name)?;
@@ -103,7 +103,7 @@ async fn begin_shift(
 
 /// Returns an error if no traffic of a region could go to another one.
 fn require_nodes_elsewhere(handles: &Handles, region: &RegionName) -> Result<(), ApiError> {
-    let (applied, view) = (handles.agreed.catalog.applied(), handles.view.load());
+    let (applied, view) = (handles.catalog.applied(), handles.view.load());
     let peer_regions = view.members().iter().map(|member| &member.region).collect();
     if can_shift(region, applied.catalog.pools(), &peer_regions) {
         return Ok(());
@@ -143,7 +143,7 @@ pub(in crate::api) async fn drill(
     QueryParams::from_uri(&uri, &[])?;
     let DrillRequest { to, percent, duration } = parse_optional_body(&bytes)?;
     let from = find_region(&handles, &name)?;
-    let applied = handles.agreed.catalog.applied();
+    let applied = handles.catalog.applied();
     let written = applied.catalog.regions().iter().find(|written| written.name == from);
     let own = written.and_then(|written| Some(written.drill.as_ref()?.drill.clone())).unwrap_or_default();
     let percent = percent.unwrap_or(own.percent);
@@ -174,7 +174,7 @@ pub(in crate::api) async fn unshift(
     headers: WriteHeaders,
 ) -> Result<Response, ApiError> {
     QueryParams::from_uri(&uri, &[])?;
-    let applied = handles.agreed.catalog.applied();
+    let applied = handles.catalog.applied();
     let shifted = applied.managed().and_then(|managed| find_shifted_region(managed, &name));
     let region = shifted.map_or_else(|| find_region(&handles, &name), Ok)?;
     let change = CatalogChange::Shift(ShiftChange::End { region, begun: None });

@@ -68,7 +68,7 @@ pub(in crate::api) async fn blacklist_status(
 ) -> Result<Response, ApiError> {
     QueryParams::from_uri(&uri, &[])?;
     let server = find_server(&handles, &id)?;
-    let applied = handles.agreed.catalog.applied();
+    let applied = handles.catalog.applied();
     let now_ms = sys::wall_now_ms();
     let entry = managed(&applied).and_then(|managed| managed.servers.get(&server));
     let entry = entry.filter(|entry| entry.is_blacklisted(now_ms));

@@ -21,8 +21,8 @@ use crate::peer::Handles;
 /// `GET /api/v1/failover`, also under the paths of the systems that Evenkeel replaces: returns the status of failover.
 pub(in crate::api) async fn status(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
     QueryParams::from_uri(&uri, &[])?;
-    let applied = handles.agreed.catalog.applied();
-    let status = handles.agreed.election_status();
+    let applied = handles.catalog.applied();
+    let status = handles.election_status();
     let none = ManagedState::default();
     let managed = managed(&applied).unwrap_or(&none);
     let now_ms = sys::wall_now_ms();

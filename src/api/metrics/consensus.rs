@@ -8,7 +8,7 @@ use super::writer::{EncodeResult, MetricsWriter};
 use crate::peer::Handles;
 
 pub(super) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
-    let (status, applied) = (handles.agreed.election_status(), handles.agreed.catalog.applied());
+    let (status, applied) = (handles.election_status(), handles.catalog.applied());
     page.write_single(metrics::ELECTION_TERM, [status.term.get()])?;
     page.write_single(metrics::ELECTION_LEADING, [matches!(status.leadership, Leadership::Own { .. })])?;
     page.write_single(metrics::ELECTION_LEADER_KNOWN, [status.leader(&handles.id).is_some()])?;
@@ -22,7 +22,7 @@ pub(super) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> 
     page.write_single(metrics::RECOVERIES, [events.recoveries])?;
     page.write_single(metrics::RECOVERY_TIME, [events.recovery_time.as_secs_f64()])?;
 
-    let raised = handles.agreed.alerts.raised();
+    let raised = handles.alerts.raised();
     page.write_metric(metrics::ALERTS, raised.iter().map(|raised| (alert_labels(&raised.alert.alert), true)))?;
     let silenced = raised.iter().map(|raised| (alert_labels(&raised.alert.alert), raised.silence.is_some()));
     page.write_metric(metrics::ALERTS_SILENCED, silenced)

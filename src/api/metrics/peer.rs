@@ -31,9 +31,9 @@ pub(super) fn write_metrics(state: &ApiState, page: &mut MetricsWriter<'_>) -> E
     page.write_metric(metrics::CHILD_EVENTS, children.iter().filter_map(|of| Some(([of.name.as_str()], of.events?))))?;
     page.write_metric(metrics::CHILD_QUEUE, figures(|of| Some(of.queue? as f64)))?;
     page.write_metric(metrics::CHILD_LONGEST_STEP, figures(|of| Some(of.longest_step_ms? / 1e3)))?;
-    let certificates = handles.agreed.alerts.certificates.first_to_end();
+    let certificates = handles.alerts.certificates.first_to_end();
     let ends = certificates.iter().map(|(purpose, period)| ([purpose.as_str()], period.end_ms() / 1_000));
-    let ordered = handles.agreed.certificates.list();
+    let ordered = handles.certificates.list();
     let of_ordered = |read: fn(&OrderedCertificate) -> Option<u64>| {
         ordered.iter().filter_map(move |of| Some(([of.wanted.name()], read(of)?)))
     };
@@ -44,7 +44,7 @@ pub(super) fn write_metrics(state: &ApiState, page: &mut MetricsWriter<'_>) -> E
         metrics::CERTIFICATE_FAILURES,
         of_ordered(|of| Some(of.failure().map_or(0, |of| of.count.into()))),
     )?;
-    let held = handles.agreed.addresses.list().into_iter();
+    let held = handles.addresses.list().into_iter();
     let held: Vec<_> = held.map(|(address, is_held)| (address.to_string(), is_held)).collect();
     page.write_metric(metrics::ADDRESS_HELD, held.iter().map(|(address, is_held)| ([address.as_str()], *is_held)))?;
 

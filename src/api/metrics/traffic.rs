@@ -75,9 +75,9 @@ fn write_limits(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult
         [rate, connections].into_iter().flatten().map(of)
     });
     page.write_metric(metrics::REQUESTS_LIMITED, refused)?;
-    page.write_single(metrics::LIMIT_MEMORY, [handles.limiter.bytes()])?;
-    page.write_single(metrics::LIMIT_FORGOTTEN, [handles.limiter.forgotten()])?;
-    page.write_single(metrics::LIMIT_UNCOUNTED, [handles.limiter.uncounted()])
+    page.write_single(metrics::LIMIT_MEMORY, [handles.limits.limiter.bytes()])?;
+    page.write_single(metrics::LIMIT_FORGOTTEN, [handles.limits.limiter.forgotten()])?;
+    page.write_single(metrics::LIMIT_UNCOUNTED, [handles.limits.limiter.uncounted()])
 }
 
 /// Writes the metrics of the DNS server. A peer without `[dns]` has none.

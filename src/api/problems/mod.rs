@@ -60,7 +60,7 @@ impl Problems {
     pub(super) fn current_with_alerts(&self) -> (Vec<Problem>, Vec<ActiveAlert>) {
         // With the lock, a search that began earlier cannot end problems that a later one has found.
         let mut times = self.times();
-        let (now, alerts) = (Now::read(), self.handles.agreed.alerts.raised());
+        let (now, alerts) = (Now::read(), self.handles.alerts.raised());
         let mut problems = find_problems(&self.handles, &alerts, now);
         times.update(&mut problems, now.ms);
         problems.sort_by_key(|problem| problem.severity);
@@ -126,10 +126,10 @@ fn find_problems(handles: &Handles, alerts: &[ActiveAlert], now: Now) -> Vec<Pro
     }
     found.extend(handles.disk_error().map(|error| problems::disk_failing(&error)));
     found.extend(handles.children.children().iter().filter_map(own::failed_child));
-    found.extend(handles.agreed.certificates.problems(now.ms));
-    found.extend(handles.agreed.addresses.problems());
-    found.extend(handles.agreed.discovery.problems());
-    found.extend(handles.agreed.limits.problems());
+    found.extend(handles.certificates.problems(now.ms));
+    found.extend(handles.addresses.problems());
+    found.extend(handles.discovery.problems());
+    found.extend(handles.limits.problems());
     found.extend(setup::setup_problems(handles, &view));
     found.extend(problems::region_problems(&view, managed, now.at));
     for alert in alerts {

@@ -100,7 +100,7 @@ pub(super) fn listener_problems(handles: &Handles, view: &View, now: Now) -> Vec
     }
     for listener in listeners.iter() {
         let ip = listener.address.ip().to_canonical();
-        if !handles.agreed.addresses.has(ip) && sys::is_missing_address(ip) {
+        if !handles.addresses.has(ip) && sys::is_missing_address(ip) {
             let message = format!(
                 "Clients cannot reach listener {}: no interface of this machine has its address {ip}.",
                 listener.name

@@ -20,7 +20,7 @@ fn find_used(handles: &Handles) -> [BTreeSet<ProviderName>; 2] {
         oidc.extend(route.then.login.iter().filter_map(|login| login.oidc.clone()));
         jwt.extend(route.then.login.iter().filter_map(|login| login.jwt.clone()));
         if route.when.needs_claims() {
-            jwt.extend(handles.agreed.users.logins.issuer_names());
+            jwt.extend(handles.users.logins.issuer_names());
         }
     }
     [oidc, jwt]
@@ -28,7 +28,7 @@ fn find_used(handles: &Handles) -> [BTreeSet<ProviderName>; 2] {
 
 /// Reads the providers that are in use, for as long as the API runs.
 pub(super) async fn keep_refreshed(handles: &Handles) {
-    let logins = &handles.agreed.users.logins;
+    let logins = &handles.users.logins;
     loop {
         sleep(REFRESH_INTERVAL).await;
         let [oidc, jwt] = find_used(handles);
@@ -43,7 +43,7 @@ pub(super) async fn keep_refreshed(handles: &Handles) {
 
 /// Describes the providers in use that this peer does not have, or cannot read.
 pub(super) fn provider_problems(handles: &Handles) -> Vec<Problem> {
-    let (logins, [oidc, jwt]) = (&handles.agreed.users.logins, find_used(handles));
+    let (logins, [oidc, jwt]) = (&handles.users.logins, find_used(handles));
     let oidc = oidc.iter().map(|name| ("oidc", name, logins.provider(name.as_str()).map(|of| of.failure())));
     let jwt = jwt.iter().map(|name| ("jwt", name, logins.issuer(name.as_str()).map(|of| of.failure())));
     let problems = oidc.chain(jwt).filter_map(|(section, name, failure)| {

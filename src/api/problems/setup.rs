@@ -16,7 +16,7 @@ use crate::peer::Handles;
 
 /// Describes everything that is wrong with the setup.
 pub(super) fn setup_problems(handles: &Handles, view: &View) -> Vec<Problem> {
-    let applied = handles.agreed.catalog.applied();
+    let applied = handles.catalog.applied();
     // Pools without nodes are problems of their own, if clients need them.
     let of_catalog = applied.warnings.iter().filter(|warning| !is_about_empty_pool(warning));
     let mut found: Vec<Problem> =
@@ -39,7 +39,7 @@ fn describe_warning(Warning { key, message, .. }: &Warning) -> Problem {
 fn logins_without_users(handles: &Handles, view: &View) -> Vec<Problem> {
     let Some(status) = handles.settings.load_full() else { return Vec::new() };
     let listeners = &status.settings.proxy.listeners;
-    let users_of = |kind| LazyCell::new(move || handles.agreed.users.list(kind).unwrap_or_default());
+    let users_of = |kind| LazyCell::new(move || handles.users.list(kind).unwrap_or_default());
     let (of_sites, of_proxies) = (users_of(UserKind::Site), users_of(UserKind::Proxy));
     let admits_none = |patterns: &[TextPattern], users: &[(String, u64)]| {
         let admits =
@@ -66,7 +66,7 @@ fn logins_without_users(handles: &Handles, view: &View) -> Vec<Problem> {
 
 /// Describes the passwords of which this peer has only heard from a witness. It does not know the names of their users.
 fn missing_passwords(handles: &Handles) -> Option<Problem> {
-    let origins = handles.agreed.users.missing_passwords();
+    let origins = handles.users.missing_passwords();
     let changes = origins.iter().map(|origin| format!("{} at {}", origin.peer, rfc3339_from_ms(origin.at_ms)));
     let changes = join_names(changes, origins.len());
     let message = format!("Some users are refused, because this peer lacks the passwords that were set on {changes}.");
@@ -76,7 +76,7 @@ fn missing_passwords(handles: &Handles) -> Option<Problem> {
 
 /// Describes the changes that this peer cannot save, unless the election has found its disk failing too.
 fn unsaved_secrets(handles: &Handles) -> Option<Problem> {
-    let error = handles.agreed.certificates.secrets.disk_error().filter(|_| handles.disk_error().is_none())?;
+    let error = handles.secrets.disk_error().filter(|_| handles.disk_error().is_none())?;
     let message = format!("This peer cannot save changes of users and certificates on its disk: {error}.");
     Some(Problem::new(
         ProblemCode::DiskFailing,
@@ -87,7 +87,7 @@ fn unsaved_secrets(handles: &Handles) -> Option<Problem> {
 
 /// Describes the saved secrets that this peer could not read, and has not got from another peer.
 fn unreadable_secrets(handles: &Handles) -> Option<Problem> {
-    let files = handles.agreed.certificates.secrets.unreadable_files();
+    let files = handles.secrets.unreadable_files();
     let names = join_names(files.iter().map(|file| file.display()), files.len());
     let message = format!("This peer could not read {names} when it started, so users or certificates may be missing.");
     let advice = "Correct the owner or restore the files, and restart the peer. If they are lost, delete them.";

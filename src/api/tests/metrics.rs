@@ -22,7 +22,7 @@ async fn a_scrape_has_every_metric_exactly_once() {
     let floating =
         evenkeel_control::addresses::FloatingAddress { address, interface: None, prefer: false, command: None };
     let own = handles.context().own.id.clone();
-    handles.agreed.addresses = evenkeel_control::addresses::AddressHandle::new(own, &[floating], Default::default());
+    handles.addresses = evenkeel_control::addresses::AddressHandle::new(own, &[floating], Default::default());
     let front = &handles.listeners.now()[0];
     front.failures.timeouts_head.store(5, Relaxed);
     front.failures.timeouts_connect.store(4, Relaxed);
@@ -34,7 +34,7 @@ async fn a_scrape_has_every_metric_exactly_once() {
     node.live.note_response_time(Duration::from_millis(2));
     let until = std::time::SystemTime::UNIX_EPOCH + Duration::from_secs(7);
     let period = evenkeel_core::tls::ValidityPeriod::new(std::time::SystemTime::UNIX_EPOCH, until);
-    handles.agreed.alerts.certificates.set(vec![evenkeel_core::tls::CertificateUse::without_names("API", period)]);
+    handles.alerts.certificates.set(vec![evenkeel_core::tls::CertificateUse::without_names("API", period)]);
     add_limited_route(&handles);
     let desired = json!({ "acme": {}, "certificate": [{ "names": ["shop.example"] }] });
     let ordering = catalog::schema::read_catalog(desired.as_object().unwrap(), catalog::schema::UnknownKeys::Refused);

@@ -19,7 +19,6 @@ use evenkeel_cluster::supervise::{ChildState, ChildStatus, ChildStatusBoard, Sup
 use evenkeel_cluster::wire::RejectReason;
 use evenkeel_control::history::{History, HistorySettings};
 use evenkeel_core::geo::GeoCell;
-use evenkeel_core::keys::KeyRing;
 use evenkeel_core::model::bounds::{API_BODY_BYTES_MAX, API_CONNECTIONS_MAX, API_CONNECTIONS_OF_ONE_MAX};
 use evenkeel_core::model::{
     Actions, AdminState, Catalog, CatalogParts, Conditions, FinalAction, Health, LimitKeySource, Member, Members, Node,
@@ -30,9 +29,7 @@ use evenkeel_core::rate_limit::Limiter;
 use evenkeel_core::sys::{self, Rng};
 use evenkeel_core::view::{self, Event, View, ViewCell, ViewChanges};
 use evenkeel_proxy::access_log::{AccessLog, AccessLogSettings, SamplingRate};
-use evenkeel_proxy::explain::{ExplainContext, Explainer};
 use evenkeel_proxy::traces::{self, TraceSettings, Tracer};
-use evenkeel_proxy::{CookieKeys, CookieKeysCell};
 use http_body_util::BodyExt;
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -42,7 +39,7 @@ use self::cluster::in_cluster;
 use super::access::{Authenticator, UserList};
 use super::router::router;
 use super::settings::ListenAddress;
-use crate::peer::testing::consensus_handles;
+use crate::peer::testing::idle_handles;
 use crate::peer::{BoundListener, ClusterHandles, Handles};
 
 mod addresses;
@@ -140,10 +137,6 @@ pub(super) fn gate(access: UserList) -> Authenticator {
     )
 }
 
-fn cookie_keys() -> CookieKeysCell {
-    CookieKeys::from_key_ring(&KeyRing::of_loopback(&"evenkeel".parse().unwrap())).into()
-}
-
 /// Opens a tracer whose collector does not exist; `None`: this build does not support traces.
 fn tracer() -> Option<Arc<Tracer>> {
     let settings = TraceSettings {
@@ -170,25 +163,12 @@ fn empty_handles() -> Handles {
     let own = Member { id: "ams-1".parse().unwrap(), region: RegionName::default() };
     let context = PeerContext { view: view.clone(), ..PeerContext::new(own, catalog::AppliedCatalog::default()).0 };
     let dns = explain_dns::dns_handle(&context);
-    let limiter = Arc::new(Limiter::new(std::hash::RandomState::new(), sys::now()));
-    let (agreed, _) = consensus_handles(&context, tempfile::tempdir().unwrap().path());
-    agreed.alerts.own.send_replace(Arc::new([("no_leader".to_owned(), no_leader_alert())].into()));
-    let disk = Some((HistorySettings::default(), agreed.data_folder.path().join("history")));
-    let history = History::new("ams-1".parse().unwrap(), context.events.clone(), disk);
+    let (idle, _) = idle_handles(&context, tempfile::tempdir().unwrap().path());
+    idle.alerts.own.send_replace(Arc::new([("no_leader".to_owned(), no_leader_alert())].into()));
+    let disk = Some((HistorySettings::default(), idle.data_folder.path().join("history")));
     Handles {
-        id: "ams-1".parse().unwrap(),
-        region: RegionName::default(),
-        explainer: Explainer::new(
-            watch::channel(Arc::from([])).1,
-            view.clone(),
-            ExplainContext { cookie_keys: cookie_keys(), geo: GeoCell::default(), limiter: Arc::clone(&limiter) },
-        ),
-        limiter,
         traces: tracer(),
-        settings: Arc::default(),
-        view,
-        history,
-        started: sys::now(),
+        history: History::new("ams-1".parse().unwrap(), context.events.clone(), disk),
         listeners: watch::channel::<Arc<[_]>>(Arc::new([BoundListener {
             name: "front".parse().unwrap(),
             connections_max: 100,
@@ -202,15 +182,8 @@ fn empty_handles() -> Handles {
         }]))
         .1
         .into(),
-        tls: evenkeel_core::tls::ClientConfigs::trusting([]).unwrap().into(),
-        checker: evenkeel_control::health::CheckBackend::Nodes(
-            evenkeel_core::tls::ClientConfigs::trusting([]).unwrap().into(),
-        ),
-        children: ChildStatusBoard::default(),
-        readiness: context.readiness.clone(),
-        agreed,
         dns: Some(dns),
-        cluster: None,
+        ..idle
     }
 }
 

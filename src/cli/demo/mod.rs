@@ -166,7 +166,7 @@ fn record_changes(peers: &[DemoPeer], changes: &mut ChangeReporter) {
 fn known_leader(peers: &[DemoPeer]) -> Option<(Term, PeerId)> {
     let leaders = peers.iter().filter_map(DemoPeer::running).filter_map(|running| {
         let handles = running.handles();
-        let status = handles.agreed.election_status();
+        let status = handles.election_status();
         Some((status.term, status.leader(&handles.id)?.clone()))
     });
     leaders.max()

@@ -30,12 +30,12 @@ type AfterRestart = ControlFlow<Result<(), CliError>, RunningPeer>;
 
 /// Saves the shared state, unless the new process can get it from another peer.
 async fn save_only_copies(handles: &Handles) -> Result<(), String> {
-    let secrets = &handles.agreed.certificates.secrets;
+    let secrets = &handles.secrets;
     if secrets.keepers().is_some_and(|keepers| keepers.iter().any(|peer| *peer != handles.id)) {
         return Ok(());
     }
     secrets.save().await?;
-    handles.agreed.limits.save().await
+    handles.limits.save().await
 }
 
 impl PeerProcess {

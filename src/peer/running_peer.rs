@@ -1,5 +1,4 @@
-//! Starts and stops a peer: opens its resources, starts its control plane and its data plane, and stops them in reverse
-//! order.
+//! A running peer: it opens its listeners, and stops its data plane before its control plane.
 
 use std::future::ready;
 use std::io;
@@ -7,26 +6,16 @@ use std::sync::Arc;
 
 use evenkeel_cluster::carry::Paths;
 use evenkeel_cluster::supervise::{AddChildError, ChildSpec};
+use evenkeel_control::dns::{DnsHandle, DnsSettings, DnsSockets};
 use evenkeel_control::speed_test::PeerSpeedSettings;
 use evenkeel_core::sys::{self, SharedSockets};
 use tokio::sync::watch;
 
-use super::address_traffic::AddressTraffic;
 use super::control_plane::ControlPlane;
 use super::data_plane::DataPlane;
-use super::dns::PeerDns;
 use super::handles::Handles;
-use super::missing_pools::missing_pools_child;
-use super::missing_tls_profiles::missing_profiles_child;
 use super::opening::wait_until_informed;
 use super::paths::PathsGuard;
-use super::resources::PeerResources;
-use super::session_cookie_keys::cookie_key_child;
-use super::settings::PeerSettings;
-use super::sockets::PeerSockets;
-use super::start_error::PeerStartError;
-
-mod reload;
 
 /// A running peer. Dropping it ends the peer without a drain; [`Peer::stop`] drains.
 #[derive(Debug)]
@@ -38,71 +27,24 @@ pub struct Peer {
     /// The DNS server; `None`: the settings have none.
     pub(super) dns: Option<PeerDns>,
     /// The settings of speed tests, such as the addresses that they may reach.
-    speed: watch::Sender<Arc<PeerSpeedSettings>>,
+    pub(super) speed: watch::Sender<Arc<PeerSpeedSettings>>,
+}
+
+/// The DNS server of a peer.
+#[derive(Debug)]
+pub(super) struct PeerDns {
+    pub(super) handle: DnsHandle,
+    pub(super) sockets: Arc<DnsSockets>,
+    /// Channel for changed settings.
+    pub(super) settings: watch::Sender<Arc<DnsSettings>>,
 }
 
 impl Peer {
-    /// Starts a peer on sockets that are bound already. It accepts no connections before
-    /// [`Peer::open`]: if the rest of its process cannot start, another one goes on with the same sockets.
-    ///
-    /// `api` is the address of this peer's API, which other peers display.
-    pub(crate) async fn start_on(
-        settings: PeerSettings,
-        api: String,
-        sockets: PeerSockets,
-    ) -> Result<Self, PeerStartError> {
-        let (started, settings) = (sys::now(), Arc::new(settings));
-        let is_restart = sockets.is_restart;
-        let (mut resources, view_queue) = PeerResources::open(&settings, sockets).await?;
-        // This comes before gossip starts, or another peer could take its turn to restart.
-        resources.context.state.update(|state| state.report.is_restarting = is_restart);
-        let control = ControlPlane::start(&settings, &api, &mut resources, view_queue).await?;
-        let paths = PathsGuard(control.cluster.as_ref().and_then(|cluster| cluster.handles.paths.clone()));
-        let data = DataPlane::start(&settings, &resources, &control).await?;
-        let ControlPlane { context, agreed, supervisor, .. } = &control;
-        let PeerResources { listeners, tls, dns, speed, history, .. } = resources;
-        supervisor.add(missing_pools_child(listeners.subscribe_display(), context.view.clone())).await?;
-        let (secrets, own_key) = (agreed.certificates.secrets.clone(), data.own_cookie_key.subscribe());
-        if settings.cluster.is_some() {
-            supervisor.add(cookie_key_child(secrets, own_key, data.cookie_keys.clone())).await?;
-        }
-        supervisor.add(missing_profiles_child(tls.clone(), context.view.clone())).await?;
-        let dns = match settings.dns.as_ref().zip(dns) {
-            Some((settings, sockets)) => Some(PeerDns::start(&control, settings, sockets, data.geo.clone()).await?),
-            None => None,
-        };
-        let handles = Handles {
-            id: context.own.id.clone(),
-            region: context.own.region.clone(),
-            view: context.view.clone(),
-            started,
-            listeners: listeners.subscribe_display(),
-            settings: Default::default(),
-            tls,
-            checker: control.checker.clone(),
-            explainer: data.explainer(context),
-            limiter: Arc::clone(&data.limiter),
-            traces: data.traces.clone(),
-            children: control.board.clone(),
-            readiness: context.readiness.clone(),
-            agreed: agreed.clone(),
-            history,
-            dns: dns.as_ref().map(|dns| dns.handle.clone()),
-            cluster: control.cluster.as_ref().map(|cluster| cluster.handles.clone()),
-        };
-        let (phase, moved_addresses) = (data.phase.clone(), data.moved_addresses.clone());
-        let traffic = AddressTraffic { handles: handles.clone(), listeners, phase, moved_addresses };
-        if let Some(child) = agreed.addresses.child(context, Arc::new(traffic)) {
-            supervisor.add(child).await?;
-        }
-        Ok(Self { handles, control, data, paths, dns, speed })
-    }
-
     /// Lets the peer accept connections when it knows the state of its nodes, and `allowed` has completed after that.
     pub(crate) fn open(&self, allowed: impl Future<Output = ()> + Send + 'static) {
-        let (context, opener) = (self.control.context.clone(), self.data.opener());
+        let (context, opener) = (self.handles.context().clone(), self.data.opener());
         let preset = self.handles.cluster.as_ref().map(|cluster| cluster.preset);
-        let certificates = self.handles.agreed.certificates.clone();
+        let certificates = self.handles.certificates.clone();
         self.control.thread.runtime.spawn(async move {
             wait_until_informed(&context, preset, &certificates).await;
             allowed.await;
@@ -147,7 +89,7 @@ impl Peer {
         self.handles.readiness.set_draining();
         self.paths.get().into_iter().for_each(Paths::withdraw);
         let announced = self.control.announce_shutdown().await;
-        let addresses = &self.handles.agreed.addresses;
+        let addresses = &self.handles.addresses;
         addresses.wait_handed_over().await;
         let deadline = sys::now() + self.data.settings.announce + self.data.settings.drain;
         let others_ended = async { tokio::join!(earlier_ended, self.paths.carried_ended()).0 };

@@ -19,10 +19,11 @@ use evenkeel_core::tls::{CertificateUse, TlsError, TlsProfile};
 use evenkeel_driver::DriverSettings;
 use evenkeel_proxy::{CookieKeys, ListenerSettings, Listeners, ListenersError};
 
-use super::super::drivers::create_drivers;
-use super::super::session_cookie_keys::cookie_keys_after_reload;
-use super::super::settings::ClusterSettings;
-use super::Peer;
+use super::builder::create_drivers;
+use super::handles::Handles;
+use super::running_peer::Peer;
+use super::session_cookie_keys::cookie_keys_after_reload;
+use super::settings::ClusterSettings;
 
 impl Peer {
     /// Uses new cluster keys or certificates for new links, and new keys for session cookies. Existing links are not
@@ -31,7 +32,7 @@ impl Peer {
     pub fn rekey(&self, settings: &ClusterSettings) -> Result<(), TrustError> {
         self.control.cluster.iter().flat_map(|of| &of.quic).try_for_each(|link| link.set_trust(&settings.trust))?;
         self.paths.get().into_iter().for_each(|paths| paths.set_trust(settings.trust.clone()));
-        let folder = &self.handles.agreed.data_folder;
+        let folder = &self.handles.data_folder;
         if let Some(keys) = cookie_keys_after_reload(settings, &self.data.own_cookie_key, folder) {
             self.data.cookie_keys.replace(CookieKeys::from_key_ring(&keys));
         }
@@ -51,7 +52,7 @@ impl Peer {
     /// [`Peer::file_was_read`], because that catalog may contain the routes that protect the listener. Until then,
     /// clients wait in the backlog.
     pub fn listen(&self, listeners: &Listeners, after_catalog: bool) {
-        let catalog = after_catalog.then(|| self.handles.agreed.file.clone().wait_served());
+        let catalog = after_catalog.then(|| self.handles.catalog_file.clone().wait_served());
         self.data.listeners.replace(listeners, catalog.map(|served| (served, &self.control.thread.runtime)));
     }
 
@@ -70,13 +71,13 @@ impl Peer {
     /// Replaces the drivers that move, start and stop nodes on this peer. The old drivers finish what they have
     /// started.
     pub fn set_drivers(&self, drivers: BTreeMap<DriverName, DriverSettings>) {
-        let agreed = &self.handles.agreed;
-        agreed.failover.executor().set_drivers(create_drivers(drivers, &self.control.context, &agreed.data_folder));
+        let Handles { failover, data_folder, .. } = &self.handles;
+        failover.executor().set_drivers(create_drivers(drivers, self.handles.context(), data_folder));
     }
 
     /// Replaces the webhooks that receive alerts, and the commands for alerts and health checks.
     pub fn set_receivers(&self, receivers: Receivers) {
-        self.handles.agreed.alerts.notifier.set(receivers);
+        self.handles.alerts.notifier.set(receivers);
     }
 
     /// Replaces the addresses to which this peer carries new connections of others.
@@ -105,24 +106,24 @@ impl Peer {
 
     /// Replaces the list of certificates that the peer uses, from which it warns of those that expire.
     pub fn set_certificate_validity(&self, certificates: Vec<CertificateUse>) {
-        self.handles.agreed.alerts.certificates.set(certificates);
+        self.handles.alerts.certificates.set(certificates);
     }
 
     /// Records the catalog from this peer's settings file after the file was read again. With `applies`, it replaces
     /// the cluster's catalog as soon as there is a leader. Only a peer that follows its file does that.
     pub fn file_was_read(&self, desired: &Arc<JsonObject>, applies: bool) {
-        self.handles.agreed.file.set_last_read(desired, applies);
+        self.handles.catalog_file.set_last_read(desired, applies);
     }
 
     /// Returns the catalog from the settings file that is still to be applied; `None`: this peer serves it already, or
     /// it was rejected.
     pub fn file_under_way(&self) -> Option<Arc<JsonObject>> {
-        self.handles.agreed.file.pending()
+        self.handles.catalog_file.pending()
     }
 
     /// Replaces the catalog that this peer serves. Active requests continue.
     #[doc(hidden)]
     pub fn set_catalog(&self, catalog: Arc<Catalog>) {
-        self.control.context.state.update(|state| Arc::make_mut(&mut state.applied).catalog = catalog);
+        self.handles.context().state.update(|state| Arc::make_mut(&mut state.applied).catalog = catalog);
     }
 }

@@ -1,0 +1,386 @@
+//! Connects each part of a peer with its settings, its resources and the other parts. `parts.rs` has their list.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use evenkeel_cluster::carry::paths_child;
+use evenkeel_cluster::catalog::{CatalogFile, CatalogHandle, CatalogSetup};
+use evenkeel_cluster::context::PeerContext;
+use evenkeel_cluster::drains::drain_start_times_child;
+use evenkeel_cluster::election::{ElectionRequest, ElectionTiming, Founders, election_child, founding_child};
+use evenkeel_cluster::gossip::{self, GossipSettings, GossipSetup, GossipTiming, gossip_child};
+use evenkeel_cluster::link::{PeerRequest, ReceivedMessage};
+use evenkeel_cluster::secrets::Secrets;
+use evenkeel_cluster::supervise::ChildSpec;
+use evenkeel_cluster::view_part::view_child;
+use evenkeel_control::addresses::FloatingAddress;
+use evenkeel_control::alert::{AlertHandle, Notifier, alert_children};
+use evenkeel_control::certificates::{CertificateHandle, ListenerFacts, certificate_children};
+use evenkeel_control::containers::{ContainerEngines, address_problems_child};
+use evenkeel_control::discovery::DiscoveryHandle;
+use evenkeel_control::dns::{DnsServer, DnsSockets, DnsSources, region_distances_child};
+use evenkeel_control::failover::{FailoverHandle, failover_child, wake_child};
+use evenkeel_control::health::{
+    CheckBackend, HOST_ADDRESSES, HealthSetup, NodeChecker, dead_nodes_child, far_regions_child, health_child,
+    outliers_child, role_changes_child,
+};
+use evenkeel_control::history::ClusterEventRecorder;
+use evenkeel_control::limits::LimitsHandle;
+use evenkeel_control::speed_test::{SpeedHandle, SpeedSetup, speed_test_child};
+use evenkeel_control::users::UsersHandle;
+use evenkeel_core::login::Logins;
+use evenkeel_core::model::{Cidr, DriverName, ListenerRole, NodeAddress, Preset, TrafficFailure};
+use evenkeel_core::sys::command::Commands;
+use evenkeel_core::sys::{self, DataFolder, ProcessMonitor, Rng};
+use evenkeel_core::tls::CertificateList;
+use evenkeel_core::view;
+use evenkeel_driver::{ContainerOwner, Driver, DriverSettings, Executor, locate_folder};
+use evenkeel_proxy::{Listeners, Protocol};
+use tokio::sync::{Mutex, mpsc, watch};
+
+use super::Handles;
+use super::address_traffic::AddressTraffic;
+use super::cluster::ClusterLink;
+use super::data_plane::DataPlane;
+use super::handles::ClusterHandles;
+use super::missing_pools::{missing_pools_child, missing_profiles_child};
+use super::resources::PeerResources;
+use super::rpc_server::peer_requests_child;
+use super::running_peer::PeerDns;
+use super::session_cookie_keys::cookie_key_child;
+use super::settings::PeerSettings;
+
+/// Name of the folder, inside the peer's data folder, in which the executor records the latest plan for each node.
+const DRIVER_FOLDER: &str = "driver";
+
+/// Creates the parts of a peer, and collects their children for the supervisor.
+pub(super) struct PartBuilder<'p> {
+    settings: &'p PeerSettings,
+    resources: &'p PeerResources,
+    context: &'p PeerContext,
+    cluster: Option<&'p ClusterLink>,
+    executor: Executor,
+    containers: ContainerEngines,
+    notifier: Notifier,
+    children: Vec<ChildSpec>,
+}
+
+impl<'p> PartBuilder<'p> {
+    pub(super) fn new(
+        settings: &'p PeerSettings,
+        resources: &'p PeerResources,
+        cluster: Option<&'p ClusterLink>,
+    ) -> Self {
+        let PeerResources { context, saved, tls, .. } = resources;
+        let drivers = create_drivers(settings.drivers.clone(), context, &saved.folder);
+        let executor = Executor::new(drivers, saved.folder.create_subfolder(DRIVER_FOLDER), Rng::new());
+        let containers = ContainerEngines::new(context, executor.clone());
+        // Without a cluster, the peer's own ID serves as a unique name.
+        let cluster_name = settings.cluster.as_ref().map_or(settings.id.as_str(), |cluster| cluster.name.as_str());
+        let notifier = Notifier::new(settings.receivers.clone(), tls.clone()).with_cluster_name(cluster_name);
+        Self { settings, resources, context, cluster, executor, containers, notifier, children: Vec::new() }
+    }
+
+    pub(super) fn into_children(self) -> Vec<ChildSpec> {
+        self.children
+    }
+
+    /// Returns the `[[command]]` sections of the settings, which several parts run.
+    pub(super) fn commands(&self) -> Commands {
+        self.notifier.commands.clone()
+    }
+
+    /// Returns the address of this peer in its cluster.
+    fn advertised_ip(&self) -> Option<IpAddr> {
+        self.cluster.map(|cluster| cluster.handles.advertise.ip().to_canonical())
+    }
+
+    /// Adds the only writer of the view, the snapshot of all nodes from which requests pick one.
+    pub(super) fn view(&mut self, queue: mpsc::Receiver<view::Event>) {
+        self.children.push(view_child(self.context, queue));
+    }
+
+    /// Adds the election of the leader. Returns the queue for requests to this peer's elector.
+    pub(super) fn election(&mut self, messages: mpsc::Receiver<ReceivedMessage>) -> mpsc::Sender<ElectionRequest> {
+        let cluster = self.settings.cluster.as_ref();
+        let timing = ElectionTiming::from_preset(cluster.map_or(Preset::Local, |cluster| cluster.preset));
+        let timing = cluster.and_then(|cluster| timing.with_timeout(cluster.election_timeout?)).unwrap_or(timing);
+        let timing = if self.settings.catalog.pools().is_empty() { timing.yielding_first_election() } else { timing };
+        let (elector, child) = election_child(self.context, timing, Arc::clone(&self.resources.saved.store), messages);
+        self.children.push(child);
+        elector
+    }
+
+    /// Adds the catalog, on which the electors agree, and what applies the one in the settings file.
+    pub(super) fn catalog(&mut self, elector: mpsc::Sender<ElectionRequest>) -> (CatalogHandle, CatalogFile) {
+        let PeerSettings { cluster, desired, follow_file, .. } = self.settings;
+        let setup = CatalogSetup {
+            desired: Arc::clone(desired),
+            default_electors: cluster.as_ref().is_none_or(|cluster| cluster.founders == Founders::Seeds),
+            file_first: *follow_file && cluster.is_none(),
+            elector,
+            store: Arc::clone(&self.resources.saved.store),
+            versions: self.resources.saved.versions.clone(),
+        };
+        let (catalog, child) = CatalogHandle::new(self.context, setup);
+        let file = CatalogFile::new(catalog.clone(), desired, *follow_file);
+        self.children.extend([child].into_iter().chain(file.child()));
+        self.children.extend(cluster.as_ref().map(|_| catalog.electors_child()));
+        (catalog, file)
+    }
+
+    /// Adds the table for what peers share without a leader.
+    pub(super) fn secrets(&mut self) -> Secrets {
+        // A DNS server needs the answers to challenges.
+        let (listeners, has_dns) = (self.resources.listeners.clone(), self.settings.dns.is_some());
+        let is_needed = Arc::new(move || has_dns || !listeners.open_and_pending().is_empty());
+        let secrets = Secrets::new(self.context, self.resources.saved.secrets.clone(), is_needed);
+        self.children.extend(secrets.children());
+        secrets
+    }
+
+    pub(super) fn certificates(&mut self, secrets: &Secrets) -> CertificateHandle {
+        let listeners = self.resources.listeners.clone();
+        let facts = Arc::new(move || describe_listeners(&listeners.open_and_pending()));
+        let handle = CertificateHandle::new(secrets.clone(), self.resources.tls.clone(), self.commands(), facts);
+        self.children.extend(certificate_children(&handle));
+        handle
+    }
+
+    pub(super) fn discovery(&mut self, secrets: &Secrets) -> DiscoveryHandle {
+        let (sources, saved) = (&self.settings.sources, &self.resources.saved);
+        let (handle, children) = DiscoveryHandle::new(
+            secrets,
+            self.advertised_ip(),
+            (sources, &self.commands()),
+            (&saved.folder, saved.discovered.clone()),
+        );
+        self.children.extend(children);
+        handle
+    }
+
+    /// Adds the limits of all peers together, the bans, and the lists of clients.
+    pub(super) fn limits(&mut self, secrets: &Secrets) -> LimitsHandle {
+        let PeerResources { saved, listeners, tls, .. } = self.resources;
+        let own = self.advertised_ip().into_iter().chain(self.settings.addresses.iter().map(FloatingAddress::ip));
+        let (own, listeners): (Vec<Cidr>, _) = (own.map(Cidr::from).collect(), listeners.subscribe());
+        let protected = Arc::new(move || {
+            let listeners = Arc::clone(&listeners.borrow());
+            let proxies = listeners.iter().flat_map(|open| &open.listener.trusted_proxies);
+            proxies.chain(&own).copied().collect()
+        });
+        let (handle, children) =
+            LimitsHandle::new(secrets, protected, (&self.settings.lists, tls), (&saved.folder, saved.clients.clone()));
+        self.children.extend(children);
+        handle
+    }
+
+    /// Adds the users and the providers for logins at sites and proxies.
+    pub(super) fn users(&mut self, secrets: &Secrets, limits: &LimitsHandle) -> UsersHandle {
+        let logins = Logins::new(&limits.limiter, self.resources.tls.clone());
+        logins.set_providers(&self.settings.providers);
+        let (handle, child) = UsersHandle::new(secrets.clone(), Arc::new(logins));
+        self.children.push(child);
+        handle
+    }
+
+    /// Adds the speed tests. They never reach `api`, the address of this peer's API, or one of its listeners.
+    pub(super) fn speed_tests(
+        &mut self,
+        catalog: &CatalogHandle,
+        api: &str,
+        messages: mpsc::Receiver<ReceivedMessage>,
+    ) -> SpeedHandle {
+        // This is `None` for a Unix socket, which no test can reach.
+        let api = api.parse::<NodeAddress>().ok().and_then(|address| address.literal());
+        let listeners = self.resources.listeners.subscribe_display();
+        let setup = SpeedSetup {
+            settings: self.resources.speed.subscribe(),
+            tls: self.resources.tls.clone(),
+            containers: self.containers.clone(),
+            history: self.resources.history.clone(),
+            listens: Arc::new(move || listeners.now().iter().map(|listener| listener.address).chain(api).collect()),
+        };
+        let (handle, child) = speed_test_child(catalog, setup, messages);
+        self.children.push(child);
+        handle
+    }
+
+    /// Adds failover, which decides at the leader, and runs the drivers at every peer.
+    pub(super) fn failover(&mut self, catalog: &CatalogHandle) -> FailoverHandle {
+        let (handle, child) = failover_child(catalog, self.executor.clone(), self.resources.tls.clone());
+        self.children.extend([child, wake_child(&handle)]);
+        handle
+    }
+
+    pub(super) fn alerts(
+        &mut self,
+        failover: &FailoverHandle,
+        certificates: &CertificateHandle,
+        discovery: &DiscoveryHandle,
+    ) -> AlertHandle {
+        let PeerResources { saved, history, listeners, .. } = self.resources;
+        let (ordered, sources, listeners) = (certificates.clone(), discovery.clone(), listeners.subscribe_display());
+        let handle = AlertHandle {
+            failover: failover.clone(),
+            own: watch::Sender::new(Arc::clone(&saved.alerts)),
+            current: Arc::default(),
+            notifier: self.notifier.clone(),
+            history: history.clone(),
+            writer_pools: Arc::new(move || {
+                let listeners = listeners.now();
+                let writers = listeners.iter().filter(|listener| listener.role == Some(ListenerRole::Writer));
+                writers.map(|listener| listener.pool.clone()).collect()
+            }),
+            certificates: CertificateList::default(),
+            problems: Arc::new(move || [ordered.problems(sys::wall_now_ms()), sources.problems()].concat()),
+        };
+        self.children.extend(alert_children(&handle, &saved.folder));
+        handle
+    }
+
+    /// Adds the health checks, and what watches nodes in other ways. Returns what runs single checks, and the queue for
+    /// signs of failed nodes. `hints` are those of other peers.
+    pub(super) fn health(
+        &mut self,
+        hints: mpsc::Receiver<ReceivedMessage>,
+    ) -> (CheckBackend, mpsc::Sender<TrafficFailure>) {
+        let PeerResources { context, saved, tls, .. } = self.resources;
+        let checker = CheckBackend::Nodes(NodeChecker {
+            tls: tls.clone(),
+            containers: Arc::new(self.containers.clone()),
+            commands: self.commands(),
+            processes: ProcessMonitor::default(),
+        });
+        let (address_problems, addresses) =
+            address_problems_child(context, self.executor.clone(), Arc::clone(&saved.containers));
+        let (saved_names, names) = watch::channel(Arc::clone(&saved.names));
+        let setup = HealthSetup::new(context, checker.clone(), Rng::new());
+        let (suspects, checks) = health_child(context, HealthSetup { address_problems, saved_names, ..setup }, hints);
+        self.children.extend([addresses, HOST_ADDRESSES.child("host-names", &saved.folder, names), checks]);
+        let view = || context.view.clone();
+        self.children.extend([outliers_child(context), dead_nodes_child(view()), role_changes_child(context)]);
+        self.children.extend(self.cluster.map(|_| far_regions_child(view(), checker.clone())));
+        (checker, suspects)
+    }
+
+    /// Adds the gossip by which peers find each other and share what they know of the nodes.
+    pub(super) fn gossip(&mut self, messages: mpsc::Receiver<ReceivedMessage>) {
+        let Some((cluster, of_cluster)) = self.cluster.zip(self.settings.cluster.as_ref()) else { return };
+        let ClusterHandles { name, preset, advertise, api, link, gossip: counts, .. } = cluster.handles.clone();
+        let settings = GossipSettings {
+            cluster: name,
+            id: self.settings.id.clone(),
+            region: self.settings.region.clone(),
+            advertise,
+            api,
+            public_addresses: self.settings.dns.as_ref().map(|dns| dns.public_addresses.clone()).unwrap_or_default(),
+            setup: gossip::PeerSetup { preset, has_pools: !self.settings.catalog.pools().is_empty() },
+            seeds: of_cluster.seeds.clone(),
+            timing: GossipTiming::from_preset(preset),
+        };
+        let (inbox, incarnations) = (Arc::new(Mutex::new(messages)), cluster.incarnations.clone());
+        self.children.extend([
+            gossip_child(self.context, GossipSetup { settings, link, inbox, counts, incarnations }),
+            drain_start_times_child(self.context),
+            founding_child(self.context, &of_cluster.founders, &of_cluster.seeds, advertise),
+        ]);
+    }
+
+    /// Adds the paths for traffic through other peers.
+    pub(super) fn paths(&mut self) {
+        let paths = self.cluster.and_then(|cluster| cluster.handles.paths.clone());
+        self.children.extend(paths.map(|paths| paths_child(self.context, paths)));
+    }
+
+    /// Adds what fills the history with events and samples.
+    pub(super) fn history(&mut self) -> ClusterEventRecorder {
+        let incarnation = self.cluster.map_or_else(sys::wall_now_ms, |cluster| cluster.handles.incarnation);
+        let recorder = ClusterEventRecorder::new(self.context, incarnation);
+        self.children.extend(recorder.children(&self.resources.history));
+        recorder
+    }
+
+    /// Adds the workers that serve clients, and what they need from the control plane.
+    pub(super) fn proxy(
+        &mut self,
+        secrets: &Secrets,
+        limits: &LimitsHandle,
+        users: &UsersHandle,
+        suspects: mpsc::Sender<TrafficFailure>,
+    ) -> DataPlane {
+        let PeerResources { context, listeners, tls, .. } = self.resources;
+        let (data, workers) = DataPlane::new(self.settings, self.resources, &limits.limiter, &users.logins, suspects);
+        self.children.extend(workers);
+        self.children.push(missing_pools_child(listeners.subscribe_display(), context.view.clone()));
+        let cookies = || cookie_key_child(secrets.clone(), data.own_cookie_key.subscribe(), data.cookie_keys.clone());
+        self.children.extend(self.cluster.is_some().then(cookies));
+        self.children.push(missing_profiles_child(tls.clone(), context.view.clone()));
+        data
+    }
+
+    /// Adds the DNS server, if the settings have one. Queries wait until the peer knows the state of its nodes.
+    pub(super) fn dns(
+        &mut self,
+        sockets: Option<DnsSockets>,
+        speed: &SpeedHandle,
+        data: &DataPlane,
+    ) -> Option<PeerDns> {
+        let (sockets, settings) = (sockets?, watch::Sender::new(Arc::new(self.settings.dns.clone()?)));
+        let (distances, distances_child) = region_distances_child(self.context, speed.clone());
+        let sources = DnsSources { settings: settings.subscribe(), context: self.context.clone(), distances };
+        let server = DnsServer::new(sockets, sources, data.geo.clone());
+        let dns = PeerDns { handle: server.handle(), sockets: server.sockets(), settings };
+        let child =
+            ChildSpec::task("dns", (server, self.context.readiness.clone()), |(server, readiness)| async move {
+                readiness.settled().await;
+                server.run().await;
+            });
+        self.children.extend(distances_child.into_iter().chain([child]));
+        Some(dns)
+    }
+
+    /// Adds the part that answers the requests of other peers.
+    pub(super) fn peer_requests(&mut self, handles: &Handles, requests: mpsc::Receiver<PeerRequest>) {
+        self.children.extend(self.cluster.map(|_| peer_requests_child(handles, requests)));
+    }
+
+    pub(super) fn floating_addresses(&mut self, handles: &Handles, data: &DataPlane) {
+        let (listeners, phase) = (self.resources.listeners.clone(), data.phase.clone());
+        let moved_addresses = data.moved_addresses.clone();
+        let traffic = AddressTraffic { handles: handles.clone(), listeners, phase, moved_addresses };
+        self.children.extend(handles.addresses.child(self.context, Arc::new(traffic)));
+    }
+}
+
+fn describe_listeners(listeners: &Listeners) -> ListenerFacts {
+    let mut facts = ListenerFacts::default();
+    for listener in listeners.iter().map(|open| &open.listener) {
+        facts.has_http |= listener.tls.is_none() && matches!(listener.protocol, Protocol::Http(_));
+        facts.has_tls |= listener.tls.is_some();
+        facts.certificates.extend(listener.tls.iter().flat_map(|tls| tls.server.certificates()).cloned());
+    }
+    facts
+}
+
+/// Creates the drivers that move, start and stop nodes, from settings that were already validated. A driver that fails
+/// nevertheless is logged and left out.
+pub(super) fn create_drivers(
+    drivers: BTreeMap<DriverName, DriverSettings>,
+    context: &PeerContext,
+    folder: &DataFolder,
+) -> BTreeMap<DriverName, Arc<dyn Driver>> {
+    let state = context.state.clone();
+    let cluster = Arc::new(move || state.load().election.cluster);
+    let owner = ContainerOwner { peer: context.own.id.clone(), folder: locate_folder(folder.path()), cluster };
+    let made = drivers.into_iter().filter_map(|(name, kind)| match kind.into_driver(&owner) {
+        Ok(driver) => Some((name, driver)),
+        Err(why) => {
+            tracing::error!(driver = %name, why, "Cannot set up a driver. This peer cannot move, start or stop nodes \
+                with it.");
+            None
+        }
+    });
+    made.collect()
+}

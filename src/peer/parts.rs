@@ -1,0 +1,99 @@
+//! The parts of a peer, a line each. `builder.rs` connects each part with what it needs.
+
+use std::sync::Arc;
+
+use evenkeel_cluster::supervise::ChildStatusBoard;
+use evenkeel_control::addresses::AddressHandle;
+use evenkeel_core::sys;
+
+use super::Handles;
+use super::builder::PartBuilder;
+use super::cluster::ClusterLink;
+use super::cluster_thread::ClusterThread;
+use super::control_plane::ControlPlane;
+use super::handles::ConsensusHandles;
+use super::paths::PathsGuard;
+use super::resources::{PeerResources, PeerSockets};
+use super::running_peer::Peer;
+use super::settings::PeerSettings;
+use super::start_error::PeerStartError;
+
+impl Peer {
+    /// Starts a peer on sockets that are bound already. It accepts no connections before [`Peer::open`]: if the rest of
+    /// its process cannot start, another one goes on with the same sockets.
+    ///
+    /// `api` is the address of this peer's API, which other peers display.
+    pub(crate) async fn start_on(
+        settings: PeerSettings,
+        api: String,
+        sockets: PeerSockets,
+    ) -> Result<Self, PeerStartError> {
+        let (started, settings, board) = (sys::now(), Arc::new(settings), ChildStatusBoard::default());
+        let (mut resources, view_queue) = PeerResources::open(&settings, sockets).await?;
+        let (thread, supervisor) = ClusterThread::start(board.clone()).await?;
+        let (cluster, inboxes) = ClusterLink::start(&thread.runtime, &settings, &api).await?;
+        let paths = PathsGuard(cluster.as_ref().and_then(|cluster| cluster.handles.paths.clone()));
+        resources.context.link = cluster.as_ref().map(|cluster| Arc::clone(&cluster.handles.link));
+        let dns_sockets = resources.dns.take();
+        let mut add = PartBuilder::new(&settings, &resources, cluster.as_ref());
+
+        // The parts start in this order, and stop in the reverse one.
+        add.view(view_queue);
+        let elector = add.election(inboxes.election);
+        let (catalog, catalog_file) = add.catalog(elector);
+        let secrets = add.secrets();
+        let certificates = add.certificates(&secrets);
+        let discovery = add.discovery(&secrets);
+        let limits = add.limits(&secrets);
+        let users = add.users(&secrets, &limits);
+        let speed_tests = add.speed_tests(&catalog, &api, inboxes.speed);
+        let failover = add.failover(&catalog);
+        let alerts = add.alerts(&failover, &certificates, &discovery);
+        let (checker, suspects) = add.health(inboxes.hint);
+        add.gossip(inboxes.gossip);
+        add.paths();
+        let recorder = add.history();
+        let data = add.proxy(&secrets, &limits, &users, suspects);
+        let dns = add.dns(dns_sockets, &speed_tests, &data);
+
+        let context = resources.context.clone();
+        let handles = Handles {
+            id: context.own.id.clone(),
+            region: context.own.region.clone(),
+            view: context.view.clone(),
+            started,
+            listeners: resources.listeners.subscribe_display(),
+            children: board,
+            readiness: context.readiness.clone(),
+            cluster: cluster.as_ref().map(|cluster| cluster.handles.clone()),
+            agreed: ConsensusHandles(context.state.clone()),
+            catalog: catalog.clone(),
+            catalog_file,
+            secrets: secrets.clone(),
+            certificates,
+            discovery,
+            limits: limits.clone(),
+            users,
+            speed_tests,
+            failover,
+            alerts,
+            checker,
+            history: resources.history.clone(),
+            addresses: AddressHandle::new(settings.id.clone(), &settings.addresses, add.commands()),
+            dns: dns.as_ref().map(|dns| dns.handle.clone()),
+            explainer: data.explainer(&context),
+            traces: resources.traces.clone(),
+            settings: Default::default(),
+            tls: resources.tls.clone(),
+            data_folder: resources.saved.folder.clone(),
+        };
+        add.peer_requests(&handles, inboxes.query);
+        add.floating_addresses(&handles, &data);
+        for child in add.into_children() {
+            supervisor.add(child).await?;
+        }
+        let history = resources.history;
+        let control = ControlPlane { catalog, limits, secrets, history, recorder, supervisor, cluster, thread };
+        Ok(Self { handles, control, data, paths, dns, speed: resources.speed })
+    }
+}
