@@ -75,6 +75,8 @@ pub mod config;
 #[doc(hidden)]
 pub mod fuzzing;
 pub mod peer;
+mod process;
+mod signals;
 
 #[cfg(test)]
 #[path = "../examples/snippets/tests.rs"]

@@ -7,87 +7,72 @@
 //! of that name too. `problems/` finds what is wrong, and `dashboard/` has the pages for browsers.
 
 pub mod access;
-mod actor;
-mod addresses;
-mod alerts;
-mod bans;
-mod body_error;
-mod catalog;
-mod certificates;
-mod checks;
-mod cluster;
-mod command_socket;
-mod compat;
-mod config;
-mod dashboard;
-mod deadline;
-mod draining;
-mod editing;
-mod electors;
-mod error;
-mod event_cursor;
-mod event_stream;
-mod events;
-mod explain;
-mod explain_dns;
-pub(crate) mod explain_text;
-mod failover;
-mod forecast;
-mod health;
-mod health_report;
-mod history;
-mod instances;
-pub(crate) mod json_text;
-mod lingering_close;
-mod list;
-mod metrics;
-mod nodes;
-mod observations;
-mod old_names;
-mod openapi;
-mod operation;
-mod parameters;
-mod paths;
-mod peers;
-mod pools;
-mod problems;
-mod registration;
-mod report;
-mod request_body;
-mod resources;
-mod restart;
-mod rounding;
-mod router;
-mod schema;
-mod serve;
-mod server_error_code;
-mod settings;
-mod silences;
-#[cfg(feature = "simulation")]
-mod simulation;
-mod speed_tests;
-mod state;
-mod streaming;
-mod timestamp;
-mod users;
-mod verdict_counts;
-mod visible_catalog;
-mod write;
+pub(crate) mod addresses;
+pub(crate) mod alerts;
+pub(crate) mod bans;
+pub(crate) mod catalog;
+pub(crate) mod certificates;
+pub(crate) mod client;
+pub(crate) mod compat;
+pub(crate) mod dashboard;
+pub(crate) mod dns;
+pub(crate) mod election;
+pub(crate) mod events;
+pub(crate) mod explain;
+pub(crate) mod failover;
+pub(crate) mod health;
+pub(crate) mod history;
+pub(crate) mod instances;
+pub(crate) mod listeners;
+pub(crate) mod metrics;
+pub(crate) mod nodes;
+pub(crate) mod openapi;
+pub(crate) mod operation;
+pub(crate) mod overview;
+pub(crate) mod paths;
+pub(crate) mod peers;
+pub(crate) mod pools;
+pub(crate) mod problems;
+pub(crate) mod reports;
+pub(crate) mod restart;
+pub(crate) mod routes;
+pub(crate) mod server;
+pub(crate) mod speed_tests;
+#[cfg(feature = "top")]
+pub(crate) mod top;
+pub(crate) mod users;
 
-pub(crate) use actor::child;
-pub(crate) use command_socket::CommandSocket;
+use evenkeel_core::settings::Setting;
+
+pub use crate::config::api_settings::{ApiSettings, InsecureSettingsError, ListenAddress};
 pub(crate) use failover::ScaleDirection;
 #[doc(hidden)]
-pub use old_names::*;
+pub use operation::error::SERVER_ERROR_CODES;
 pub(crate) use restart::{NewProcess, RestartControl, RestartError, RestartRequest, RestartStatus};
-pub use serve::BoundApi;
-pub(crate) use serve::bind_inherited;
-#[doc(hidden)]
-pub use server_error_code::SERVER_ERROR_CODES;
-pub use settings::{ApiSettings, InsecureSettingsError, ListenAddress};
+pub use server::BoundApi;
+pub(crate) use server::actor::child;
+pub(crate) use server::bind_inherited;
+pub(crate) use server::command_socket::CommandSocket;
 #[cfg(feature = "simulation")]
 #[doc(hidden)]
-pub use simulation::SimulatedApi;
+pub use server::simulation::SimulatedApi;
 
 #[cfg(test)]
 mod tests;
+
+#[doc(hidden)]
+pub use {ApiSettings as Settings, ListenAddress as Listen};
+
+impl BoundApi {
+    /// Earlier name of [`BoundApi::set_shown_settings`].
+    #[doc(hidden)]
+    pub fn tell(&self, settings: Vec<Setting>) {
+        self.set_shown_settings(settings);
+    }
+
+    /// Earlier name of [`BoundApi::set_users_and_tls`].
+    #[doc(hidden)]
+    pub fn set(&self, settings: &ApiSettings) -> Result<ApiSettings, InsecureSettingsError> {
+        self.set_users_and_tls(settings)
+    }
+}

@@ -9,14 +9,13 @@ use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
 use super::access::RequiredAccess;
-use super::error::ApiError;
-use super::list::QueryParams;
 use super::operation::ApiOperation;
+use super::operation::error::ApiError;
+use super::operation::list::QueryParams;
 use super::paths::operations;
-use super::schema::error_schema;
 
 /// `GET /api/openapi.json`: returns the OpenAPI document.
-pub(super) async fn get(uri: Uri) -> Result<Response, ApiError> {
+pub(crate) async fn get(uri: Uri) -> Result<Response, ApiError> {
     static DOCUMENT: LazyLock<Bytes> = LazyLock::new(|| serde_json::to_vec(&document()).unwrap_or_default().into());
     QueryParams::from_uri(&uri, &[])?;
     let mut response = DOCUMENT.clone().into_response();
@@ -25,7 +24,7 @@ pub(super) async fn get(uri: Uri) -> Result<Response, ApiError> {
 }
 
 /// Generates the OpenAPI document.
-pub(super) fn document() -> Value {
+pub(crate) fn document() -> Value {
     let settings = SchemaSettings::draft2020_12().for_serialize().with(|settings| {
         settings.definitions_path = "/components/schemas".into();
         settings.meta_schema = None;
@@ -149,6 +148,23 @@ fn tag(path: &str) -> &str {
     rest.trim_start_matches('/').split('/').next().unwrap_or_default()
 }
 
+/// Returns the schema of an error response.
+pub(crate) fn error_schema() -> Value {
+    json!({
+        "type": "object",
+        "required": ["error"],
+        "properties": { "error": {
+            "type": "object",
+            "required": ["code", "message", "hint"],
+            "properties": {
+                "code": { "type": "string", "description": "Error code for programs; never changes." },
+                "message": { "type": "string", "description": "What happened." },
+                "hint": { "type": "string", "description": "What to do." },
+            },
+        } },
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
@@ -159,7 +175,7 @@ mod tests {
 
     use super::*;
     use crate::api::access::UserList;
-    use crate::api::router::router;
+    use crate::api::server::router::router;
     use crate::api::tests::{gate, handles};
 
     #[test]

@@ -2,8 +2,8 @@
 
 use evenkeel_core::model::UserName;
 
-use super::outcome::CliError;
 use crate::api::access::UserRole;
+use crate::api::client::error::CliError;
 
 /// Returns the first lines of an API user's section in a settings file. The password or token follows.
 pub(super) fn user_section(name: &UserName, role: UserRole) -> String {

@@ -9,7 +9,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches, Parser};
 
 use super::commands::Command;
-use super::options::parse_interval;
+use crate::api::client::parse_interval;
 
 /// The parsed command line.
 #[derive(Debug)]
@@ -178,8 +178,8 @@ Exit codes: 0 success, 1 failure, 64 invalid usage or settings. `evenkeel health
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::options::PoolArgs;
-    use crate::cli::outcome::{USAGE, usage_exit_code};
+    use crate::api::client::PoolArgs;
+    use crate::api::client::error::{USAGE, usage_exit_code};
 
     #[test]
     fn the_command_line_is_consistent() {

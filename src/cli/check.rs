@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::outcome::CliError;
-use super::table::{Column, format_table};
+use crate::api::client::error::CliError;
+use crate::api::client::table::{Column, format_table};
 use crate::config::{
     self, DocumentError, FileKind, LoadedSettings, Setting, SettingsError, SettingsFlags, SettingsSources,
 };

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use clap::Args;
 
 use super::args::command;
-use super::outcome::CliError;
+use crate::api::client::error::CliError;
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct CompletionsArgs {

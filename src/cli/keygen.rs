@@ -8,8 +8,8 @@ use clap::Args;
 use evenkeel_core::keys::{ClusterKey, KeyRing};
 use evenkeel_core::sys::decode_text;
 
-use super::outcome::CliError;
 use super::secret_file;
+use crate::api::client::error::CliError;
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Command};
 
 use super::args::command;
-use super::outcome::CliError;
+use crate::api::client::error::CliError;
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct ManualArgs {

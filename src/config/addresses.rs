@@ -8,10 +8,10 @@ use evenkeel_core::settings::DocumentReader;
 use evenkeel_core::sys::receives_at;
 use evenkeel_proxy::{ListenerSettings, Protocol};
 
+use super::api_settings::{ApiSettings, ListenAddress};
 use super::settings::Settings;
 use super::sources::MachineDefaults;
 use super::traffic::TrafficSections;
-use crate::api::{ApiSettings, ListenAddress};
 
 /// Reports conflicts between the addresses of listeners, the API, the DNS server and nodes.
 pub(super) fn report_conflicts(reader: &mut DocumentReader, traffic: &TrafficSections, api: Option<&ApiSettings>) {

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use evenkeel_core::login::{Credential, PasswordHash, TokenHash};
 use evenkeel_core::model::bounds::API_USERS_MAX;
 use evenkeel_core::model::{Cidr, LISTEN_ADDRESS, PoolName, UserName, port_for_hint};
 use evenkeel_core::settings::{
@@ -13,8 +14,8 @@ use evenkeel_core::settings::{
 use evenkeel_core::sys::{self, NamedFile, Obstacle};
 use evenkeel_proxy::ListenerTls;
 
-use crate::api::access::{Credential, PasswordHash, RegisterScope, TokenHash, User, UserList, UserRole};
-use crate::api::{ApiSettings, InsecureSettingsError, ListenAddress};
+use super::api_settings::{ApiSettings, InsecureSettingsError, ListenAddress};
+use super::api_users::{RegisterScope, User, UserList, UserRole};
 
 /// Maximum length of the path of a Unix socket in Linux, in bytes (`sockaddr_un`, without the final NUL).
 const SOCKET_PATH_BYTES_MAX: usize = 107;

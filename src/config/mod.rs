@@ -6,6 +6,8 @@
 
 mod addresses;
 mod api;
+pub(crate) mod api_settings;
+pub(crate) mod api_users;
 mod catalog_part;
 mod catalog_warnings;
 mod client_regions;

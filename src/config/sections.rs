@@ -22,6 +22,7 @@ use evenkeel_proxy::{ConnectionPoolSettings, ProxySettings};
 use serde_json::{Map, Value};
 
 use super::api::read_api;
+use super::api_settings::ApiSettings;
 use super::cluster::read_cluster;
 use super::driver::read_driver;
 use super::optional_parts::OptionalParts;
@@ -30,7 +31,6 @@ use super::receiver::read_receivers;
 use super::settings::Settings;
 use super::sources::MachineDefaults;
 use super::traffic::TrafficSections;
-use crate::api::ApiSettings;
 use crate::peer::{ClusterSettings, PeerSettings};
 
 section! {

@@ -3,7 +3,7 @@
 use evenkeel_core::telemetry::log::LogSettings;
 use evenkeel_core::tls::CertificateUse;
 
-use crate::api::ApiSettings;
+use super::api_settings::ApiSettings;
 use crate::peer::PeerSettings;
 
 /// Validated settings of the whole process.

@@ -12,11 +12,11 @@ use evenkeel_core::settings::{DocumentReader, SectionReader, inline, list, secti
 use evenkeel_core::tls::TlsProfile;
 use evenkeel_proxy::{ListenerSettings, Protocol, StaticFolder};
 
+use super::api_settings::ApiSettings;
 use super::geoip::read_geoip;
 use super::optional_parts::OptionalParts;
 use super::tls_profile::read_profile;
 use super::{addresses, routes};
-use crate::api::ApiSettings;
 
 /// A minimal settings file, for hints.
 pub(super) const MINIMAL_FILE: &str = "a minimal file for `evenkeel run --config FILE` is:\n

@@ -18,13 +18,12 @@ use zeroize::Zeroizing;
 
 use super::session::SessionList;
 use super::{Credential, RegisterScope, TokenHash, User, UserList, UserRole};
-use crate::api::error::ApiError;
-use crate::api::server_error_code::ServerErrorCode;
-use crate::api::settings::ApiSettings;
+use crate::api::operation::error::{ApiError, ServerErrorCode};
+use crate::config::api_settings::ApiSettings;
 
 /// The client that sent a request. The accept loop adds it to the request's extensions.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(in crate::api) enum ApiClient {
+pub(crate) enum ApiClient {
     /// A client connected over TCP, with its address.
     Ip(IpAddr),
     /// A client connected through the Unix socket.
@@ -35,10 +34,10 @@ pub(in crate::api) enum ApiClient {
 
 impl ApiClient {
     /// The client of a request that did not come through the accept loop, as in tests.
-    pub(in crate::api) const LOCAL: Self = Self::Ip(IpAddr::V4(Ipv4Addr::LOCALHOST));
+    pub(crate) const LOCAL: Self = Self::Ip(IpAddr::V4(Ipv4Addr::LOCALHOST));
 
     /// Returns the key under which the connections and failed logins of this client are counted.
-    pub(in crate::api) fn limit_key(self) -> LimitKey<'static> {
+    pub(crate) fn limit_key(self) -> LimitKey<'static> {
         match self {
             Self::Ip(ip) => LimitKey::client(ip, Ipv6Prefix::DEFAULT),
             Self::Unix | Self::Owner => LimitKey::All,
@@ -46,7 +45,7 @@ impl ApiClient {
     }
 
     /// Returns the client of the request with these extensions.
-    pub(in crate::api) fn from_extensions(request: &Extensions) -> Self {
+    pub(crate) fn from_extensions(request: &Extensions) -> Self {
         request.get::<Self>().copied().unwrap_or(Self::LOCAL)
     }
 }
@@ -62,7 +61,7 @@ impl fmt::Display for ApiClient {
 
 /// Access that an API request needs.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(in crate::api) enum RequiredAccess {
+pub(crate) enum RequiredAccess {
     /// No login is needed.
     Nothing,
     /// A user with at least this role.
@@ -71,12 +70,12 @@ pub(in crate::api) enum RequiredAccess {
 
 /// The authenticated user of a request.
 #[derive(Clone)]
-pub(in crate::api) struct Caller {
+pub(crate) struct Caller {
     /// Name of the user; `None` if the client needs no login, so that it has full access.
-    pub(in crate::api) user: Option<UserName>,
-    pub(in crate::api) role: UserRole,
+    pub(crate) user: Option<UserName>,
+    pub(crate) role: UserRole,
     /// The limits of the role `register`; `None` for other roles.
-    pub(in crate::api) registers: Option<RegisterScope>,
+    pub(crate) registers: Option<RegisterScope>,
     expires_at: Option<SystemTime>,
     /// The API settings with which the user was authenticated, and the current ones.
     settings: (Arc<ApiSettings>, Arc<ArcSwap<ApiSettings>>),
@@ -85,13 +84,13 @@ pub(in crate::api) struct Caller {
 impl Caller {
     /// Returns true if the caller may see passwords in the catalog, which only admins may. `None`: the request was not
     /// authenticated.
-    pub(in crate::api) fn can_see_secrets(caller: Option<&Self>) -> bool {
+    pub(crate) fn can_see_secrets(caller: Option<&Self>) -> bool {
         caller.is_some_and(|caller| caller.role == UserRole::Admin)
     }
 
     /// Returns true while the authentication is still valid: the settings are unchanged and the credentials have not
     /// expired. Long responses, such as event streams, check it again.
-    pub(in crate::api) fn is_still_valid(&self) -> bool {
+    pub(crate) fn is_still_valid(&self) -> bool {
         let (then, now) = &self.settings;
         Arc::ptr_eq(then, &now.load()) && self.expires_at.is_none_or(|at| sys::wall_now() < at)
     }
@@ -99,16 +98,16 @@ impl Caller {
 
 /// Authenticates the callers of the API. Cheap to clone.
 #[derive(Clone)]
-pub(in crate::api) struct Authenticator(pub(super) Arc<AuthenticatorInner>);
+pub(crate) struct Authenticator(pub(crate) Arc<AuthenticatorInner>);
 
-pub(in crate::api) struct AuthenticatorInner {
+pub(crate) struct AuthenticatorInner {
     /// The current settings of the API.
-    pub(super) settings: Arc<ArcSwap<ApiSettings>>,
+    pub(crate) settings: Arc<ArcSwap<ApiSettings>>,
     passwords: PasswordChecker,
     /// Random key of CSRF tokens.
-    pub(super) secret: [u8; 32],
+    pub(crate) secret: [u8; 32],
     /// The sessions of users who logged in with the form of the dashboard.
-    pub(super) sessions: Mutex<SessionList>,
+    pub(crate) sessions: Mutex<SessionList>,
 }
 
 impl fmt::Debug for Authenticator {
@@ -137,7 +136,7 @@ impl RequestCredentials {
 }
 
 impl Authenticator {
-    pub(in crate::api) fn new(settings: Arc<ArcSwap<ApiSettings>>, limiter: Arc<Limiter>) -> Self {
+    pub(crate) fn new(settings: Arc<ArcSwap<ApiSettings>>, limiter: Arc<Limiter>) -> Self {
         let mut secret = [0; 32];
         // This fails only on a system without random numbers, where no session can begin either.
         let _ = aws_lc_rs::rand::fill(&mut secret);
@@ -146,17 +145,17 @@ impl Authenticator {
     }
 
     /// Returns true if the settings define no users, so that every client has full access.
-    pub(in crate::api) fn needs_no_login(&self) -> bool {
+    pub(crate) fn needs_no_login(&self) -> bool {
         self.0.settings.load().access().is_open()
     }
 
     /// Returns true if the API is reachable only over TLS.
-    pub(super) fn has_tls(&self) -> bool {
+    pub(crate) fn has_tls(&self) -> bool {
         self.0.settings.load().tls().is_some()
     }
 
     /// Returns the caller that was authenticated as `user` with these settings; `None`: no login is needed.
-    pub(super) fn create_caller(&self, settings: &Arc<ApiSettings>, user: Option<&User>) -> Caller {
+    pub(crate) fn create_caller(&self, settings: &Arc<ApiSettings>, user: Option<&User>) -> Caller {
         Caller {
             user: user.map(|user| user.name.clone()),
             role: user.map_or(UserRole::Admin, |user| user.role),
@@ -167,7 +166,7 @@ impl Authenticator {
     }
 
     /// Authenticates the sender of a request.
-    pub(in crate::api) async fn authenticate(&self, fields: &HeaderMap, client: ApiClient) -> Result<Caller, ApiError> {
+    pub(crate) async fn authenticate(&self, fields: &HeaderMap, client: ApiClient) -> Result<Caller, ApiError> {
         let settings = self.0.settings.load_full();
         let access = settings.access();
         if access.is_open() || (client == ApiClient::Owner && !fields.contains_key(header::AUTHORIZATION)) {
@@ -207,7 +206,7 @@ impl Authenticator {
         Err(ApiError::unauthenticated("Invalid token", true))
     }
 
-    pub(super) async fn authenticate_password<'a>(
+    pub(crate) async fn authenticate_password<'a>(
         &self,
         access: &'a UserList,
         name: &str,
@@ -244,7 +243,7 @@ fn to_api_error(error: PasswordError) -> ApiError {
 }
 
 /// Returns an error if the credentials of the user have expired.
-pub(super) fn check_expiry(user: &User) -> Result<(), ApiError> {
+pub(crate) fn check_expiry(user: &User) -> Result<(), ApiError> {
     match user.expires_at {
         Some(at) if at <= sys::wall_now() => {
             Err(ApiError::unauthenticated(format!("The credentials of user \"{}\" have expired", user.name), true))
@@ -273,7 +272,7 @@ impl Drop for ChangeRecord {
 
 /// Authenticates the sender of a request, rejects it if the user's role is too low, and logs requests that change
 /// something.
-pub(in crate::api) async fn authorize(
+pub(crate) async fn authorize(
     State((gate, needs)): State<(Authenticator, RequiredAccess)>,
     mut request: Request,
     next: Next,

@@ -14,8 +14,7 @@ use zeroize::Zeroizing;
 use super::gate::check_expiry;
 use super::session::{SESSION_LIFETIME, SessionUse};
 use super::{ApiClient, Authenticator, Caller, TokenHash, new_token};
-use crate::api::error::ApiError;
-use crate::api::server_error_code::ServerErrorCode;
+use crate::api::operation::error::{ApiError, ServerErrorCode};
 
 /// Prefix of the name of the session cookie. The rest is the id of the peer, because browsers share cookies between the
 /// ports of a machine, where several peers may run.
@@ -26,7 +25,7 @@ const COOKIE_PATH: &str = "/ui";
 impl Authenticator {
     /// Checks the name and the password of a user, with the same limits as for Basic authentication, and begins a
     /// session. Returns the id of the session, for the cookie.
-    pub(in crate::api) async fn log_in(
+    pub(crate) async fn log_in(
         &self,
         name: &str,
         password: Zeroizing<String>,
@@ -57,7 +56,7 @@ impl Authenticator {
     }
 
     /// Returns the user of a session; `None` if the session has ended.
-    pub(in crate::api) fn find_session_user(&self, id: &str, usage: SessionUse) -> Option<Caller> {
+    pub(crate) fn find_session_user(&self, id: &str, usage: SessionUse) -> Option<Caller> {
         let settings = self.0.settings.load_full();
         let mut sessions = self.0.sessions.lock().unwrap_or_else(PoisonError::into_inner);
         let now = (sys::now(), sys::wall_now());
@@ -66,20 +65,20 @@ impl Authenticator {
     }
 
     /// Ends the session with this id.
-    pub(in crate::api) fn log_out(&self, id: &str) {
+    pub(crate) fn log_out(&self, id: &str) {
         self.0.sessions.lock().unwrap_or_else(PoisonError::into_inner).end(&TokenHash::of(id));
     }
 
     /// Returns the CSRF token of a visitor, which the pages for this visitor contain. Requests that change something
     /// send it back, which pages of other sites cannot do. `visitor` is the id of the session, or else the name of the
     /// user.
-    pub(in crate::api) fn csrf_token(&self, visitor: &str) -> String {
+    pub(crate) fn csrf_token(&self, visitor: &str) -> String {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &self.0.secret);
         URL_SAFE_NO_PAD.encode(hmac::sign(&key, visitor.as_bytes()))
     }
 
     /// Returns the `Set-Cookie` header with the id of a session, or one that deletes the cookie.
-    pub(in crate::api) fn session_cookie(&self, peer: &PeerId, session: Option<&str>) -> String {
+    pub(crate) fn session_cookie(&self, peer: &PeerId, session: Option<&str>) -> String {
         let secure = if self.has_tls() { "; Secure" } else { "" };
         let (id, seconds) = session.map_or(("", 0), |id| (id, SESSION_LIFETIME.as_secs()));
         format!("{COOKIE_PREFIX}{peer}={id}; Path={COOKIE_PATH}; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}")
@@ -95,7 +94,7 @@ fn is_safe_for_passwords(client: ApiClient, has_tls: bool) -> bool {
 }
 
 /// Returns the id of the session in the cookies of a request to this peer.
-pub(in crate::api) fn session_id<'h>(fields: &'h HeaderMap, peer: &PeerId) -> Option<&'h str> {
+pub(crate) fn session_id<'h>(fields: &'h HeaderMap, peer: &PeerId) -> Option<&'h str> {
     let cookies = fields.get_all(header::COOKIE).iter().filter_map(|field| field.to_str().ok());
     let mut values = cookies.flat_map(|field| field.split(';')).filter_map(|cookie| {
         let (name, value) = cookie.split_once('=')?;

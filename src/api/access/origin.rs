@@ -10,18 +10,19 @@
 use std::net::IpAddr;
 
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderValue, header, uri::Authority};
+use axum::http::uri::Authority;
+use axum::http::{HeaderMap, HeaderValue, header};
 use axum::middleware::Next;
 use axum::response::Response;
 
 use super::Authenticator;
-use crate::api::error::ApiError;
+use crate::api::operation::error::ApiError;
 
 /// Header in which a browser names the relation between the page that sends a request and the server (Fetch Metadata).
 const SEC_FETCH_SITE: &str = "sec-fetch-site";
 
 /// Rejects requests from pages of other sites.
-pub(in crate::api) async fn reject_cross_site_requests(
+pub(crate) async fn reject_cross_site_requests(
     State(gate): State<Authenticator>,
     request: Request,
     next: Next,

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant, SystemTime};
 use super::{TokenHash, User, UserList};
 
 /// Time after which a session ends, even if it is used.
-pub(super) const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3_600);
+pub(crate) const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3_600);
 /// Time without use after which a session ends.
 const SESSION_IDLE_MAX: Duration = Duration::from_secs(3_600);
 /// Maximum number of sessions. A new one replaces the one that was unused for the longest time.
@@ -16,7 +16,7 @@ const SESSIONS_OF_USER_MAX: usize = 32;
 
 /// Reason of a request in a session.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(in crate::api) enum SessionUse {
+pub(crate) enum SessionUse {
     /// The user does something, which keeps the session alive.
     Active,
     /// An open page updates itself.
@@ -25,7 +25,7 @@ pub(in crate::api) enum SessionUse {
 
 /// The sessions of all users, by the hash of their id.
 #[derive(Debug, Default)]
-pub(in crate::api) struct SessionList(HashMap<TokenHash, UserSession>);
+pub(crate) struct SessionList(HashMap<TokenHash, UserSession>);
 
 #[derive(Debug)]
 struct UserSession {
@@ -46,7 +46,7 @@ impl UserSession {
 
 impl SessionList {
     /// Adds a session of a user who has just logged in.
-    pub(super) fn begin(&mut self, id: TokenHash, user: User, now: Instant) {
+    pub(crate) fn begin(&mut self, id: TokenHash, user: User, now: Instant) {
         let of_user = |session: &UserSession| session.user.name == user.name;
         if self.0.values().filter(|session| of_user(session)).count() >= SESSIONS_OF_USER_MAX {
             self.end_least_recently_used(of_user);
@@ -67,7 +67,7 @@ impl SessionList {
     /// Returns the user of a session; `None` if there is none with this id, or if it has ended. A session ends when it
     /// is too old or was not used for too long, and when the user, the password or the role is not among `users` any
     /// more.
-    pub(super) fn find_user(
+    pub(crate) fn find_user(
         &mut self,
         id: &TokenHash,
         users: &UserList,
@@ -83,7 +83,7 @@ impl SessionList {
     }
 
     /// Ends the session with this id.
-    pub(super) fn end(&mut self, id: &TokenHash) {
+    pub(crate) fn end(&mut self, id: &TokenHash) {
         self.0.remove(id);
     }
 }

@@ -1,6 +1,8 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use std::sync::Arc;
+
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{Method, StatusCode, header};
@@ -13,7 +15,7 @@ use tower::ServiceExt;
 
 use super::*;
 use crate::api::paths::operations;
-use crate::api::router::router;
+use crate::api::server::router::router;
 use crate::api::tests::{gate, handles};
 
 fn token_of(role: UserRole) -> String {

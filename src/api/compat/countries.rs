@@ -16,11 +16,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{find_pool, find_region, group_by_region, is_healthy, pool_of_region};
-use crate::api::editing::find_resource_mut;
-use crate::api::error::ApiError;
-use crate::api::list::QueryParams;
-use crate::api::timestamp::rfc3339;
-use crate::api::write::{WriteHeaders, parse_body};
+use crate::api::operation::error::ApiError;
+use crate::api::operation::list::QueryParams;
+use crate::api::operation::values::rfc3339;
+use crate::api::operation::write::{WriteHeaders, find_resource_mut, parse_body};
 use crate::peer::Handles;
 
 /// Name of the node label with the address of a node in a Tailscale network.
@@ -45,7 +44,7 @@ struct CountryNodeResponse<'a> {
 }
 
 /// `GET /api/load-balancer/stats?pool=`: healthy nodes and their connections on all peers.
-pub(in crate::api) async fn stats(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
+pub(crate) async fn stats(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
     let params = QueryParams::from_uri(&uri, &["pool"])?;
     let view = handles.view.load();
     let pool = find_pool(&view, params.get("pool"))?;
@@ -92,7 +91,7 @@ pub(in crate::api) async fn stats(State(handles): State<Handles>, uri: Uri) -> R
 
 /// `GET /api/load-balancer/best-node/{country}?pool=`: the healthy node with the best health score, or of several such
 /// nodes the one with the fewest connections. Backups count only if there is no other node.
-pub(in crate::api) async fn best_node(
+pub(crate) async fn best_node(
     State(handles): State<Handles>,
     Path(country): Path<String>,
     uri: Uri,
@@ -149,7 +148,7 @@ fn description(strategy: Strategy) -> &'static str {
 }
 
 /// `GET /api/load-balancer/strategies`: lists the load-balancing strategies.
-pub(in crate::api) async fn strategies(uri: Uri) -> Result<Response, ApiError> {
+pub(crate) async fn strategies(uri: Uri) -> Result<Response, ApiError> {
     QueryParams::from_uri(&uri, &[])?;
     let shown = Strategy::ALL.map(|(name, strategy)| json!({ "name": name, "description": description(strategy) }));
     Ok(Json(json!({ "strategies": shown })).into_response())
@@ -158,12 +157,12 @@ pub(in crate::api) async fn strategies(uri: Uri) -> Result<Response, ApiError> {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "StrategyAsked")]
-pub(in crate::api) struct StrategyRequest {
+pub(crate) struct StrategyRequest {
     strategy: String,
 }
 
 /// `PUT /api/load-balancer/strategy/{country}?pool=`: sets the load-balancing strategy in a country.
-pub(in crate::api) async fn set_strategy(
+pub(crate) async fn set_strategy(
     State(handles): State<Handles>,
     Path(country): Path<String>,
     uri: Uri,
@@ -195,7 +194,7 @@ pub(in crate::api) async fn set_strategy(
 
 /// `POST /api/load-balancer/rebalance/{country}?pool=`: closes long-lived connections on overloaded nodes, so that
 /// clients reconnect elsewhere.
-pub(in crate::api) async fn rebalance(
+pub(crate) async fn rebalance(
     State(handles): State<Handles>,
     Path(country): Path<String>,
     uri: Uri,
@@ -219,7 +218,7 @@ pub(in crate::api) async fn rebalance(
 }
 
 /// `GET /api/nodes/list`: lists the nodes, as a JSON array without an envelope.
-pub(in crate::api) async fn list_nodes(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
+pub(crate) async fn list_nodes(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
     QueryParams::from_uri(&uri, &[])?;
     let view = handles.view.load();
     let mut nodes: Vec<(&NodeId, Value)> = Vec::new();
@@ -250,7 +249,7 @@ pub(in crate::api) async fn list_nodes(State(handles): State<Handles>, uri: Uri)
 }
 
 /// `GET /api/metrics/current`: current metrics of all nodes. `/metrics` has them in the format of Prometheus.
-pub(in crate::api) async fn current_metrics(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
+pub(crate) async fn current_metrics(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
     QueryParams::from_uri(&uri, &[])?;
     let view = handles.view.load();
     let nodes = view.pools().flat_map(|pool| &pool.nodes).map(|node| {
@@ -259,8 +258,8 @@ pub(in crate::api) async fn current_metrics(State(handles): State<Handles>, uri:
             "cpu_percent": node.usage.cpu_percent,
             "memory_mb": node.usage.memory_mb,
             "connections": node.live.in_flight_everywhere(),
-            "latency_ms": node.latency.map(crate::api::rounding::to_ms),
-            "response_ms": node.live.response_time().map(crate::api::rounding::to_ms),
+            "latency_ms": node.latency.map(crate::api::operation::values::to_ms),
+            "response_ms": node.live.response_time().map(crate::api::operation::values::to_ms),
             "health_score": node.health_score(),
             "healthy": is_healthy(node),
             "requests_total": traffic.tries,

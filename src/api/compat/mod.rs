@@ -2,40 +2,39 @@
 //! here read these formats, and call the same functions as the others. `/api/v1` has every function of these paths,
 //! too.
 
-mod countries;
-mod endpoints;
-mod region_endpoints;
-mod regional;
-mod rules;
+pub(crate) mod countries;
+pub(crate) mod region_endpoints;
+pub(crate) mod regional;
+pub(crate) mod rules;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub(super) use countries::{
+pub(crate) use super::nodes::endpoints::endpoints;
+pub(crate) use countries::{
     StrategyRequest, best_node, current_metrics, list_nodes, rebalance, set_strategy, stats, strategies,
 };
-pub(super) use endpoints::endpoints;
-pub(super) use regional::{
+pub(crate) use regional::{
     RegionEndpointRequest, RegionStrategyRequest, add, regions, remove, set_region_strategy, status,
 };
-pub(super) use rules::{RoutingRule, create, delete, rules};
+pub(crate) use rules::{RoutingRule, create, delete, rules};
 
 use evenkeel_core::model::{PoolName, RegionName};
 use evenkeel_core::view::{NodeView, PoolView, View};
 
-use super::error::ApiError;
+use super::operation::error::ApiError;
 
 /// Returns true if the node is healthy by the definition of the systems that Evenkeel replaces.
-fn is_healthy(node: &NodeView) -> bool {
+pub(crate) fn is_healthy(node: &NodeView) -> bool {
     node.is_usable()
 }
 
 /// Nodes with their pools, by region. Contains only one pool if a request names one.
-type NodesByRegion<'v> = BTreeMap<&'v RegionName, Vec<PoolNode<'v>>>;
-type PoolNode<'v> = (&'v Arc<PoolView>, &'v Arc<NodeView>);
+pub(crate) type NodesByRegion<'v> = BTreeMap<&'v RegionName, Vec<PoolNode<'v>>>;
+pub(crate) type PoolNode<'v> = (&'v Arc<PoolView>, &'v Arc<NodeView>);
 
 /// Groups the nodes by region. A region in which a pool is scaled is known before its first node has started.
-fn group_by_region<'v>(view: &'v View, pool: Option<&PoolName>) -> NodesByRegion<'v> {
+pub(crate) fn group_by_region<'v>(view: &'v View, pool: Option<&PoolName>) -> NodesByRegion<'v> {
     let mut found = NodesByRegion::new();
     for of in view.pools().filter(|of| pool.is_none_or(|pool| of.pool.name == *pool)) {
         for region in scaled_regions(of) {
@@ -50,7 +49,7 @@ fn group_by_region<'v>(view: &'v View, pool: Option<&PoolName>) -> NodesByRegion
 }
 
 /// Returns the names of all regions that have nodes, or in which a pool is scaled.
-pub(super) fn region_names(view: &View) -> impl Iterator<Item = &RegionName> {
+pub(crate) fn region_names(view: &View) -> impl Iterator<Item = &RegionName> {
     group_by_region(view, None).into_keys()
 }
 
@@ -60,7 +59,7 @@ fn scaled_regions(pool: &PoolView) -> impl Iterator<Item = &RegionName> {
 }
 
 /// Returns the name of an existing pool, or an error if there is no pool with this name; `None` without a name.
-fn find_pool(view: &View, name: Option<&str>) -> Result<Option<PoolName>, ApiError> {
+pub(crate) fn find_pool(view: &View, name: Option<&str>) -> Result<Option<PoolName>, ApiError> {
     let names = || view.pools().map(|pool| pool.pool.name.as_str());
     let find =
         |name: &str| view.pools().find(|pool| pool.pool.name.as_str() == name).map(|pool| pool.pool.name.clone());

@@ -8,11 +8,11 @@ use evenkeel_core::model::NodeAddress;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::api::editing::{find_resource_mut, resource_list_mut};
-use crate::api::error::ApiError;
+use crate::api::operation::error::ApiError;
+use crate::api::operation::write::{find_resource_mut, resource_list_mut};
 
 /// Default pool for the endpoints of regions. The environment variable `REGIONAL_ENDPOINTS` creates the same pool.
-pub(super) const POOL: &str = "regions";
+pub(crate) const POOL: &str = "regions";
 
 /// Labels of a node that was added with a weight for its region: this weight, and the one that it replaced.
 const WEIGHT: &str = "region_weight";
@@ -23,7 +23,7 @@ const NO_WEIGHT: &str = "default";
 
 /// Adds an endpoint of a region to a pool, unless it exists there, and sets the weight of the region. Returns the id of
 /// its node. Creates the default pool if it is missing.
-pub(super) fn add_endpoint(
+pub(crate) fn add_endpoint(
     desired: &mut JsonObject,
     pool: &str,
     region: &str,
@@ -81,7 +81,7 @@ fn set_region_weight(desired: &mut JsonObject, region: &str, weight: f64) -> Res
 
 /// Removes the endpoints of a region from a pool, and restores the weight of the region. Removes the default pool with
 /// its last endpoint, if it has no settings and is not used. Returns the number of removed endpoints.
-pub(super) fn remove_endpoints(
+pub(crate) fn remove_endpoints(
     desired: &mut JsonObject,
     pool_name: &str,
     region: &str,

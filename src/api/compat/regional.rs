@@ -17,11 +17,10 @@ use serde_json::{Map, Value, json};
 
 use super::region_endpoints::{POOL, add_endpoint, remove_endpoints};
 use super::{find_pool, group_by_region, is_healthy};
-use crate::api::editing::resource_list_mut;
-use crate::api::error::ApiError;
-use crate::api::list::QueryParams;
-use crate::api::timestamp::rfc3339;
-use crate::api::write::{WriteHeaders, parse_body};
+use crate::api::operation::error::ApiError;
+use crate::api::operation::list::QueryParams;
+use crate::api::operation::values::rfc3339;
+use crate::api::operation::write::{WriteHeaders, parse_body, resource_list_mut};
 use crate::peer::Handles;
 
 fn region_rows(view: &View) -> Vec<Value> {
@@ -44,7 +43,7 @@ fn region_rows(view: &View) -> Vec<Value> {
             "weight": view.regions().get(region).map_or(1.0, |region| region.weight.get()),
             "nodes": nodes.len(),
             "healthy_nodes": healthy,
-            "latency_ms": nearest.map(crate::api::rounding::to_ms),
+            "latency_ms": nearest.map(crate::api::operation::values::to_ms),
             "connections": nodes.iter().map(|node| node.live.in_flight_everywhere()).sum::<u32>(),
             "shifted": held_away,
         })
@@ -54,7 +53,7 @@ fn region_rows(view: &View) -> Vec<Value> {
 }
 
 /// `GET /api/v1/lb/status`: returns the health of the regions, and the strategy that selects a region.
-pub(in crate::api) async fn status(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
+pub(crate) async fn status(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
     QueryParams::from_uri(&uri, &[])?;
     let view = handles.view.load();
     let regions = region_rows(&view);
@@ -82,7 +81,7 @@ pub(in crate::api) async fn status(State(handles): State<Handles>, uri: Uri) -> 
 }
 
 /// `GET /api/v1/lb/regions`: lists the regions with their endpoints.
-pub(in crate::api) async fn regions(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
+pub(crate) async fn regions(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
     QueryParams::from_uri(&uri, &[])?;
     let answer = json!({
         "regions": region_rows(&handles.view.load()),
@@ -95,7 +94,7 @@ pub(in crate::api) async fn regions(State(handles): State<Handles>, uri: Uri) ->
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "RegionStrategyAsked")]
-pub(in crate::api) struct RegionStrategyRequest {
+pub(crate) struct RegionStrategyRequest {
     strategy: String,
     /// Must be empty. To set the weight of a region, use `PUT /api/v1/regions/{region}`.
     #[serde(default)]
@@ -103,7 +102,7 @@ pub(in crate::api) struct RegionStrategyRequest {
 }
 
 /// `PUT /api/v1/lb/strategy?pool=`: sets the strategy that selects a region, for all pools or for one.
-pub(in crate::api) async fn set_region_strategy(
+pub(crate) async fn set_region_strategy(
     State(handles): State<Handles>,
     uri: Uri,
     headers: WriteHeaders,
@@ -139,7 +138,7 @@ pub(in crate::api) async fn set_region_strategy(
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "RegionAsked")]
-pub(in crate::api) struct RegionEndpointRequest {
+pub(crate) struct RegionEndpointRequest {
     region: RegionName,
     endpoint: NodeAddress,
     #[serde(default)]
@@ -168,7 +167,7 @@ fn uses_pool(route: &Value, pool: &str) -> bool {
 
 /// `POST /api/v1/lb/regions?pool=`: adds an endpoint of a region to a pool. An endpoint that is already there is not
 /// added again.
-pub(in crate::api) async fn add(
+pub(crate) async fn add(
     State(handles): State<Handles>,
     uri: Uri,
     headers: WriteHeaders,
@@ -204,7 +203,7 @@ pub(in crate::api) async fn add(
 
 /// `DELETE /api/v1/lb/regions/{region}?pool=`: removes the endpoints of the region from a pool, together with what was
 /// added for them.
-pub(in crate::api) async fn remove(
+pub(crate) async fn remove(
     State(handles): State<Handles>,
     Path(region): Path<String>,
     uri: Uri,

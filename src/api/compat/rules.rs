@@ -14,9 +14,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::pool_of_region;
-use crate::api::error::ApiError;
-use crate::api::list::QueryParams;
-use crate::api::write::{WriteHeaders, parse_body};
+use crate::api::operation::error::ApiError;
+use crate::api::operation::list::QueryParams;
+use crate::api::operation::write::{WriteHeaders, parse_body};
 use crate::peer::{BoundListener, Handles};
 
 /// Name of each condition in a rule, and its names in `when` of a route: for proxy listeners, and for all others.
@@ -30,7 +30,7 @@ const CONDITIONS: [(&str, [&str; 2]); 4] = [
 #[derive(Clone, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Rule")]
-pub(in crate::api) struct RoutingRule {
+pub(crate) struct RoutingRule {
     name: String,
     #[serde(default)]
     condition: RuleCondition,
@@ -146,7 +146,7 @@ struct RuleAction {
 }
 
 /// `POST /api/load-balancer/rules`: creates a routing rule.
-pub(in crate::api) async fn create(
+pub(crate) async fn create(
     State(handles): State<Handles>,
     uri: Uri,
     headers: WriteHeaders,
@@ -246,7 +246,7 @@ fn possible_route_names(name: &str) -> Option<impl Iterator<Item = String>> {
 
 /// `GET /api/load-balancer/rules`: lists the routing rules, as a JSON array without an envelope, in the order in which
 /// they are evaluated.
-pub(in crate::api) async fn rules(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
+pub(crate) async fn rules(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
     QueryParams::from_uri(&uri, &[])?;
     let applied = handles.catalog.applied();
     let mut rules: Vec<Value> = list_resources(applied.desired(), ResourceKind::Route)
@@ -289,7 +289,7 @@ fn rule_from_route(id: &str, route: &Map<String, Value>) -> Value {
 }
 
 /// `DELETE /api/load-balancer/rules/{id}`: deletes a routing rule.
-pub(in crate::api) async fn delete(
+pub(crate) async fn delete(
     State(handles): State<Handles>,
     Path(id): Path<String>,
     uri: Uri,

@@ -29,7 +29,7 @@ fn is_started(page: &PageContext, node: &NodeId) -> bool {
 }
 
 /// Returns the buttons for a node.
-pub(super) fn node_action_buttons(page: &PageContext, pool: &PoolView, node: &NodeView) -> Markup {
+pub(crate) fn node_action_buttons(page: &PageContext, pool: &PoolView, node: &NodeView) -> Markup {
     let (id, admin, can_change) = (&node.node.id, node.node.admin, page.can_change());
     let candidates = [
         ("drain", can_change && admin == AdminState::Enabled),
@@ -42,7 +42,7 @@ pub(super) fn node_action_buttons(page: &PageContext, pool: &PoolView, node: &No
 }
 
 /// Returns the buttons for a region.
-pub(super) fn region_action_buttons(
+pub(crate) fn region_action_buttons(
     page: &PageContext,
     region: &str,
     is_shifted: bool,
@@ -53,14 +53,14 @@ pub(super) fn region_action_buttons(
 }
 
 /// Returns the buttons for a pool.
-pub(super) fn pool_action_buttons(page: &PageContext, pool: &PoolView) -> Markup {
+pub(crate) fn pool_action_buttons(page: &PageContext, pool: &PoolView) -> Markup {
     let can_scale = page.can_change() && pool.pool.scaling.is_some();
     let has_started = pool.nodes.iter().any(|node| is_started(page, &node.node.id));
     buttons(page, &[("scale-up", can_scale), ("scale-down", can_scale && has_started)], pool.pool.name.as_str())
 }
 
 /// Returns the buttons for a certificate of the catalog.
-pub(super) fn certificate_action_buttons(page: &PageContext, certificate: &CertificateResponse) -> Markup {
+pub(crate) fn certificate_action_buttons(page: &PageContext, certificate: &CertificateResponse) -> Markup {
     let name = certificate.names.first().map_or("", String::as_str);
     buttons(page, &[("renew-certificate", certificate.error.is_some())], name)
 }

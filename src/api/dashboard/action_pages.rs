@@ -22,7 +22,7 @@ use super::layout::PageError;
 use super::page_context::PageContext;
 use super::runs::{ActionOutcome, ActionRun};
 use super::visitor::{ConfirmedForm, TOKEN_FIELD, Visitor};
-use crate::api::error::ApiError;
+use crate::api::operation::error::ApiError;
 
 /// Time that a browser waits for the result of an action. After that, the result appears on the page that it gets.
 const RESULT_WAIT: Duration = Duration::from_millis(1_500);
@@ -54,7 +54,7 @@ fn missing_subject_error(action: &Action) -> PageError {
 }
 
 /// `GET /ui/actions/{action}?node=|region=|pool=`: the form that asks for confirmation.
-pub(super) async fn show_form(page: PageContext, Path(name): Path<String>) -> Result<Response, PageError> {
+pub(crate) async fn show_form(page: PageContext, Path(name): Path<String>) -> Result<Response, PageError> {
     let action = find_allowed_action(&name, &page.visitor)?;
     let subject = page.query.get(action.subject.name()).ok_or_else(|| missing_subject_error(action))?;
     let view = page.dashboard.handles.view.load();
@@ -81,7 +81,7 @@ pub(super) async fn show_form(page: PageContext, Path(name): Path<String>) -> Re
 }
 
 /// Returns the hidden fields of the form of an action. `etag`: version of the catalog that the reader has seen.
-pub(super) fn hidden_fields(visitor: &Visitor, action: &Action, subject: &str, etag: Option<&str>) -> Markup {
+pub(crate) fn hidden_fields(visitor: &Visitor, action: &Action, subject: &str, etag: Option<&str>) -> Markup {
     let id = IdempotencyId::random(&mut Rng::new()).to_string();
     let fields = [(TOKEN_FIELD, &*visitor.token), (ID_FIELD, &id), (action.subject.name(), subject)];
     html! {
@@ -125,7 +125,7 @@ fn input(field: &ActionField, is_first: bool, regions: &[&str], value: Option<&s
 }
 
 /// `POST /ui/actions/{action}`: starts the action, and leads to its result.
-pub(super) async fn start(
+pub(crate) async fn start(
     State(dashboard): State<Dashboard>,
     Extension(visitor): Extension<Visitor>,
     Path(name): Path<String>,
@@ -212,7 +212,7 @@ impl Dashboard {
 }
 
 /// `GET /ui/runs/{id}`: the result of an action.
-pub(super) async fn show_run(page: PageContext, Path(id): Path<String>) -> Result<Response, PageError> {
+pub(crate) async fn show_run(page: PageContext, Path(id): Path<String>) -> Result<Response, PageError> {
     let Some(run) = page.dashboard.runs.get(&id) else {
         return Err(PageError {
             status: StatusCode::NOT_FOUND,

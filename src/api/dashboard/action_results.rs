@@ -4,10 +4,10 @@ use serde_json::Value;
 
 use super::format::{format_measurement, replace_underscores};
 use super::runs::ActionOutcome;
-use crate::api::json_text::{as_rows, format_value};
+use crate::api::client::format::{as_rows, format_value};
 
 /// Describes the response to a successful request. `action`: name of the action.
-pub(super) fn describe_reply(action: &str, body: &Value) -> ActionOutcome {
+pub(crate) fn describe_reply(action: &str, body: &Value) -> ActionOutcome {
     let (message, details) = match action {
         "check" => describe_checks(body),
         "speed-test" => describe_speed_tests(body),

@@ -12,7 +12,7 @@ use crate::api::access::UserRole;
 
 /// A kind of thing that actions are about.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum SubjectKind {
+pub(crate) enum SubjectKind {
     Node,
     Region,
     Pool,
@@ -22,7 +22,7 @@ pub(super) enum SubjectKind {
 }
 
 impl SubjectKind {
-    pub(super) fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Node => "node",
             Self::Region => "region",
@@ -33,7 +33,7 @@ impl SubjectKind {
     }
 
     /// Returns the path of the page about a subject.
-    pub(super) fn page_path(self, subject: &str) -> String {
+    pub(crate) fn page_path(self, subject: &str) -> String {
         let folder = match self {
             Self::Node => "nodes",
             Self::Region => "regions",
@@ -46,7 +46,7 @@ impl SubjectKind {
 
     /// Returns the regions that the form for this subject offers. For a pool, these are the regions in which it is
     /// scaled, even those without a node. For a region, these are the others.
-    pub(super) fn selectable_regions<'v>(self, subject: &str, view: &'v View) -> Vec<&'v str> {
+    pub(crate) fn selectable_regions<'v>(self, subject: &str, view: &'v View) -> Vec<&'v str> {
         let pool = view.pools().find(|pool| self == Self::Pool && pool.pool.name.as_str() == subject);
         let scaled = pool.and_then(|pool| pool.pool.scaling.as_ref()?.regions.as_ref());
         let mut regions: Vec<&str> = match scaled {
@@ -65,7 +65,7 @@ impl SubjectKind {
 
 /// The input of a field.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum FieldKind {
+pub(crate) enum FieldKind {
     Text,
     /// A duration such as `30s`.
     Duration,
@@ -77,27 +77,27 @@ pub(super) enum FieldKind {
 
 /// A field in the form of an action.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct ActionField {
+pub(crate) struct ActionField {
     /// Name of the field, also in the request to the API.
-    pub(super) name: &'static str,
-    pub(super) label: &'static str,
-    pub(super) kind: FieldKind,
+    pub(crate) name: &'static str,
+    pub(crate) label: &'static str,
+    pub(crate) kind: FieldKind,
     /// The value that counts if the field is empty; `None`: it must not be.
-    pub(super) if_empty: Option<&'static str>,
+    pub(crate) if_empty: Option<&'static str>,
 }
 
 /// An action that users can start with a form, such as draining a node.
 #[derive(Debug)]
-pub(super) struct Action {
+pub(crate) struct Action {
     /// Name of the action in URLs.
-    pub(super) name: &'static str,
+    pub(crate) name: &'static str,
     /// Title for a button. The form and the result add the subject.
-    pub(super) title: &'static str,
-    pub(super) role: UserRole,
-    pub(super) subject: SubjectKind,
+    pub(crate) title: &'static str,
+    pub(crate) role: UserRole,
+    pub(crate) subject: SubjectKind,
     /// The effect of the action, for the confirmation.
-    pub(super) effect: &'static str,
-    pub(super) fields: &'static [ActionField],
+    pub(crate) effect: &'static str,
+    pub(crate) fields: &'static [ActionField],
     /// Method and path of the request; `{}` stands for the subject.
     method: Method,
     path: &'static str,
@@ -117,7 +117,7 @@ const fn duration_field(if_empty: &'static str) -> ActionField {
 }
 
 /// All actions. `rollback` has a page of its own, with the differences.
-pub(super) static ACTIONS: [Action; 13] = [
+pub(crate) static ACTIONS: [Action; 13] = [
     Action {
         name: "drain",
         title: "Drain",
@@ -291,22 +291,22 @@ pub(super) static ACTIONS: [Action; 13] = [
 
 impl Action {
     /// Returns the action with this name in URLs.
-    pub(super) fn find(name: &str) -> Option<&'static Self> {
+    pub(crate) fn find(name: &str) -> Option<&'static Self> {
         ACTIONS.iter().find(|action| action.name == name)
     }
 
     /// Returns the title with the subject: `Drain: node web-1`.
-    pub(super) fn title_of(&self, subject: &str) -> String {
+    pub(crate) fn title_of(&self, subject: &str) -> String {
         format!("{}: {} {subject}", self.title, self.subject.name())
     }
 
     /// Returns the address of the form that asks for confirmation.
-    pub(super) fn form_path(&self, subject: &str) -> String {
+    pub(crate) fn form_path(&self, subject: &str) -> String {
         link(&format!("/ui/actions/{}", self.name), &[(self.subject.name(), subject)])
     }
 
     /// Returns the request to the API. The function `field` returns the value of a field of the form, if it has one.
-    pub(super) fn build_request<'f>(&self, subject: &str, field: impl Fn(&str) -> Option<&'f str>) -> ApiRequest {
+    pub(crate) fn build_request<'f>(&self, subject: &str, field: impl Fn(&str) -> Option<&'f str>) -> ApiRequest {
         let mut body = Map::new();
         if let Some((name, value)) = self.constant {
             body.insert(name.to_owned(), constant_value(name, value, subject));

@@ -20,31 +20,31 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A request to the API.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct ApiRequest {
-    pub(super) method: Method,
+pub(crate) struct ApiRequest {
+    pub(crate) method: Method,
     /// Path with its query.
-    pub(super) path: String,
-    pub(super) body: Option<Value>,
+    pub(crate) path: String,
+    pub(crate) body: Option<Value>,
     /// Expected `ETag` with its quotes. If it has changed, the request changes nothing.
-    pub(super) if_match: Option<String>,
+    pub(crate) if_match: Option<String>,
 }
 
 /// The response to a successful request.
 #[derive(Clone, Debug)]
-pub(super) struct ApiReply {
-    pub(super) body: Value,
-    pub(super) etag: Option<String>,
+pub(crate) struct ApiReply {
+    pub(crate) body: Value,
+    pub(crate) etag: Option<String>,
 }
 
 impl ApiRequest {
-    pub(super) fn get(path: String) -> Self {
+    pub(crate) fn get(path: String) -> Self {
         Self { method: Method::GET, path, body: None, if_match: None }
     }
 }
 
 impl Dashboard {
     /// Sends a request to the API as the visitor, and returns the response, or the error that the API returned.
-    pub(super) async fn send_request(&self, visitor: &Visitor, request: ApiRequest) -> Result<ApiReply, PageError> {
+    pub(crate) async fn send_request(&self, visitor: &Visitor, request: ApiRequest) -> Result<ApiReply, PageError> {
         let ApiRequest { method, path, body, if_match } = request;
         let mut request = Request::builder().method(method).uri(&path);
         if let Some(if_match) = if_match {

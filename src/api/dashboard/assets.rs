@@ -4,15 +4,15 @@
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
 
-pub(super) async fn style() -> Response {
+pub(crate) async fn style() -> Response {
     asset_response("text/css; charset=utf-8", include_str!("assets/style.css"))
 }
 
-pub(super) async fn script() -> Response {
+pub(crate) async fn script() -> Response {
     asset_response("text/javascript; charset=utf-8", include_str!("assets/script.js"))
 }
 
-pub(super) async fn icon() -> Response {
+pub(crate) async fn icon() -> Response {
     asset_response("image/svg+xml", include_str!("assets/icon.svg"))
 }
 

@@ -16,7 +16,7 @@ const ENTRIES_MAX: usize = 64;
 
 /// The latest result of each query, by its key.
 #[derive(Debug)]
-pub(super) struct QueryCache<V>(Arc<Mutex<HashMap<String, Arc<CacheEntry<V>>>>>);
+pub(crate) struct QueryCache<V>(Arc<Mutex<HashMap<String, Arc<CacheEntry<V>>>>>);
 
 #[derive(Debug)]
 struct CacheEntry<V> {
@@ -63,7 +63,7 @@ impl<V: Send + Sync + 'static> QueryCache<V> {
     /// Returns the result of the query `key`. If it is older than `max_age`, runs the query in the background with the
     /// function `load`, which gets the previous result, and waits for it up to `wait`. After that, returns the previous
     /// result; `None` if there is none.
-    pub(super) async fn get<F: Future<Output = V> + Send + 'static>(
+    pub(crate) async fn get<F: Future<Output = V> + Send + 'static>(
         &self,
         key: &str,
         (max_age, wait): (Duration, Duration),
@@ -115,14 +115,14 @@ impl<V: Send + Sync + 'static> QueryCache<V> {
 
 /// The latest events of a period, the newest first.
 #[derive(Debug, Default)]
-pub(super) struct EventList {
-    pub(super) events: Vec<TimelineEvent>,
+pub(crate) struct EventList {
+    pub(crate) events: Vec<TimelineEvent>,
     /// Number of older events in the period that were left out, without those that were not read.
-    pub(super) left_out: usize,
+    pub(crate) left_out: usize,
     /// True if some of the older events were not read.
-    pub(super) has_unread: bool,
+    pub(crate) has_unread: bool,
     /// Peers whose events are missing.
-    pub(super) missing: Vec<PeerId>,
+    pub(crate) missing: Vec<PeerId>,
 }
 
 #[cfg(test)]

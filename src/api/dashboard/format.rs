@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use crate::api::timestamp::rfc3339_from_ms;
+use crate::api::operation::values::rfc3339_from_ms;
 
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
@@ -10,7 +10,7 @@ const DAY_MS: u64 = 24 * HOUR_MS;
 
 /// Parts of a time that a page shows.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum TimeStyle {
+pub(crate) enum TimeStyle {
     /// Date and time.
     Full,
     /// Hours and minutes.
@@ -31,7 +31,7 @@ impl TimeStyle {
 }
 
 /// Shows a time in UTC. The script replaces it by the time in the reader's zone.
-pub(super) fn time_element(at_ms: u64, style: TimeStyle) -> Markup {
+pub(crate) fn time_element(at_ms: u64, style: TimeStyle) -> Markup {
     let exact = rfc3339_from_ms(at_ms);
     let (date, clock) = (exact.get(..10).unwrap_or_default(), exact.get(11..16).unwrap_or_default());
     let text = match style {
@@ -43,12 +43,12 @@ pub(super) fn time_element(at_ms: u64, style: TimeStyle) -> Markup {
 }
 
 /// Shows the time since an event, and its date and time: `12 min (2026-11-21 12:07 UTC)`.
-pub(super) fn elapsed_time(at_ms: u64, now_ms: u64) -> Markup {
+pub(crate) fn elapsed_time(at_ms: u64, now_ms: u64) -> Markup {
     html! { (format_duration(now_ms.saturating_sub(at_ms))) " (" (time_element(at_ms, TimeStyle::Full)) ")" }
 }
 
 /// Formats a duration in its largest unit, in milliseconds: `40 s`, `12 min`, `5 h`, `3 days`.
-pub(super) fn format_duration(ms: u64) -> String {
+pub(crate) fn format_duration(ms: u64) -> String {
     match ms {
         0..MINUTE_MS => format!("{} s", ms / 1_000),
         MINUTE_MS..HOUR_MS => format!("{} min", ms / MINUTE_MS),
@@ -62,7 +62,7 @@ pub(super) fn format_duration(ms: u64) -> String {
 }
 
 /// Formats a number with few digits: three significant ones below 100, and thousands separated by commas.
-pub(super) fn format_number(value: f64) -> String {
+pub(crate) fn format_number(value: f64) -> String {
     match value.abs() {
         below if below < 9.995 => trim_zeros(&format!("{value:.2}")).to_owned(),
         below if below < 99.95 => trim_zeros(&format!("{value:.1}")).to_owned(),
@@ -86,7 +86,7 @@ fn trim_zeros(text: &str) -> &str {
 }
 
 /// Formats a measured value with its unit; a dash if it was not measured.
-pub(super) fn format_measurement(value: Option<f64>, unit: &str) -> String {
+pub(crate) fn format_measurement(value: Option<f64>, unit: &str) -> String {
     match value {
         None => "\u{2013}".to_owned(),
         Some(value) if unit.is_empty() => format_number(value),
@@ -95,12 +95,12 @@ pub(super) fn format_measurement(value: Option<f64>, unit: &str) -> String {
 }
 
 /// Formats a name that an API response writes with underscores: `last_resort` becomes `last resort`.
-pub(super) fn replace_underscores(name: &str) -> String {
+pub(crate) fn replace_underscores(name: &str) -> String {
     name.replace('_', " ")
 }
 
 /// Shows the parts of a message that are between backticks as code.
-pub(super) fn with_code(text: &str) -> Markup {
+pub(crate) fn with_code(text: &str) -> Markup {
     let parts: Vec<&str> = text.split('`').collect();
     // A backtick without a partner may be part of a user's text.
     if parts.len().is_multiple_of(2) {
@@ -110,14 +110,25 @@ pub(super) fn with_code(text: &str) -> Markup {
 }
 
 /// Joins names with commas.
-pub(super) fn join_names(names: &[impl ToString]) -> String {
+pub(crate) fn join_names(names: &[impl ToString]) -> String {
     names.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
 /// Begins a text with a capital letter.
-pub(super) fn capitalized(text: &str) -> String {
+pub(crate) fn capitalized(text: &str) -> String {
     let mut letters = text.chars();
     letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
+}
+
+/// A column of a table: its title, and the class of its cells in the stylesheet. `number` aligns them to the right, and
+/// `wide` hides them on narrow screens.
+pub(crate) type Column = (&'static str, Option<&'static str>);
+
+/// Returns the head of a table with these columns.
+pub(crate) fn table_head(columns: &[Column]) -> Markup {
+    html! {
+        thead { tr { @for (title, class) in columns { th class=[*class] scope="col" { (title) } } } }
+    }
 }
 
 #[cfg(test)]

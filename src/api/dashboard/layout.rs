@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::format::{TimeStyle, capitalized, time_element};
 use super::visitor::TOKEN_FIELD;
-use crate::api::error::ApiError;
+use crate::api::operation::error::ApiError;
 
 /// Directives for browsers: a page loads only the files of its own peer, and no other site can show it in a frame.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self' data:; \
@@ -32,31 +32,31 @@ const NAVIGATION: [(&str, &str); 9] = [
 
 /// Values in the frame of a page.
 #[derive(Clone, Debug)]
-pub(super) struct PageFrame {
+pub(crate) struct PageFrame {
     /// Name of the cluster; `None` if the peer runs alone.
-    pub(super) cluster: Option<String>,
-    pub(super) peer: String,
+    pub(crate) cluster: Option<String>,
+    pub(crate) peer: String,
     /// Name and role of the user; `None` if the API has no users.
-    pub(super) user: Option<(String, &'static str)>,
+    pub(crate) user: Option<(String, &'static str)>,
     /// Page token, if the user can log out.
-    pub(super) logout_token: Option<String>,
+    pub(crate) logout_token: Option<String>,
     /// Health of the cluster; `None`: it has no nodes yet.
-    pub(super) health: Option<HealthStatus>,
+    pub(crate) health: Option<HealthStatus>,
     /// The other peers with the addresses of this page there.
-    pub(super) other_peers: Vec<(String, String)>,
-    pub(super) path: String,
-    pub(super) now_ms: u64,
+    pub(crate) other_peers: Vec<(String, String)>,
+    pub(crate) path: String,
+    pub(crate) now_ms: u64,
     /// True if the page updates itself.
-    pub(super) is_live: bool,
+    pub(crate) is_live: bool,
 }
 
 /// Says that data of the other peers has not arrived yet. The script then updates the page sooner.
-pub(super) fn pending_notice(what: &str) -> Markup {
+pub(crate) fn pending_notice(what: &str) -> Markup {
     html! { p.quiet data-pending { "Reading the " (what) " of all peers \u{2026}" } }
 }
 
 /// Returns the word and the symbol for a health status, so that its color is not the only sign.
-pub(super) fn health_class_symbol_word(status: HealthStatus) -> (&'static str, &'static str, &'static str) {
+pub(crate) fn health_class_symbol_word(status: HealthStatus) -> (&'static str, &'static str, &'static str) {
     match status {
         HealthStatus::Healthy => ("healthy", "\u{2713}", "Healthy"),
         HealthStatus::Degraded => ("degraded", "!", "Degraded"),
@@ -65,7 +65,7 @@ pub(super) fn health_class_symbol_word(status: HealthStatus) -> (&'static str, &
 }
 
 /// Puts the content of a page into its frame.
-pub(super) fn wrap_in_frame(frame: &PageFrame, title: &str, content: &Markup) -> Markup {
+pub(crate) fn wrap_in_frame(frame: &PageFrame, title: &str, content: &Markup) -> Markup {
     let (class, symbol, word) = frame.health.map_or(("empty", "i", "No servers yet"), health_class_symbol_word);
     let place = frame.cluster.as_deref().unwrap_or(&frame.peer);
     document(
@@ -119,7 +119,7 @@ pub(super) fn wrap_in_frame(frame: &PageFrame, title: &str, content: &Markup) ->
 }
 
 /// Returns a complete document. `refresh_ms`: the interval at which the script updates it.
-pub(super) fn document(title: &str, refresh_ms: Option<u32>, body: &Markup) -> Markup {
+pub(crate) fn document(title: &str, refresh_ms: Option<u32>, body: &Markup) -> Markup {
     html! {
         (DOCTYPE)
         html lang="en" {
@@ -140,7 +140,7 @@ pub(super) fn document(title: &str, refresh_ms: Option<u32>, body: &Markup) -> M
 }
 
 /// Returns the response with a document.
-pub(super) fn html_response(status: StatusCode, document: Markup) -> Response {
+pub(crate) fn html_response(status: StatusCode, document: Markup) -> Response {
     let mut response = (status, document.into_string()).into_response();
     for (name, value) in [
         (header::CONTENT_TYPE, "text/html; charset=utf-8"),
@@ -155,19 +155,19 @@ pub(super) fn html_response(status: StatusCode, document: Markup) -> Response {
 
 /// An error that a page shows, with the next step.
 #[derive(Debug)]
-pub(super) struct PageError {
-    pub(super) status: StatusCode,
-    pub(super) message: String,
-    pub(super) hint: String,
+pub(crate) struct PageError {
+    pub(crate) status: StatusCode,
+    pub(crate) message: String,
+    pub(crate) hint: String,
 }
 
 impl PageError {
-    pub(super) fn bad_request(message: &str, hint: &str) -> Self {
+    pub(crate) fn bad_request(message: &str, hint: &str) -> Self {
         Self { status: StatusCode::BAD_REQUEST, message: message.to_owned(), hint: hint.to_owned() }
     }
 
     /// Creates the error of a form without a valid page token.
-    pub(super) fn outdated_page() -> Self {
+    pub(crate) fn outdated_page() -> Self {
         Self {
             status: StatusCode::FORBIDDEN,
             message: "Nothing was changed, because the page was too old".to_owned(),
@@ -178,7 +178,7 @@ impl PageError {
     }
 
     /// Creates the error from an error response of the API.
-    pub(super) fn from_json(status: StatusCode, body: &Value) -> Self {
+    pub(crate) fn from_json(status: StatusCode, body: &Value) -> Self {
         let text = |key: &str| body["error"][key].as_str();
         let message = text("message").or(status.canonical_reason()).unwrap_or("The request failed");
         Self { status, message: capitalized(message), hint: text("hint").unwrap_or_default().to_owned() }

@@ -17,7 +17,7 @@ const LOGIN: &str = "/ui/login";
 const OVERVIEW: &str = "/ui/";
 
 /// Sends a visitor to the login page, and from there back to the requested page.
-pub(super) fn redirect_to_login(request: &Request) -> Response {
+pub(crate) fn redirect_to_login(request: &Request) -> Response {
     let page = request.uri().path_and_query().map_or(OVERVIEW, |page| page.as_str());
     let page = if request.method() == Method::GET { page } else { OVERVIEW };
     let login = link(LOGIN, &[("next", page)]);
@@ -41,7 +41,7 @@ fn safe_redirect_target(requested: Option<&str>) -> &str {
 }
 
 /// `GET /ui/login?next=`: the login form.
-pub(super) async fn show(State(dashboard): State<Dashboard>, uri: Uri, fields: HeaderMap) -> Response {
+pub(crate) async fn show(State(dashboard): State<Dashboard>, uri: Uri, fields: HeaderMap) -> Response {
     let query = PageQuery::from_uri(&uri);
     let next = safe_redirect_target(query.get("next"));
     let session = session_id(&fields, &dashboard.handles.id);
@@ -79,7 +79,7 @@ fn login_page(dashboard: &Dashboard, next: &str, user: &str, error: Option<&Page
 }
 
 /// `POST /ui/login`: checks the password, and begins a session.
-pub(super) async fn log_in(
+pub(crate) async fn log_in(
     State(dashboard): State<Dashboard>,
     client: Option<Extension<ApiClient>>,
     head: HeaderMap,
@@ -120,7 +120,7 @@ fn adapt_login_error(error: PageError) -> PageError {
 }
 
 /// `POST /ui/logout`: ends the session.
-pub(super) async fn log_out(
+pub(crate) async fn log_out(
     State(dashboard): State<Dashboard>,
     Extension(visitor): Extension<Visitor>,
     fields: HeaderMap,

@@ -18,81 +18,61 @@
 //! | `route_table.rs`, `listener_table.rs`, `certificate_table.rs` | the pages about settings |
 //! | `first_steps.rs` | the overview while there are no nodes |
 
-mod action_buttons;
-mod action_pages;
-mod action_results;
-mod actions;
-mod api_request;
-mod assets;
-mod cache;
-mod certificate_table;
-mod changes;
-mod event_list;
-mod explain_page;
-mod filter_problems;
-mod first_steps;
-mod format;
-mod group_table;
-mod layout;
-mod listener_table;
-mod login;
-mod node_list;
-mod node_page;
-mod node_table;
-mod overview;
-mod page_context;
-mod peer_list;
-mod peers;
-mod plot;
-mod pool_page;
-mod problems;
-mod query;
-mod route_table;
-mod routes;
-mod runs;
-mod speed_test_table;
-mod table_head;
+pub(crate) mod action_buttons;
+pub(crate) mod action_pages;
+pub(crate) mod action_results;
+pub(crate) mod actions;
+pub(crate) mod api_request;
+pub(crate) mod assets;
+pub(crate) mod cache;
+pub(crate) mod format;
+pub(crate) mod layout;
+pub(crate) mod login;
+pub(crate) mod page_context;
+pub(crate) mod peers;
+pub(crate) mod plot;
+pub(crate) mod query;
+pub(crate) mod routes;
+pub(crate) mod runs;
 #[cfg(test)]
 mod tests;
-mod time_range;
-mod traffic;
-mod traffic_plots;
-mod visitor;
+pub(crate) mod time_range;
+pub(crate) mod visitor;
 
 use axum::Router;
 
-pub(super) use self::routes::{add_pages, redirect_browser_to_dashboard, show_error_if_page};
+pub(crate) use self::routes::{add_pages, redirect_browser_to_dashboard, show_error_if_page};
 
 use evenkeel_core::model::SpeedTestResult;
 
 use self::cache::{EventList, QueryCache};
 use self::peers::{LeaderInfo, PeerInfo, convert_response};
 use self::runs::ActionRuns;
-use self::traffic::{NodeTrafficList, TrafficHistory};
 use super::access::Authenticator;
-use super::electors::LeaderResponse;
+use super::election::LeaderResponse;
+use super::history::traffic::{NodeTrafficList, TrafficHistory};
 use super::peers::all_peers;
 use super::problems::Problems;
 use crate::peer::Handles;
 
 /// State that all pages share.
 #[derive(Clone)]
-pub(super) struct Dashboard {
-    handles: Handles,
-    gate: Authenticator,
+pub(crate) struct Dashboard {
+    pub(crate) handles: Handles,
+    pub(crate) gate: Authenticator,
     /// The API, for requests within the process.
-    api: Router,
-    problems: Problems,
-    traffic: QueryCache<TrafficHistory>,
-    node_traffic: QueryCache<NodeTrafficList>,
-    events: QueryCache<EventList>,
-    speed_tests: QueryCache<Vec<SpeedTestResult>>,
-    runs: ActionRuns,
+    pub(crate) api: Router,
+    pub(crate) problems: Problems,
+    pub(crate) traffic: QueryCache<TrafficHistory>,
+    pub(crate) node_traffic: QueryCache<NodeTrafficList>,
+    pub(crate) events: QueryCache<EventList>,
+    pub(crate) speed_tests: QueryCache<Vec<SpeedTestResult>>,
+    pub(crate) runs: ActionRuns,
 }
 
 impl Dashboard {
     /// Creates the state of the pages. `api`: the router of the API.
-    pub(super) fn new(handles: Handles, gate: Authenticator, api: Router, problems: Problems) -> Self {
+    pub(crate) fn new(handles: Handles, gate: Authenticator, api: Router, problems: Problems) -> Self {
         Self {
             handles,
             gate,
@@ -107,12 +87,12 @@ impl Dashboard {
     }
 
     /// Returns the leader and the electors, as the API shows them.
-    fn leader(&self) -> LeaderInfo {
+    pub(crate) fn leader(&self) -> LeaderInfo {
         convert_response(&LeaderResponse::from_handles(&self.handles))
     }
 
     /// Returns all peers, as the API lists them.
-    fn peers(&self) -> Vec<PeerInfo> {
+    pub(crate) fn peers(&self) -> Vec<PeerInfo> {
         convert_response(&all_peers(&self.handles))
     }
 }

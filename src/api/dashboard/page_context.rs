@@ -12,22 +12,22 @@ use evenkeel_core::sys;
 use maud::{Markup, html};
 
 use super::Dashboard;
-use super::first_steps::is_empty;
 use super::layout::{PageFrame, html_response, wrap_in_frame};
 use super::peers::dashboard_address;
 use super::query::PageQuery;
 use super::time_range::TimeRange;
 use super::visitor::Visitor;
-use crate::api::health_report::health_status;
+use crate::api::health::report::health_status;
+use crate::api::overview::first_steps::is_empty;
 
 /// The request for a page.
 #[derive(Clone)]
-pub(super) struct PageContext {
-    pub(super) dashboard: Dashboard,
-    pub(super) visitor: Visitor,
-    pub(super) query: PageQuery,
+pub(crate) struct PageContext {
+    pub(crate) dashboard: Dashboard,
+    pub(crate) visitor: Visitor,
+    pub(crate) query: PageQuery,
     /// Time of the request in milliseconds since 1970.
-    pub(super) now_ms: u64,
+    pub(crate) now_ms: u64,
     uri: Uri,
 }
 
@@ -48,33 +48,33 @@ impl FromRequestParts<Dashboard> for PageContext {
 
 impl PageContext {
     /// Returns the path of the page, without its parameters.
-    pub(super) fn path(&self) -> &str {
+    pub(crate) fn path(&self) -> &str {
         self.uri.path()
     }
 
     /// Returns the period that the page covers.
-    pub(super) fn range(&self) -> TimeRange {
+    pub(crate) fn range(&self) -> TimeRange {
         TimeRange::from_query(&self.query, self.now_ms)
     }
 
     /// Returns a page that updates itself.
-    pub(super) fn respond_with_live_page(&self, title: &str, content: &Markup) -> Response {
+    pub(crate) fn respond_with_live_page(&self, title: &str, content: &Markup) -> Response {
         html_response(StatusCode::OK, wrap_in_frame(&self.frame(true), title, content))
     }
 
     /// Returns a page that stays as it is, because the reader fills in a form.
-    pub(super) fn respond_with_static_page(&self, title: &str, content: &Markup) -> Response {
+    pub(crate) fn respond_with_static_page(&self, title: &str, content: &Markup) -> Response {
         html_response(StatusCode::OK, wrap_in_frame(&self.frame(false), title, content))
     }
 
     /// Returns true if the cluster has a leader, without which nothing can be changed.
-    pub(super) fn can_change(&self) -> bool {
+    pub(crate) fn can_change(&self) -> bool {
         let (handles, state) = (&self.dashboard.handles, self.dashboard.handles.state());
         handles.cluster.is_none() || state.leader().or(leader_known_elsewhere(&state.peers)).is_some()
     }
 
     /// Says that a page shows the settings of one peer, and links to the same page at the others.
-    pub(super) fn own_settings_notice(&self) -> Markup {
+    pub(crate) fn own_settings_notice(&self) -> Markup {
         html! {
             p.quiet {
                 "Each peer has its own, in its settings file. These are those of " b { (self.dashboard.handles.id) } "."

@@ -9,27 +9,27 @@ use serde::{Deserialize, Serialize};
 /// A peer, with the fields of `/api/v1/peers`.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct PeerInfo {
+pub(crate) struct PeerInfo {
     /// The id; `None` for a peer whose connection was refused.
-    pub(super) id: Option<String>,
-    pub(super) region: Option<String>,
-    pub(super) state: String,
-    pub(super) this: bool,
-    pub(super) addresses: Vec<SocketAddr>,
-    pub(super) api: Option<String>,
-    pub(super) software: Option<String>,
-    pub(super) leaving: bool,
-    pub(super) doubtful: bool,
-    pub(super) catalog_version: Option<u64>,
-    pub(super) last_heard_ms: Option<u64>,
-    pub(super) link: Option<LinkInfo>,
-    pub(super) refused: Option<RefusalInfo>,
+    pub(crate) id: Option<String>,
+    pub(crate) region: Option<String>,
+    pub(crate) state: String,
+    pub(crate) this: bool,
+    pub(crate) addresses: Vec<SocketAddr>,
+    pub(crate) api: Option<String>,
+    pub(crate) software: Option<String>,
+    pub(crate) leaving: bool,
+    pub(crate) doubtful: bool,
+    pub(crate) catalog_version: Option<u64>,
+    pub(crate) last_heard_ms: Option<u64>,
+    pub(crate) link: Option<LinkInfo>,
+    pub(crate) refused: Option<RefusalInfo>,
 }
 
 impl PeerInfo {
     /// Returns a text that no other peer on a page has, and that stays the same when the page updates itself. The id of
     /// a peer whose connection was refused is unknown, and its port may change.
-    pub(super) fn key(&self) -> String {
+    pub(crate) fn key(&self) -> String {
         match (&self.id, &self.refused) {
             (Some(id), _) => id.clone(),
             (None, Some(refused)) => format!("{}:{}:{}", self.machine_address(), refused.reason, refused.by),
@@ -38,7 +38,7 @@ impl PeerInfo {
     }
 
     /// Returns the name for readers: the id, or the address if the id is unknown.
-    pub(super) fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         self.id.clone().unwrap_or_else(|| format!("unknown ({})", self.machine_address()))
     }
 
@@ -50,28 +50,28 @@ impl PeerInfo {
 /// The connection to a peer.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct LinkInfo {
-    pub(super) state: String,
-    pub(super) since_ms: u64,
-    pub(super) rtt_ms: Option<f64>,
+pub(crate) struct LinkInfo {
+    pub(crate) state: String,
+    pub(crate) since_ms: u64,
+    pub(crate) rtt_ms: Option<f64>,
 }
 
 /// The reason why a connection to a peer was refused.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct RefusalInfo {
-    pub(super) reason: String,
-    pub(super) hint: String,
-    pub(super) by: String,
+pub(crate) struct RefusalInfo {
+    pub(crate) reason: String,
+    pub(crate) hint: String,
+    pub(crate) by: String,
 }
 
 /// Returns the fields of a response of the API that a page needs, so that both show the same values.
-pub(super) fn convert_response<T: DeserializeOwned + Default>(response: &impl Serialize) -> T {
+pub(crate) fn convert_response<T: DeserializeOwned + Default>(response: &impl Serialize) -> T {
     serde_json::to_value(response).and_then(serde_json::from_value).unwrap_or_default()
 }
 
 /// Returns the address of a peer's dashboard; `None` if browsers that reach the dashboard of `own` may not reach it.
-pub(super) fn dashboard_address(peer: &PeerInfo, own: &PeerInfo) -> Option<String> {
+pub(crate) fn dashboard_address(peer: &PeerInfo, own: &PeerInfo) -> Option<String> {
     let address: Uri = peer.api.as_deref()?.parse().ok()?;
     let scheme = address.scheme_str().filter(|scheme| matches!(*scheme, "http" | "https"))?;
     let authority: SocketAddr = address.authority()?.as_str().parse().ok()?;
@@ -87,19 +87,19 @@ pub(super) fn dashboard_address(peer: &PeerInfo, own: &PeerInfo) -> Option<Strin
 /// The leader and the electors, with the fields of `/api/v1/leader`.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct LeaderInfo {
-    pub(super) leader: Option<LeadingPeerInfo>,
-    pub(super) term: u64,
-    pub(super) since: String,
-    pub(super) electors: Vec<LeadingPeerInfo>,
-    pub(super) warnings: Vec<String>,
+pub(crate) struct LeaderInfo {
+    pub(crate) leader: Option<LeadingPeerInfo>,
+    pub(crate) term: u64,
+    pub(crate) since: String,
+    pub(crate) electors: Vec<LeadingPeerInfo>,
+    pub(crate) warnings: Vec<String>,
 }
 
 /// A leader or an elector.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct LeadingPeerInfo {
-    pub(super) id: String,
+pub(crate) struct LeadingPeerInfo {
+    pub(crate) id: String,
 }
 
 #[cfg(test)]

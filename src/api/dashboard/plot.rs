@@ -18,20 +18,20 @@ const CLOCK_MS_MAX: u64 = 25 * 3_600_000;
 
 /// A measured value over time.
 #[derive(Clone, Debug)]
-pub(super) struct Plot {
-    pub(super) title: &'static str,
-    pub(super) unit: &'static str,
-    pub(super) period: Range<u64>,
+pub(crate) struct Plot {
+    pub(crate) title: &'static str,
+    pub(crate) unit: &'static str,
+    pub(crate) period: Range<u64>,
     /// The intervals with data, the oldest first.
-    pub(super) values: Vec<PlottedValue>,
+    pub(crate) values: Vec<PlottedValue>,
 }
 
 /// The value of one interval; `None` if it was not measured.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct PlottedValue {
-    pub(super) at_ms: u64,
-    pub(super) interval_ms: u64,
-    pub(super) value: Option<f64>,
+pub(crate) struct PlottedValue {
+    pub(crate) at_ms: u64,
+    pub(crate) interval_ms: u64,
+    pub(crate) value: Option<f64>,
 }
 
 impl PlottedValue {
@@ -41,7 +41,7 @@ impl PlottedValue {
 }
 
 /// Draws a plot with its latest and its highest value, and marks the time without data.
-pub(super) fn draw(plot: &Plot) -> Markup {
+pub(crate) fn draw(plot: &Plot) -> Markup {
     let measurements = || plot.values.iter().filter_map(|value| value.value);
     let highest =
         measurements().fold(None, |highest: Option<f64>, value| Some(highest.map_or(value, |h| h.max(value))));

@@ -6,26 +6,27 @@
 
 use axum::extract::Query;
 use axum::http::Uri;
+use maud::{Markup, html};
 
 /// The query parameters of a page. Empty ones are left out.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub(super) struct PageQuery(Vec<(String, String)>);
+pub(crate) struct PageQuery(Vec<(String, String)>);
 
 impl PageQuery {
     /// Parses the query of a request.
-    pub(super) fn from_uri(uri: &Uri) -> Self {
+    pub(crate) fn from_uri(uri: &Uri) -> Self {
         let pairs = Query::<Vec<(String, String)>>::try_from_uri(uri).map(|Query(pairs)| pairs);
         Self(pairs.unwrap_or_default().into_iter().filter(|(_, value)| !value.trim().is_empty()).collect())
     }
 
     /// Returns the value of a parameter.
-    pub(super) fn get(&self, name: &str) -> Option<&str> {
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(other, _)| other == name).map(|(_, value)| value.trim())
     }
 
     /// Returns a link to `path` with these parameters, in which the ones in `changes` are replaced. An empty value
     /// removes a parameter.
-    pub(super) fn link(&self, path: &str, changes: &[(&str, &str)]) -> String {
+    pub(crate) fn link(&self, path: &str, changes: &[(&str, &str)]) -> String {
         let is_kept = |(name, _): &&(String, String)| changes.iter().all(|(changed, _)| changed != name);
         let kept = self.0.iter().filter(is_kept).map(|(name, value)| (name.as_str(), value.as_str()));
         link(path, &kept.chain(changes.iter().copied()).collect::<Vec<_>>())
@@ -33,7 +34,7 @@ impl PageQuery {
 }
 
 /// Returns a link to `path` with these query parameters. Empty ones are left out.
-pub(super) fn link(path: &str, query: &[(&str, &str)]) -> String {
+pub(crate) fn link(path: &str, query: &[(&str, &str)]) -> String {
     let mut text = path.to_owned();
     let pairs = query.iter().filter(|(_, value)| !value.is_empty());
     for (at, (name, value)) in pairs.enumerate() {
@@ -44,7 +45,7 @@ pub(super) fn link(path: &str, query: &[(&str, &str)]) -> String {
 }
 
 /// Encodes a text as a segment of a path or as a query value (RFC 3986 section 2.1).
-pub(super) fn percent_encode(text: &str) -> String {
+pub(crate) fn percent_encode(text: &str) -> String {
     let mut encoded = String::with_capacity(text.len());
     for byte in text.bytes() {
         match byte {
@@ -53,6 +54,28 @@ pub(super) fn percent_encode(text: &str) -> String {
         }
     }
     encoded
+}
+
+/// A filter with an invalid or unknown value.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(crate) struct FilterProblem {
+    /// Name of the query parameter.
+    pub(crate) name: &'static str,
+    /// Sentence with the value and what is wrong with it.
+    pub(crate) text: String,
+}
+
+/// Shows what is wrong with the filters, each with a link that removes the filter. It belongs below the form: if it
+/// disappears, the script replaces the elements after it, and the reader would lose the focus there.
+pub(crate) fn describe_filter_problems(problems: &[FilterProblem], query: &PageQuery, path: &str) -> Markup {
+    html! {
+        @for problem in problems {
+            p.warning {
+                "! " (problem.text) " "
+                a href=(query.link(path, &[(problem.name, ""), ("page", "")])) data-part { "Remove this filter" }
+            }
+        }
+    }
 }
 
 #[cfg(test)]

@@ -13,12 +13,19 @@ use tower_http::timeout::TimeoutLayer;
 
 use super::layout::PageError;
 use super::visitor::require_login;
-use super::{
-    Dashboard, action_pages, assets, certificate_table, changes, event_list, explain_page, listener_table, login,
-    node_page, node_table, overview, peer_list, pool_page, route_table,
-};
-use crate::api::request_body::read_body;
-use crate::api::router::REQUEST_TIMEOUT;
+use super::{Dashboard, action_pages, assets, login};
+use crate::api::catalog::page as changes;
+use crate::api::certificates::page as certificate_table;
+use crate::api::events::page as event_list;
+use crate::api::explain::page as explain_page;
+use crate::api::listeners::page as listener_table;
+use crate::api::nodes::{list_page as node_table, page as node_page};
+use crate::api::overview;
+use crate::api::peers::page as peer_list;
+use crate::api::pools::page as pool_page;
+use crate::api::routes::page as route_table;
+use crate::api::server::request_body::read_body;
+use crate::api::server::router::REQUEST_TIMEOUT;
 
 /// Maximum size of a form.
 const FORM_BYTES_MAX: usize = 64 * 1024;
@@ -26,7 +33,7 @@ const FORM_BYTES_MAX: usize = 64 * 1024;
 const ERROR_BYTES_MAX: usize = 1024 * 1024;
 
 /// Adds the paths of the dashboard to a router.
-pub(in crate::api) fn add_pages(router: Router, dashboard: Dashboard) -> Router {
+pub(crate) fn add_pages(router: Router, dashboard: Dashboard) -> Router {
     let pages = Router::new()
         .route("/ui/", get(overview::show))
         .route("/ui/nodes", get(node_table::show))
@@ -68,7 +75,7 @@ async fn page_not_found(uri: Uri) -> PageError {
 }
 
 /// Sends browsers from `/` to the dashboard. Programs get the same response as before.
-pub(in crate::api) async fn redirect_browser_to_dashboard(request: Request, next: Next) -> Response {
+pub(crate) async fn redirect_browser_to_dashboard(request: Request, next: Next) -> Response {
     if request.uri().path() == "/" && request.method() == Method::GET && accepts_html(request.headers()) {
         return Redirect::to("/ui/").into_response();
     }
@@ -82,7 +89,7 @@ fn accepts_html(fields: &HeaderMap) -> bool {
 }
 
 /// Converts an error response of the API's layers into a page, if the request was for one.
-pub(in crate::api) async fn show_error_if_page(path: &str, response: Response) -> Response {
+pub(crate) async fn show_error_if_page(path: &str, response: Response) -> Response {
     let is_page = path == "/ui" || path.starts_with("/ui/");
     let is_json = response.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind == "application/json");
     let status = response.status();

@@ -8,37 +8,37 @@ const RUNS_MAX: usize = 200;
 
 /// An action that a user started.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct ActionRun {
+pub(crate) struct ActionRun {
     /// Random id, which the form creates. So a form that is sent twice starts one action.
-    pub(super) id: String,
-    pub(super) title: String,
+    pub(crate) id: String,
+    pub(crate) title: String,
     /// Name of the user who started the action.
-    pub(super) by: String,
+    pub(crate) by: String,
     /// Time of the start in milliseconds since 1970.
-    pub(super) at_ms: u64,
+    pub(crate) at_ms: u64,
     /// Path of the page about its subject.
-    pub(super) page: String,
+    pub(crate) page: String,
     /// The result; `None` while the action runs.
-    pub(super) outcome: Option<ActionOutcome>,
+    pub(crate) outcome: Option<ActionOutcome>,
 }
 
 /// The result of an action that a user started.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct ActionOutcome {
-    pub(super) is_done: bool,
+pub(crate) struct ActionOutcome {
+    pub(crate) is_done: bool,
     /// Text for users with the result or the error.
-    pub(super) message: String,
+    pub(crate) message: String,
     /// Details, such as warnings or the results of checks.
-    pub(super) details: Vec<String>,
+    pub(crate) details: Vec<String>,
 }
 
 /// The latest actions, the newest last.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ActionRuns(Arc<Mutex<VecDeque<ActionRun>>>);
+pub(crate) struct ActionRuns(Arc<Mutex<VecDeque<ActionRun>>>);
 
 impl ActionRuns {
     /// Adds an action that begins; returns false if there is one with the same id.
-    pub(super) fn add_if_new(&self, run: ActionRun) -> bool {
+    pub(crate) fn add_if_new(&self, run: ActionRun) -> bool {
         let mut runs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if runs.iter().any(|other| other.id == run.id) {
             return false;
@@ -51,7 +51,7 @@ impl ActionRuns {
     }
 
     /// Sets the result of an action.
-    pub(super) fn set_outcome(&self, id: &str, outcome: ActionOutcome) {
+    pub(crate) fn set_outcome(&self, id: &str, outcome: ActionOutcome) {
         let mut runs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(run) = runs.iter_mut().find(|run| run.id == id) {
             run.outcome = Some(outcome);
@@ -59,7 +59,7 @@ impl ActionRuns {
     }
 
     /// Returns the action with this id.
-    pub(super) fn get(&self, id: &str) -> Option<ActionRun> {
+    pub(crate) fn get(&self, id: &str) -> Option<ActionRun> {
         let runs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         runs.iter().find(|run| run.id == id).cloned()
     }

@@ -8,7 +8,7 @@ use http_body_util::BodyExt;
 use tower::ServiceExt;
 
 use crate::api::access::{Credential, PasswordHash, User, UserList, UserRole};
-use crate::api::router::router;
+use crate::api::server::router::router;
 use crate::api::tests::{gate, handles};
 
 const PAGES: [&str; 17] = [

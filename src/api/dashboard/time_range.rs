@@ -8,7 +8,7 @@ const HOUR_MS: u64 = 3_600_000;
 
 /// The length of a period.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(super) enum RangeLength {
+pub(crate) enum RangeLength {
     #[default]
     Hour,
     Day,
@@ -17,10 +17,10 @@ pub(super) enum RangeLength {
 }
 
 impl RangeLength {
-    pub(super) const ALL: [Self; 4] = [Self::Hour, Self::Day, Self::Week, Self::Month];
+    pub(crate) const ALL: [Self; 4] = [Self::Hour, Self::Day, Self::Week, Self::Month];
 
     /// Returns the name of the length, which is also its value in URLs.
-    pub(super) fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Hour => "hour",
             Self::Day => "day",
@@ -41,34 +41,34 @@ impl RangeLength {
 
 /// A period: the last hour, day, week or month, or one that ended earlier.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(super) struct TimeRange {
-    pub(super) length: RangeLength,
+pub(crate) struct TimeRange {
+    pub(crate) length: RangeLength,
     /// End of the period in milliseconds since 1970; `None`: now.
-    pub(super) until_ms: Option<u64>,
+    pub(crate) until_ms: Option<u64>,
 }
 
 impl TimeRange {
     /// Reads the period from the parameters `range` and `until`. An end in the future is now.
-    pub(super) fn from_query(query: &PageQuery, now_ms: u64) -> Self {
+    pub(crate) fn from_query(query: &PageQuery, now_ms: u64) -> Self {
         let length = RangeLength::ALL.into_iter().find(|length| query.get("range") == Some(length.name()));
         let until_ms = query.get("until").and_then(|text| text.parse().ok());
         Self { length: length.unwrap_or_default(), until_ms: until_ms.filter(|until| *until < now_ms) }
     }
 
     /// Returns the begin and the end of the period, in milliseconds since 1970.
-    pub(super) fn bounds(self, now_ms: u64) -> Range<u64> {
+    pub(crate) fn bounds(self, now_ms: u64) -> Range<u64> {
         let until = self.until_ms.unwrap_or(now_ms);
         until.saturating_sub(self.length.ms())..until
     }
 
     /// Returns the value of `until` for the period before this one.
-    pub(super) fn previous_until_ms(self, now_ms: u64) -> u64 {
+    pub(crate) fn previous_until_ms(self, now_ms: u64) -> u64 {
         self.bounds(now_ms).start
     }
 
     /// Returns the value of `until` for the period after this one: `None` if this one ends now, and an empty text if
     /// the next one does.
-    pub(super) fn next_until(self, now_ms: u64) -> Option<String> {
+    pub(crate) fn next_until(self, now_ms: u64) -> Option<String> {
         let until = self.until_ms?.saturating_add(self.length.ms());
         Some(if until < now_ms { until.to_string() } else { String::new() })
     }

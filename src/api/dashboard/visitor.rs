@@ -11,39 +11,39 @@ use axum::response::{IntoResponse, Response};
 use super::layout::PageError;
 use super::{Dashboard, login};
 use crate::api::access::{ApiClient, Caller, SessionUse, UserRole, session_id};
-use crate::api::error::ApiError;
+use crate::api::operation::error::ApiError;
 
 /// Header of requests with which an open page updates itself. They do not keep a session alive.
 const REFRESH: HeaderName = HeaderName::from_static("evenkeel-refresh");
 /// Field of a form with the page token.
-pub(super) const TOKEN_FIELD: &str = "page_token";
+pub(crate) const TOKEN_FIELD: &str = "page_token";
 
 /// The authenticated user of a page.
 #[derive(Clone)]
-pub(super) struct Visitor {
-    pub(super) caller: Caller,
-    pub(super) client: ApiClient,
+pub(crate) struct Visitor {
+    pub(crate) caller: Caller,
+    pub(crate) client: ApiClient,
     /// Token that forms send back.
-    pub(super) token: Arc<str>,
+    pub(crate) token: Arc<str>,
     /// True if the user logged in with the form, and can log out.
-    pub(super) has_session: bool,
+    pub(crate) has_session: bool,
 }
 
 impl Visitor {
     /// Returns true if the user may do what needs this role.
-    pub(super) fn may(&self, role: UserRole) -> bool {
+    pub(crate) fn may(&self, role: UserRole) -> bool {
         self.caller.role.includes(role)
     }
 
     /// Returns the name of the user, or the address of the client if the API has no users. The history of the catalog
     /// shows the same.
-    pub(super) fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         self.caller.user.as_ref().map_or_else(|| self.client.to_string(), ToString::to_string)
     }
 }
 
 /// Lets only authenticated users see a page. Others get the login page.
-pub(super) async fn require_login(
+pub(crate) async fn require_login(
     State(dashboard): State<Dashboard>,
     mut request: Request,
     next: Next,
@@ -78,11 +78,11 @@ pub(super) async fn require_login(
 
 /// The fields of a form whose page token is right. Only pages that this peer sent to the same user have it.
 #[derive(Debug)]
-pub(super) struct ConfirmedForm(Vec<(String, String)>);
+pub(crate) struct ConfirmedForm(Vec<(String, String)>);
 
 impl ConfirmedForm {
     /// Returns the value of a field; `None` if it is missing or empty.
-    pub(super) fn get(&self, name: &str) -> Option<&str> {
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
         let found = self.0.iter().find(|(other, _)| other == name).map(|(_, value)| value.trim());
         found.filter(|value| !value.is_empty())
     }

@@ -1,37 +1,38 @@
 //! Manual failover and its status: moved nodes, shifted regions, scaled pools and blacklisted servers.
 
-mod plans;
-mod regions;
-mod servers;
-mod status;
+pub(crate) mod command;
+pub(crate) mod plans;
+pub(crate) mod regions;
+pub(crate) mod servers;
+pub(crate) mod status;
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 pub(crate) use plans::ScaleDirection;
-pub(super) use plans::{
+pub(crate) use plans::{
     MoveNodeRequest, ScalePoolRequest, forget_node, move_node, resolve_plan, scale, scale_down, scale_up,
 };
-pub(super) use regions::{DrillRequest, ShiftRequest, TriggerShiftRequest, drill, shift, trigger, unshift};
-pub(super) use servers::{BlacklistRequest, blacklist, blacklist_status, unblacklist};
-pub(super) use status::status;
+pub(crate) use regions::{DrillRequest, ShiftRequest, TriggerShiftRequest, drill, shift, trigger, unshift};
+pub(crate) use servers::{BlacklistRequest, blacklist, blacklist_status, unblacklist};
+pub(crate) use status::status;
 
 use evenkeel_cluster::catalog::{AppliedCatalog, ManagedState};
 use evenkeel_core::model::{Catalog, PoolName, RegionName, ServerId};
 
-use super::error::ApiError;
+use super::operation::error::ApiError;
 use crate::peer::Handles;
 
 /// Allowed durations of a manual traffic shift and of a blacklist entry.
 const DAYS_30: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(30 * 24 * 3_600);
 
-pub(super) fn managed(applied: &AppliedCatalog) -> Option<&ManagedState> {
+pub(crate) fn managed(applied: &AppliedCatalog) -> Option<&ManagedState> {
     applied.managed()
 }
 
 /// Parses the optional field `duration` of a request body. The value must be in the range `within`.
-pub(super) fn parse_duration(
+pub(crate) fn parse_duration(
     duration: Option<String>,
     within: RangeInclusive<Duration>,
 ) -> Result<Option<Duration>, ApiError> {
@@ -43,7 +44,7 @@ pub(super) fn parse_duration(
 }
 
 /// Checks a text that an operator wrote, such as a reason, against the limits of the catalog.
-pub(super) fn check_reason(key: &str, words: Option<String>) -> Result<String, ApiError> {
+pub(crate) fn check_reason(key: &str, words: Option<String>) -> Result<String, ApiError> {
     let words = words.unwrap_or_default();
     let most = evenkeel_core::model::bounds::REASON_BYTES_MAX;
     if words.len() > most || words.chars().any(char::is_control) {

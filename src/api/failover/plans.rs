@@ -13,16 +13,15 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::{find_pool, find_region, find_server, managed};
-use crate::api::error::ApiError;
-use crate::api::list::QueryParams;
-use crate::api::server_error_code::ServerErrorCode;
-use crate::api::write::{IDEMPOTENCY_KEY, WriteHeaders, parse_body, parse_optional_body};
+use crate::api::operation::error::{ApiError, ServerErrorCode};
+use crate::api::operation::list::QueryParams;
+use crate::api::operation::write::{IDEMPOTENCY_KEY, WriteHeaders, parse_body, parse_optional_body};
 use crate::peer::Handles;
 
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "MoveAsked")]
-pub(in crate::api) struct MoveNodeRequest {
+pub(crate) struct MoveNodeRequest {
     #[serde(default)]
     to: Option<String>,
     #[serde(default)]
@@ -32,7 +31,7 @@ pub(in crate::api) struct MoveNodeRequest {
 }
 
 /// `POST /api/v1/nodes/{node}/move`, and `/api/failover/force/{node}`: moves a node to another server.
-pub(in crate::api) async fn move_node(
+pub(crate) async fn move_node(
     State(handles): State<Handles>,
     Path(id): Path<String>,
     uri: Uri,
@@ -51,7 +50,7 @@ pub(in crate::api) async fn move_node(
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "ScaleAsked")]
-pub(in crate::api) struct ScalePoolRequest {
+pub(crate) struct ScalePoolRequest {
     region: String,
     direction: ScaleDirection,
 }
@@ -65,7 +64,7 @@ pub(crate) enum ScaleDirection {
 }
 
 /// `POST /api/v1/pools/{pool}/scale`: starts or stops a node of a pool in a region.
-pub(in crate::api) async fn scale(
+pub(crate) async fn scale(
     State(handles): State<Handles>,
     Path(pool): Path<String>,
     uri: Uri,
@@ -80,7 +79,7 @@ pub(in crate::api) async fn scale(
 }
 
 /// `POST /api/load-balancer/scale-up/{country}`: starts a node in a country.
-pub(in crate::api) async fn scale_up(
+pub(crate) async fn scale_up(
     State(handles): State<Handles>,
     Path(country): Path<String>,
     uri: Uri,
@@ -90,7 +89,7 @@ pub(in crate::api) async fn scale_up(
 }
 
 /// `POST /api/load-balancer/scale-down/{country}`: stops a node in a country.
-pub(in crate::api) async fn scale_down(
+pub(crate) async fn scale_down(
     State(handles): State<Handles>,
     Path(country): Path<String>,
     uri: Uri,
@@ -151,7 +150,7 @@ fn no_scaled_pool(region: &RegionName, serving: &[&str]) -> OperationError {
 }
 
 /// `POST /api/v1/failover/plans/{intent}/resolve`: closes an abandoned plan.
-pub(in crate::api) async fn resolve_plan(
+pub(crate) async fn resolve_plan(
     State(handles): State<Handles>,
     Path(intent): Path<String>,
     uri: Uri,
@@ -166,11 +165,7 @@ pub(in crate::api) async fn resolve_plan(
 }
 
 /// Removes a node that scaling started, and whose machine and peer are gone for good.
-pub(in crate::api) async fn forget_node(
-    handles: &Handles,
-    headers: WriteHeaders,
-    id: &str,
-) -> Result<Response, ApiError> {
+pub(crate) async fn forget_node(handles: &Handles, headers: WriteHeaders, id: &str) -> Result<Response, ApiError> {
     let node: NodeId = id.parse().map_err(|_| ApiError::unknown("node", id, std::iter::empty()))?;
     request_plan(handles, headers, OperationAction::Forget { node }).await
 }

@@ -12,16 +12,16 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{DAYS_30, check_reason, find_region, parse_duration};
-use crate::api::error::ApiError;
-use crate::api::list::QueryParams;
-use crate::api::timestamp::whole_ms;
-use crate::api::write::{WriteHeaders, parse_body, parse_optional_body};
+use crate::api::operation::error::ApiError;
+use crate::api::operation::list::QueryParams;
+use crate::api::operation::values::whole_ms;
+use crate::api::operation::write::{WriteHeaders, parse_body, parse_optional_body};
 use crate::peer::Handles;
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Trigger")]
-pub(in crate::api) struct TriggerShiftRequest {
+pub(crate) struct TriggerShiftRequest {
     from_region: String,
     #[serde(default)]
     to_region: Option<String>,
@@ -32,7 +32,7 @@ pub(in crate::api) struct TriggerShiftRequest {
 }
 
 /// `POST /api/v1/lb/failover/trigger`: shifts traffic away from a region.
-pub(in crate::api) async fn trigger(
+pub(crate) async fn trigger(
     State(handles): State<Handles>,
     uri: Uri,
     headers: WriteHeaders,
@@ -47,7 +47,7 @@ pub(in crate::api) async fn trigger(
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "ShiftAsked")]
-pub(in crate::api) struct ShiftRequest {
+pub(crate) struct ShiftRequest {
     /// Preferred target region. Default: the regions that take over when this one is down.
     #[serde(default)]
     to: Option<String>,
@@ -62,7 +62,7 @@ pub(in crate::api) struct ShiftRequest {
 }
 
 /// `POST /api/v1/regions/{region}/shift`: shifts traffic away from a region.
-pub(in crate::api) async fn shift(
+pub(crate) async fn shift(
     State(handles): State<Handles>,
     Path(name): Path<String>,
     uri: Uri,
@@ -119,7 +119,7 @@ fn require_nodes_elsewhere(handles: &Handles, region: &RegionName) -> Result<(),
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "DrillAsked")]
-pub(in crate::api) struct DrillRequest {
+pub(crate) struct DrillRequest {
     /// Preferred target region. Default: `drill.to` of the region, or the regions that take over when this one is down.
     #[serde(default)]
     to: Option<String>,
@@ -133,7 +133,7 @@ pub(in crate::api) struct DrillRequest {
 
 /// `POST /api/v1/regions/{region}/drill`: starts a failover drill. Missing values come from the region's scheduled
 /// drill, or else from the defaults.
-pub(in crate::api) async fn drill(
+pub(crate) async fn drill(
     State(handles): State<Handles>,
     Path(name): Path<String>,
     uri: Uri,
@@ -167,7 +167,7 @@ pub(in crate::api) async fn drill(
 }
 
 /// `DELETE /api/v1/regions/{region}/shift`: ends a traffic shift or a drill.
-pub(in crate::api) async fn unshift(
+pub(crate) async fn unshift(
     State(handles): State<Handles>,
     Path(name): Path<String>,
     uri: Uri,

@@ -12,16 +12,16 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::{DAYS_30, check_reason, find_server, managed, parse_duration};
-use crate::api::error::ApiError;
-use crate::api::list::QueryParams;
-use crate::api::timestamp::{rfc3339_from_ms, whole_ms};
-use crate::api::write::{WriteHeaders, parse_optional_body};
+use crate::api::operation::error::ApiError;
+use crate::api::operation::list::QueryParams;
+use crate::api::operation::values::{rfc3339_from_ms, whole_ms};
+use crate::api::operation::write::{WriteHeaders, parse_optional_body};
 use crate::peer::Handles;
 
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Blacklist")]
-pub(in crate::api) struct BlacklistRequest {
+pub(crate) struct BlacklistRequest {
     /// Duration, such as `24h`. Default: until the server is removed from the blacklist.
     #[serde(default)]
     duration: Option<String>,
@@ -30,7 +30,7 @@ pub(in crate::api) struct BlacklistRequest {
 }
 
 /// `POST /api/v1/servers/{server}/blacklist`: adds a server to the blacklist, so that no node is moved to it.
-pub(in crate::api) async fn blacklist(
+pub(crate) async fn blacklist(
     State(handles): State<Handles>,
     Path(id): Path<String>,
     uri: Uri,
@@ -49,7 +49,7 @@ pub(in crate::api) async fn blacklist(
 }
 
 /// `DELETE /api/v1/servers/{server}/blacklist`: removes a server from the blacklist.
-pub(in crate::api) async fn unblacklist(
+pub(crate) async fn unblacklist(
     State(handles): State<Handles>,
     Path(id): Path<String>,
     uri: Uri,
@@ -61,7 +61,7 @@ pub(in crate::api) async fn unblacklist(
 }
 
 /// `GET /api/v1/servers/{server}/blacklist`: returns whether a server is on the blacklist, and why.
-pub(in crate::api) async fn blacklist_status(
+pub(crate) async fn blacklist_status(
     State(handles): State<Handles>,
     Path(id): Path<String>,
     uri: Uri,

@@ -13,13 +13,13 @@ use evenkeel_core::sys;
 use serde_json::{Value, json};
 
 use super::managed;
-use crate::api::error::ApiError;
-use crate::api::list::QueryParams;
-use crate::api::timestamp::rfc3339_from_ms;
+use crate::api::operation::error::ApiError;
+use crate::api::operation::list::QueryParams;
+use crate::api::operation::values::rfc3339_from_ms;
 use crate::peer::Handles;
 
 /// `GET /api/v1/failover`, also under the paths of the systems that Evenkeel replaces: returns the status of failover.
-pub(in crate::api) async fn status(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
+pub(crate) async fn status(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
     QueryParams::from_uri(&uri, &[])?;
     let applied = handles.catalog.applied();
     let status = handles.election_status();

@@ -4,10 +4,10 @@ use evenkeel_cluster::gossip::GossipCounts;
 use evenkeel_core::telemetry::metrics;
 
 use super::writer::{EncodeResult, MetricReader, MetricsWriter};
-use crate::api::cluster::PeerCounts;
+use crate::api::peers::cluster::PeerCounts;
 use crate::peer::Handles;
 
-pub(super) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
+pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
     let by_state = PeerCounts::from_handles(handles).by_state();
     page.write_metric(metrics::PEERS, by_state.map(|(state, peers)| ([state.name()], peers)))?;
     let counted = handles.cluster.as_ref().map(|cluster| cluster.gossip.read());

@@ -7,7 +7,7 @@ use evenkeel_core::telemetry::metrics;
 use super::writer::{EncodeResult, MetricsWriter};
 use crate::peer::Handles;
 
-pub(super) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
+pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
     let (status, applied) = (handles.election_status(), handles.catalog.applied());
     page.write_single(metrics::ELECTION_TERM, [status.term.get()])?;
     page.write_single(metrics::ELECTION_LEADING, [matches!(status.leadership, Leadership::Own { .. })])?;

@@ -1,14 +1,9 @@
 //! `/metrics`: the counters of the peer, which are read at each scrape. Each file of this folder has the metrics of one
 //! subject, and `writer.rs` writes them.
 
-mod cluster;
-mod consensus;
-mod links;
-mod nodes;
-mod peer;
-mod pools;
-mod traffic;
-mod writer;
+pub(crate) mod cluster;
+pub(crate) mod consensus;
+pub(crate) mod writer;
 
 use axum::extract::State;
 use axum::http::{Uri, header};
@@ -18,15 +13,15 @@ use prometheus_client::encoding::{DescriptorEncoder, text};
 use prometheus_client::registry::Registry;
 
 use self::writer::{EncodeResult, MetricsWriter};
-use super::error::ApiError;
-use super::list::QueryParams;
-use super::state::ApiState;
+use super::operation::error::ApiError;
+use super::operation::list::QueryParams;
+use super::operation::state::ApiState;
 
 /// Media type of OpenMetrics 1.0, which Prometheus reads.
 const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// `GET /metrics`: returns all metrics, for Prometheus.
-pub(super) async fn scrape(State(state): State<ApiState>, uri: Uri) -> Result<Response, ApiError> {
+pub(crate) async fn scrape(State(state): State<ApiState>, uri: Uri) -> Result<Response, ApiError> {
     QueryParams::from_uri(&uri, &[])?;
     let mut registry = Registry::default();
     registry.register_collector(Box::new(MetricsCollector(state)));
@@ -43,11 +38,11 @@ impl Collector for MetricsCollector {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> EncodeResult {
         let Self(state) = self;
         let mut page = MetricsWriter::new(encoder);
-        peer::write_metrics(state, &mut page)?;
+        super::health::metrics::write_metrics(state, &mut page)?;
         consensus::write_metrics(&state.handles, &mut page)?;
         cluster::write_metrics(&state.handles, &mut page)?;
-        links::write_metrics(&state.handles, &mut page)?;
-        pools::write_metrics(&state.handles, &mut page)?;
-        traffic::write_metrics(&state.handles, &mut page)
+        super::peers::metrics::write_metrics(&state.handles, &mut page)?;
+        super::pools::metrics::write_metrics(&state.handles, &mut page)?;
+        super::listeners::write_metrics(&state.handles, &mut page)
     }
 }

@@ -6,16 +6,16 @@ use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Unit;
 
-pub(super) type EncodeResult = Result<(), std::fmt::Error>;
+pub(crate) type EncodeResult = Result<(), std::fmt::Error>;
 
 /// A metric, and the function that reads its value.
-pub(super) type MetricReader<From, To> = (Metric, fn(&From) -> To);
+pub(crate) type MetricReader<From, To> = (Metric, fn(&From) -> To);
 
 /// Labels of a metric without labels.
 const UNLABELLED: [&str; 0] = [];
 
 /// A value of a metric. Prometheus has only floating-point numbers.
-pub(super) trait MetricValue {
+pub(crate) trait MetricValue {
     fn into_f64(self) -> f64;
 }
 
@@ -46,15 +46,15 @@ impl MetricValue for usize {
 }
 
 /// Writes metrics to one page.
-pub(super) struct MetricsWriter<'a>(DescriptorEncoder<'a>);
+pub(crate) struct MetricsWriter<'a>(DescriptorEncoder<'a>);
 
 impl<'a> MetricsWriter<'a> {
-    pub(super) fn new(encoder: DescriptorEncoder<'a>) -> Self {
+    pub(crate) fn new(encoder: DescriptorEncoder<'a>) -> Self {
         Self(encoder)
     }
 
     /// Writes a metric without labels. It has no sample if there is no value.
-    pub(super) fn write_single<V: MetricValue>(
+    pub(crate) fn write_single<V: MetricValue>(
         &mut self,
         metric: Metric,
         value: impl IntoIterator<Item = V>,
@@ -63,7 +63,7 @@ impl<'a> MetricsWriter<'a> {
     }
 
     /// Writes a metric with all its samples.
-    pub(super) fn write_metric<L: AsRef<str>, V: MetricValue, const N: usize>(
+    pub(crate) fn write_metric<L: AsRef<str>, V: MetricValue, const N: usize>(
         &mut self,
         metric: Metric,
         samples: impl IntoIterator<Item = ([L; N], V)>,
@@ -94,7 +94,7 @@ impl<'a> MetricsWriter<'a> {
     }
 
     /// Writes the histograms of the response times of all pools.
-    pub(super) fn write_histograms<'t>(
+    pub(crate) fn write_histograms<'t>(
         &mut self,
         metric: Metric,
         of_pools: impl IntoIterator<Item = (&'t str, &'t ResponseTimeHistogram)>,

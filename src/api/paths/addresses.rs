@@ -5,7 +5,7 @@ use crate::api::addresses::{self, FloatingAddressResponse, MoveRequest};
 use crate::api::operation::{ApiOperation, get_operation, post_operation};
 
 /// Returns the operations for floating addresses.
-pub(super) fn operations() -> Vec<ApiOperation> {
+pub(crate) fn operations() -> Vec<ApiOperation> {
     vec![
         get_operation("/api/v1/addresses", "List floating addresses with their holders", addresses::list)
             .with_list_response::<FloatingAddressResponse>(),

@@ -3,12 +3,13 @@
 use evenkeel_cluster::catalog::WriteReceipt;
 
 use crate::api::access::UserRole::Operator;
+use crate::api::alerts::{self, silences};
+use crate::api::operation::parameters::{POOL, REGION};
 use crate::api::operation::{ApiOperation, delete_operation, get_operation, post_operation};
-use crate::api::parameters::{POOL, REGION};
-use crate::api::{alerts, problems, silences};
+use crate::api::problems;
 
 /// Returns the operations for alerts.
-pub(super) fn operations() -> Vec<ApiOperation> {
+pub(crate) fn operations() -> Vec<ApiOperation> {
     vec![
         get_operation("/api/v1/problems", "List everything that is wrong, the most important first", problems::list)
             .with_list_response::<problems::ProblemResponse>()

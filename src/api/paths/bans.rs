@@ -2,13 +2,13 @@
 
 use crate::api::access::UserRole::Operator;
 use crate::api::bans::{self, BanRequest, BanResponse};
+use crate::api::operation::parameters::BANNED_CLIENT;
 use crate::api::operation::{ApiOperation, delete_operation, get_operation, post_operation};
-use crate::api::parameters::BANNED_CLIENT;
 
 const BANS: &str = "/api/v1/bans";
 
 /// Returns the operations for bans.
-pub(super) fn operations() -> Vec<ApiOperation> {
+pub(crate) fn operations() -> Vec<ApiOperation> {
     vec![
         get_operation(BANS, "List banned clients", bans::list).with_list_response::<BanResponse>(),
         post_operation(BANS, Operator, "Ban a client at all peers", bans::add)

@@ -7,7 +7,7 @@ use crate::api::catalog;
 use crate::api::operation::{ApiOperation, get_operation, post_operation, put_operation};
 
 /// Returns the operations for the catalog.
-pub(super) fn operations() -> Vec<ApiOperation> {
+pub(crate) fn operations() -> Vec<ApiOperation> {
     vec![
         get_operation("/api/v1/catalog", "Get the catalog, and runtime state such as drains", catalog::get),
         put_operation(

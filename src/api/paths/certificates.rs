@@ -9,7 +9,7 @@ use crate::api::operation::{ApiOperation, delete_operation, get_operation, post_
 const ONE: &str = "/api/v1/certificates/{certificate}";
 
 /// Returns the operations for certificates.
-pub(super) fn operations() -> Vec<ApiOperation> {
+pub(crate) fn operations() -> Vec<ApiOperation> {
     vec![
         get_operation(
             "/api/v1/certificates",

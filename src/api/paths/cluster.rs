@@ -1,12 +1,13 @@
 //! Operations for the peers of the cluster, and for the electors.
 
 use crate::api::access::UserRole::Admin;
+use crate::api::operation::parameters::{FORCE, FORGET};
 use crate::api::operation::{ApiOperation, delete_operation, get_operation, post_operation};
-use crate::api::parameters::{FORCE, FORGET};
-use crate::api::{cluster, electors, peers, restart};
+use crate::api::peers::{self, cluster};
+use crate::api::{election as electors, restart};
 
 /// Returns the operations for the cluster and its peers.
-pub(super) fn operations() -> Vec<ApiOperation> {
+pub(crate) fn operations() -> Vec<ApiOperation> {
     vec![
         get_operation("/api/v1/cluster", "Get an overview of the cluster", cluster::get)
             .with_response::<cluster::ClusterResponse>(),

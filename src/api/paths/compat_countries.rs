@@ -1,12 +1,13 @@
 //! Operations for countries under the paths of a system that Evenkeel replaces.
 
 use crate::api::access::UserRole::{Admin, Operator};
+use crate::api::operation::parameters::{HOURS_AHEAD, HOURS_OF_REPORT, OF_POOL};
 use crate::api::operation::{ApiOperation, delete_operation, get_operation, post_operation, put_operation};
-use crate::api::parameters::{HOURS_AHEAD, HOURS_OF_REPORT, OF_POOL};
-use crate::api::{compat, failover, forecast, report};
+use crate::api::reports::forecast;
+use crate::api::{compat, failover, reports as report};
 
 /// Returns the operations for countries.
-pub(super) fn operations() -> Vec<ApiOperation> {
+pub(crate) fn operations() -> Vec<ApiOperation> {
     vec![
         get_operation(
             "/api/load-balancer/stats",

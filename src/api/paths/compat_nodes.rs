@@ -1,12 +1,12 @@
 //! Operations for nodes under the paths of a system that Evenkeel replaces.
 
 use crate::api::access::UserRole::Operator;
+use crate::api::operation::parameters::HOURS;
 use crate::api::operation::{ApiOperation, get_operation, post_operation};
-use crate::api::parameters::HOURS;
 use crate::api::{compat, failover, speed_tests};
 
 /// Returns the operations for nodes.
-pub(super) fn operations() -> Vec<ApiOperation> {
+pub(crate) fn operations() -> Vec<ApiOperation> {
     vec![
         get_operation("/api/nodes/list", "List nodes", compat::list_nodes).with_array_response(),
         get_operation("/api/metrics/current", "Get current metrics of all nodes", compat::current_metrics),

@@ -2,11 +2,11 @@
 
 use crate::api::access::UserRole::Admin;
 use crate::api::compat;
+use crate::api::operation::parameters::ENDPOINT_POOL;
 use crate::api::operation::{ApiOperation, delete_operation, get_operation, post_operation};
-use crate::api::parameters::ENDPOINT_POOL;
 
 /// Returns the operations for the endpoints of regions.
-pub(super) fn operations() -> Vec<ApiOperation> {
+pub(crate) fn operations() -> Vec<ApiOperation> {
     vec![
         get_operation("/api/v1/lb/regions", "List regions with their endpoints", compat::regions),
         post_operation("/api/v1/lb/regions", Admin, "Add an endpoint to a region", compat::add)

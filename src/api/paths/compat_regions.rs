@@ -3,12 +3,15 @@
 use evenkeel_cluster::catalog::WriteReceipt;
 
 use crate::api::access::UserRole::{Admin, Operator};
+use crate::api::nodes::checks;
+use crate::api::operation::parameters::{
+    FROM_PEER, OF_NODE, OF_POOL, OF_REGION, REGION, RESOLUTION_OF_REGIONS, SINCE, UNTIL,
+};
 use crate::api::operation::{ApiOperation, get_operation, post_operation, put_operation};
-use crate::api::parameters::{FROM_PEER, OF_NODE, OF_POOL, OF_REGION, REGION, RESOLUTION_OF_REGIONS, SINCE, UNTIL};
-use crate::api::{checks, compat, failover, history};
+use crate::api::{compat, failover, history};
 
 /// Returns the operations for the health, strategy and failover of regions.
-pub(super) fn operations() -> Vec<ApiOperation> {
+pub(crate) fn operations() -> Vec<ApiOperation> {
     vec![
         get_operation(
             "/api/v1/lb/status",

@@ -3,12 +3,12 @@
 use evenkeel_cluster::catalog::WriteReceipt;
 
 use crate::api::access::UserRole::Operator;
-use crate::api::draining::{DrainRequest, drain, undrain};
 use crate::api::failover;
+use crate::api::nodes::drain::{DrainRequest, drain, undrain};
 use crate::api::operation::{ApiOperation, delete_operation, get_operation, post_operation};
 
 /// Returns the operations for nodes in operation, and for failover.
-pub(super) fn operations() -> Vec<ApiOperation> {
+pub(crate) fn operations() -> Vec<ApiOperation> {
     vec![
         post_operation(
             "/api/v1/nodes/{node}/drain",

@@ -1,11 +1,14 @@
 //! Operations for events, history, reports and forecasts.
 
+use crate::api::operation::parameters::{
+    HOURS_AHEAD, HOURS_OF_REPORT, KIND, NODE, PEER, POOL, REGION, RESOLUTION, SINCE, UNTIL,
+};
 use crate::api::operation::{ApiOperation, get_operation};
-use crate::api::parameters::{HOURS_AHEAD, HOURS_OF_REPORT, KIND, NODE, PEER, POOL, REGION, RESOLUTION, SINCE, UNTIL};
-use crate::api::{events, forecast, history, report, speed_tests};
+use crate::api::reports::forecast;
+use crate::api::{events, history, reports as report, speed_tests};
 
 /// Returns the operations for the past and the expected traffic.
-pub(super) fn operations() -> Vec<ApiOperation> {
+pub(crate) fn operations() -> Vec<ApiOperation> {
     vec![
         get_operation(
             "/api/v1/events",

@@ -1,29 +1,29 @@
 //! Table of all API operations: path, method, required role, request and response. The router, access control and the
 //! OpenAPI document are all built from it. Each file has the operations for one subject.
 
-mod addresses;
-mod alerts;
-mod bans;
-mod catalog;
-mod certificates;
-mod cluster;
-mod compat_countries;
-mod compat_nodes;
-mod compat_region_endpoints;
-mod compat_regions;
-mod failover;
-mod history;
-mod nodes;
-mod peer;
-mod resources;
-mod routing;
-mod speed_tests;
-mod users;
+pub(crate) mod addresses;
+pub(crate) mod alerts;
+pub(crate) mod bans;
+pub(crate) mod catalog;
+pub(crate) mod certificates;
+pub(crate) mod cluster;
+pub(crate) mod compat_countries;
+pub(crate) mod compat_nodes;
+pub(crate) mod compat_region_endpoints;
+pub(crate) mod compat_regions;
+pub(crate) mod failover;
+pub(crate) mod history;
+pub(crate) mod nodes;
+pub(crate) mod peer;
+pub(crate) mod resources;
+pub(crate) mod routing;
+pub(crate) mod speed_tests;
+pub(crate) mod users;
 
 use super::operation::ApiOperation;
 
 /// Returns all operations of the API.
-pub(super) fn operations() -> Vec<ApiOperation> {
+pub(crate) fn operations() -> Vec<ApiOperation> {
     let subjects = [
         peer::operations,
         cluster::operations,

@@ -3,15 +3,17 @@
 use evenkeel_cluster::catalog::{ResourceKind, WriteReceipt};
 
 use crate::api::access::UserRole::{Admin, Register};
+use crate::api::catalog::resources::{ResourceResponse, add_node};
+use crate::api::instances::{self, registration};
+use crate::api::nodes::{self, observations};
+use crate::api::operation::parameters::{INSTANCE_ADDRESS, INSTANCE_PORT, POOL};
 use crate::api::operation::{ApiOperation, delete_operation, get_operation, post_operation, put_operation};
-use crate::api::parameters::{INSTANCE_ADDRESS, INSTANCE_PORT, POOL};
-use crate::api::resources::{ResourceResponse, add_node};
-use crate::api::{instances, nodes, observations, pools, registration};
+use crate::api::pools;
 
 const SELF: &str = "/api/v1/pools/{pool}/nodes/self";
 
 /// Returns the operations for the state of pools and nodes.
-pub(super) fn operations() -> Vec<ApiOperation> {
+pub(crate) fn operations() -> Vec<ApiOperation> {
     vec![
         get_operation("/api/v1/pools", "List pools with their state and load", pools::list)
             .with_list_response::<pools::PoolResponse<'static>>(),

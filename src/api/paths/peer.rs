@@ -1,11 +1,12 @@
 //! Operations for the peer that responds.
 
-use crate::api::health_report::HealthResponse;
+use crate::api::health::report::HealthResponse;
+use crate::api::health::{self, settings as config};
 use crate::api::operation::{ApiOperation, get_operation, text_schema};
-use crate::api::{config, health, metrics, openapi};
+use crate::api::{metrics, openapi};
 
 /// Returns the operations for this peer.
-pub(super) fn operations() -> Vec<ApiOperation> {
+pub(crate) fn operations() -> Vec<ApiOperation> {
     vec![
         get_operation("/health", "Check whether this peer accepts traffic: 200, or 503 with the reason", health::ready)
             .without_authentication()

@@ -4,12 +4,12 @@ use axum::extract::Path;
 use evenkeel_cluster::catalog::{ResourceKind, WriteReceipt};
 
 use crate::api::access::UserRole::Admin;
+use crate::api::catalog::resources::{create_resource, delete, get_resource, list, put};
+use crate::api::operation::parameters::OF_POOL;
 use crate::api::operation::{ApiOperation, delete_operation, get_operation, post_operation, put_operation};
-use crate::api::parameters::OF_POOL;
-use crate::api::resources::{create_resource, delete, get_resource, list, put};
 
 /// Returns the operations for single resources of each kind.
-pub(super) fn operations() -> Vec<ApiOperation> {
+pub(crate) fn operations() -> Vec<ApiOperation> {
     RESOURCES.iter().flat_map(ResourceEndpoints::operations).collect()
 }
 

@@ -1,13 +1,13 @@
 //! Operations that show where requests go.
 
-use crate::api::operation::{ApiOperation, get_operation};
-use crate::api::parameters::{
+use crate::api::operation::parameters::{
     DNS_CLIENT, DNS_NAME, DNS_TYPE, FEW, FROM, HEADER, LISTENER, METHOD, OF_POOL, PROXY, SERVER_NAME, URL,
 };
-use crate::api::{compat, explain, explain_dns};
+use crate::api::operation::{ApiOperation, get_operation};
+use crate::api::{compat, dns as explain_dns, explain};
 
 /// Returns the operations for routing.
-pub(super) fn operations() -> Vec<ApiOperation> {
+pub(crate) fn operations() -> Vec<ApiOperation> {
     vec![
         get_operation("/api/v1/explain", "Show how a request would be routed, and why", explain::explain)
             .with_response::<explain::ExplainResponse<'static>>()

@@ -1,12 +1,12 @@
 //! Operations that run speed tests and show their results.
 
 use crate::api::access::UserRole::Operator;
+use crate::api::operation::parameters::{FOLLOW, HOURS, NODE, POOL, REGION};
 use crate::api::operation::{ApiOperation, get_operation, post_operation};
-use crate::api::parameters::{FOLLOW, HOURS, NODE, POOL, REGION};
 use crate::api::speed_tests;
 
 /// Returns the operations for speed tests.
-pub(super) fn operations() -> Vec<ApiOperation> {
+pub(crate) fn operations() -> Vec<ApiOperation> {
     vec![
         get_operation(
             "/api/v1/speed-tests",

@@ -7,7 +7,7 @@ use crate::api::operation::{ApiOperation, delete_operation, get_operation, post_
 use crate::api::users::{self, UserResponse, UsersChangeResponse, UsersRequest};
 
 /// Returns the operations for both lists of users.
-pub(super) fn operations() -> Vec<ApiOperation> {
+pub(crate) fn operations() -> Vec<ApiOperation> {
     let lists = [
         (UserKind::Site, "/api/v1/site-users", "/api/v1/site-users/{user}"),
         (UserKind::Proxy, "/api/v1/proxy-users", "/api/v1/proxy-users/{user}"),

@@ -15,7 +15,7 @@ const HISTORY_MS: u64 = 30 * 24 * 3_600_000;
 const HISTORY_PAGES_MAX: usize = 16;
 
 /// Returns the time since which each node is down; none if the history does not tell.
-pub(super) async fn down_times(handles: &Handles) -> HashMap<NodeId, u64> {
+pub(crate) async fn down_times(handles: &Handles) -> HashMap<NodeId, u64> {
     let now_ms = sys::wall_now_ms();
     let only = HistoryFilter { kind: Some("verdict_changed".to_owned()), ..HistoryFilter::default() };
     let (what, limit) = (HistoryKind::Events, HISTORY_ITEMS_MAX);

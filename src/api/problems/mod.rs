@@ -1,11 +1,12 @@
 //! The one list of everything that is wrong, as this peer sees it. The health report, the list of alerts and the
 //! dashboard are made from it.
 
-mod earlier_outages;
-mod own;
-mod providers;
-mod response;
-mod setup;
+pub(crate) mod earlier_outages;
+pub(crate) mod own;
+pub(crate) mod page;
+pub(crate) mod providers;
+pub(crate) mod response;
+pub(crate) mod setup;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -15,8 +16,8 @@ use axum::http::Uri;
 use axum::response::Response;
 use tokio::time::sleep;
 
-pub(super) use own::{describe_missing_pool, describe_missing_role_check, is_serving};
-pub(super) use response::ProblemResponse;
+pub(crate) use own::{describe_missing_pool, describe_missing_role_check, is_serving};
+pub(crate) use response::ProblemResponse;
 
 use evenkeel_cluster::catalog::ManagedState;
 use evenkeel_control::alert::ActiveAlert;
@@ -24,8 +25,8 @@ use evenkeel_control::problems::{self, Now, Problem, ProblemCode, StartTimes};
 use evenkeel_core::model::{AlertCondition, NodeId, PoolName, RegionName};
 use evenkeel_core::sys;
 
-use super::error::ApiError;
-use super::list::{PageRequest, QueryParams};
+use super::operation::error::ApiError;
+use super::operation::list::{PageRequest, QueryParams};
 use crate::peer::Handles;
 
 /// Interval at which problems are searched while nobody asks for them, in units of the interval for work that visits
@@ -37,27 +38,27 @@ const HISTORY_AFTER: Duration = Duration::from_secs(20);
 
 /// Finds the problems of a peer, and remembers since when it has seen them.
 #[derive(Clone, Debug)]
-pub(super) struct Problems {
+pub(crate) struct Problems {
     handles: Handles,
     times: Arc<Mutex<StartTimes>>,
 }
 
 impl Problems {
-    pub(super) fn new(handles: Handles) -> Self {
+    pub(crate) fn new(handles: Handles) -> Self {
         Self { handles, times: Arc::default() }
     }
 
-    pub(super) fn handles(&self) -> &Handles {
+    pub(crate) fn handles(&self) -> &Handles {
         &self.handles
     }
 
     /// Returns all current problems, the most important first.
-    pub(super) fn current(&self) -> Vec<Problem> {
+    pub(crate) fn current(&self) -> Vec<Problem> {
         self.current_with_alerts().0
     }
 
     /// Also returns the alerts that the problems are made from. A second reading might have other values.
-    pub(super) fn current_with_alerts(&self) -> (Vec<Problem>, Vec<ActiveAlert>) {
+    pub(crate) fn current_with_alerts(&self) -> (Vec<Problem>, Vec<ActiveAlert>) {
         // With the lock, a search that began earlier cannot end problems that a later one has found.
         let mut times = self.times();
         let (now, alerts) = (Now::read(), self.handles.alerts.raised());
@@ -68,12 +69,12 @@ impl Problems {
     }
 
     /// Returns the time since which a node is down.
-    pub(super) fn down_since_ms(&self, node: &NodeId) -> Option<u64> {
+    pub(crate) fn down_since_ms(&self, node: &NodeId) -> Option<u64> {
         self.times().down_since_ms(node.as_str())
     }
 
     /// Looks for problems, for as long as the API runs.
-    pub(super) async fn keep_updated(self) {
+    pub(crate) async fn keep_updated(self) {
         tokio::join!(self.note_start_times(), providers::keep_refreshed(&self.handles));
     }
 
@@ -150,7 +151,7 @@ fn find_problems(handles: &Handles, alerts: &[ActiveAlert], now: Now) -> Vec<Pro
 }
 
 /// `GET /api/v1/problems?pool=&region=`: lists the problems, the most important first.
-pub(super) async fn list(State(problems): State<Problems>, uri: Uri) -> Result<Response, ApiError> {
+pub(crate) async fn list(State(problems): State<Problems>, uri: Uri) -> Result<Response, ApiError> {
     let params = QueryParams::from_uri(&uri, &[&["pool", "region"], &PageRequest::PARAMS[..]].concat())?;
     let (pool, region) = (params.parse_name::<PoolName>("pool")?, params.parse_name::<RegionName>("region")?);
     let mut found = problems.current();

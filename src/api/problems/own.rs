@@ -9,11 +9,11 @@ use evenkeel_core::model::{Actions, ListenerRole};
 use evenkeel_core::sys;
 use evenkeel_core::view::{PoolView, View};
 
-use crate::api::verdict_counts::VerdictCounts;
+use crate::api::nodes::counts::VerdictCounts;
 use crate::peer::{BoundListener, Handles, NotReadyError};
 
 /// Describes a peer that is starting or shutting down.
-pub(super) fn not_ready(handles: &Handles) -> Option<Problem> {
+pub(crate) fn not_ready(handles: &Handles) -> Option<Problem> {
     let (code, message, advice) = match handles.ready().err()? {
         NotReadyError::Starting => {
             (ProblemCode::Starting, "Not all nodes have been checked yet.", "Wait a few seconds.")
@@ -28,7 +28,7 @@ pub(super) fn not_ready(handles: &Handles) -> Option<Problem> {
 }
 
 /// Describes a component that has failed; `None` if it has not.
-pub(super) fn failed_child(child: &ChildStatus) -> Option<Problem> {
+pub(crate) fn failed_child(child: &ChildStatus) -> Option<Problem> {
     let (name, reason) = (child.name.clone(), child.last_failure.as_deref().unwrap_or("no reason is known"));
     let problem = match child.state {
         ChildState::GivenUp => {
@@ -52,12 +52,12 @@ fn unhealthy_if(is_unhealthy: bool, problem: Problem) -> Problem {
 }
 
 /// Returns whether a pool has a usable node, or a request would start one.
-pub(in crate::api) fn is_serving(pool: &PoolView) -> bool {
+pub(crate) fn is_serving(pool: &PoolView) -> bool {
     VerdictCounts::from_nodes(&pool.nodes).usable > 0 || pool.pool.is_asleep()
 }
 
 /// Describes the pools that need nodes and have no usable one. The peer is unhealthy if its clients can use no pool.
-pub(super) fn pool_outages(handles: &Handles, view: &View, managed: &ManagedState) -> Vec<Problem> {
+pub(crate) fn pool_outages(handles: &Handles, view: &View, managed: &ManagedState) -> Vec<Problem> {
     let mut empty: Vec<_> = view.pools().filter(|pool| !is_serving(pool)).collect();
     empty.sort_by_key(|pool| &pool.pool.name);
     let serves_any = !empty.is_empty() && view.pools().any(|pool| is_serving(pool) && is_in_use(pool, handles, view));
@@ -88,7 +88,7 @@ fn is_in_use(pool: &PoolView, handles: &Handles, view: &View) -> bool {
 }
 
 /// Describes the listeners that cannot serve their clients, and the pools that this peer cannot connect to.
-pub(super) fn listener_problems(handles: &Handles, view: &View, now: Now) -> Vec<Problem> {
+pub(crate) fn listener_problems(handles: &Handles, view: &View, now: Now) -> Vec<Problem> {
     let (listeners, without_pool) = (handles.listeners.now(), handles.listeners_without_pool(view));
     let of_listener = |listener: &BoundListener, problem| Problem { name: listener.name.to_string(), ..problem };
     let mut found = Vec::new();
@@ -138,7 +138,7 @@ pub(super) fn listener_problems(handles: &Handles, view: &View, now: Now) -> Vec
 }
 
 /// Describes a listener whose pool is not in the catalog.
-pub(in crate::api) fn describe_missing_pool(listener: &BoundListener) -> String {
+pub(crate) fn describe_missing_pool(listener: &BoundListener) -> String {
     let BoundListener { name, pool, .. } = listener;
     format!(
         "Listener {name} of this peer rejects all requests that no route handles, because its pool {pool} is not in \
@@ -148,7 +148,7 @@ pub(in crate::api) fn describe_missing_pool(listener: &BoundListener) -> String 
 
 /// Describes a listener that forwards to the primary of a pool without a PostgreSQL health check, so that the primary
 /// is never known; `None` if the listener is not affected.
-pub(in crate::api) fn describe_missing_role_check(listener: &BoundListener, view: &View) -> Option<String> {
+pub(crate) fn describe_missing_role_check(listener: &BoundListener, view: &View) -> Option<String> {
     let pool = view.pool(&listener.pool).filter(|_| listener.role == Some(ListenerRole::Writer))?;
     let (name, of) = (&listener.name, &listener.pool);
     pool.pool.checks.postgres().is_none().then(|| {

@@ -27,7 +27,7 @@ fn find_used(handles: &Handles) -> [BTreeSet<ProviderName>; 2] {
 }
 
 /// Reads the providers that are in use, for as long as the API runs.
-pub(super) async fn keep_refreshed(handles: &Handles) {
+pub(crate) async fn keep_refreshed(handles: &Handles) {
     let logins = &handles.users.logins;
     loop {
         sleep(REFRESH_INTERVAL).await;
@@ -42,7 +42,7 @@ pub(super) async fn keep_refreshed(handles: &Handles) {
 }
 
 /// Describes the providers in use that this peer does not have, or cannot read.
-pub(super) fn provider_problems(handles: &Handles) -> Vec<Problem> {
+pub(crate) fn provider_problems(handles: &Handles) -> Vec<Problem> {
     let (logins, [oidc, jwt]) = (&handles.users.logins, find_used(handles));
     let oidc = oidc.iter().map(|name| ("oidc", name, logins.provider(name.as_str()).map(|of| of.failure())));
     let jwt = jwt.iter().map(|name| ("jwt", name, logins.issuer(name.as_str()).map(|of| of.failure())));

@@ -6,12 +6,12 @@ use evenkeel_core::model::{PoolName, RegionName};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::api::timestamp::rfc3339_from_ms;
+use crate::api::operation::values::rfc3339_from_ms;
 
 /// Something that is wrong, or that an operator should know about.
 #[derive(Debug, JsonSchema, Serialize)]
 #[schemars(rename = "Reason")]
-pub(in crate::api) struct ProblemResponse {
+pub(crate) struct ProblemResponse {
     code: ProblemCode,
     severity: Severity,
     /// Description of the problem and its cause.
@@ -39,7 +39,7 @@ pub(in crate::api) struct ProblemResponse {
 }
 
 impl ProblemResponse {
-    pub(in crate::api) fn new(problem: &Problem) -> Self {
+    pub(crate) fn new(problem: &Problem) -> Self {
         Self {
             code: problem.code,
             severity: problem.severity,

@@ -11,11 +11,11 @@ use evenkeel_core::settings::Warning;
 use evenkeel_core::view::View;
 use evenkeel_proxy::Protocol;
 
-use crate::api::timestamp::rfc3339_from_ms;
+use crate::api::operation::values::rfc3339_from_ms;
 use crate::peer::Handles;
 
 /// Describes everything that is wrong with the setup.
-pub(super) fn setup_problems(handles: &Handles, view: &View) -> Vec<Problem> {
+pub(crate) fn setup_problems(handles: &Handles, view: &View) -> Vec<Problem> {
     let applied = handles.catalog.applied();
     // Pools without nodes are problems of their own, if clients need them.
     let of_catalog = applied.warnings.iter().filter(|warning| !is_about_empty_pool(warning));

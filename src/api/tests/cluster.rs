@@ -40,7 +40,7 @@ impl Link for FixedLink {
 
 /// Returns the peer of [`handles`] in a cluster: `fra-1` is alive and has a link, `waw-1` is dead, and a peer with
 /// another key was rejected.
-pub(super) fn in_cluster() -> Handles {
+pub(crate) fn in_cluster() -> Handles {
     let now = sys::now();
     let row = |id: &str, state| PeerRow {
         region: Some("eu-west".parse().unwrap()),

@@ -7,7 +7,7 @@ use super::*;
 
 /// Returns the handle to a DNS server without sockets. It answers for `edge.example` with the address of this peer, and
 /// for `nodes.example` with those of the pool `web`.
-pub(super) fn dns_handle(context: &PeerContext) -> DnsHandle {
+pub(crate) fn dns_handle(context: &PeerContext) -> DnsHandle {
     let name = |name: &str, pool: Option<&str>| NameSettings {
         name: name.parse().unwrap(),
         pool: pool.map(|pool| pool.parse().unwrap()),

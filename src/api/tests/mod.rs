@@ -37,8 +37,8 @@ use tower::ServiceExt;
 
 use self::cluster::in_cluster;
 use super::access::{Authenticator, UserList};
-use super::router::router;
-use super::settings::ListenAddress;
+use super::server::router::router;
+use crate::config::api_settings::ListenAddress;
 use crate::peer::testing::idle_handles;
 use crate::peer::{BoundListener, ClusterHandles, Handles};
 
@@ -87,7 +87,7 @@ fn view_of(pools: Vec<Pool>, events: Vec<Event>) -> Arc<View> {
 }
 
 /// Returns a peer with the pools `web` (`web-1` is up, `web-2` down and `web-3` unknown) and `api` (`api-1` is up).
-pub(super) fn handles() -> Handles {
+pub(crate) fn handles() -> Handles {
     let handles = empty_handles();
     let mut first = node("web-1", 8_001);
     first.weight = Weight::new(3).unwrap();
@@ -129,7 +129,7 @@ fn healthy_handles() -> Handles {
 }
 
 /// Returns an authenticator with these users.
-pub(super) fn gate(access: UserList) -> Authenticator {
+pub(crate) fn gate(access: UserList) -> Authenticator {
     let settings = super::ApiSettings::new(ListenAddress::default(), None, access).unwrap();
     Authenticator::new(
         Arc::new(ArcSwap::from_pointee(settings)),

@@ -2,17 +2,26 @@
 
 use clap::Subcommand;
 
-use crate::cli::addresses::{self, AddressesArgs};
-use crate::cli::apply::{self, ApplyArgs};
-use crate::cli::bans::{self, BansArgs};
-use crate::cli::catalog::{self, CatalogArgs};
-use crate::cli::certificates::{self, CertificatesArgs};
-use crate::cli::electors::{self, ElectorsArgs};
-use crate::cli::explain::{self, ExplainArgs};
-use crate::cli::options::{PoolArgs, RequestArgs};
-use crate::cli::outcome::CliError;
-use crate::cli::users::{self, UsersArgs};
-use crate::cli::{leader, nodes, peers, pools, status};
+use crate::api::addresses::command as addresses;
+use crate::api::addresses::command::AddressesArgs;
+use crate::api::bans::command as bans;
+use crate::api::bans::command::BansArgs;
+use crate::api::catalog::command::{ApplyArgs, CatalogArgs};
+use crate::api::catalog::{command as apply, command as catalog};
+use crate::api::certificates::command as certificates;
+use crate::api::certificates::command::CertificatesArgs;
+use crate::api::client::error::CliError;
+use crate::api::client::{PoolArgs, RequestArgs};
+use crate::api::election::command::ElectorsArgs;
+use crate::api::election::{command as electors, command as leader};
+use crate::api::explain::command as explain;
+use crate::api::explain::command::ExplainArgs;
+use crate::api::health::command as status;
+use crate::api::nodes::command as nodes;
+use crate::api::peers::command as peers;
+use crate::api::pools::command as pools;
+use crate::api::users::command as users;
+use crate::api::users::command::UsersArgs;
 
 #[derive(Clone, Debug, Subcommand)]
 pub(in crate::cli) enum ClusterCommand {

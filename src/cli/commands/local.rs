@@ -2,13 +2,14 @@
 
 use clap::Subcommand;
 
+use crate::api::client::contexts as context;
+use crate::api::client::contexts::ContextArgs;
+use crate::api::client::error::CliError;
 use crate::cli::completions::{self, CompletionsArgs};
-use crate::cli::context::{self, ContextArgs};
 use crate::cli::dashboard_setup::{self, DashboardSetupArgs};
 use crate::cli::demo::{self, DemoArgs};
 use crate::cli::keygen::{self, KeygenArgs};
 use crate::cli::man::{self, ManualArgs};
-use crate::cli::outcome::CliError;
 use crate::cli::passwd::{self, PasswdArgs};
 use crate::cli::token::{self, TokenArgs};
 

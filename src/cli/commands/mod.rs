@@ -13,9 +13,10 @@ use self::local::LocalCommand;
 use self::operation::OperationCommand;
 use self::reporting::ReportingCommand;
 use super::check::{self, CheckArgs};
-use super::outcome::CliError;
-use super::restart::{self, RestartArgs};
-use super::run::{self, RunArgs};
+use super::run::RunArgs;
+use crate::api::client::error::CliError;
+use crate::api::restart::command as restart;
+use crate::api::restart::command::RestartArgs;
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Command {
@@ -39,7 +40,7 @@ impl Command {
     /// Runs the command. `program` is the name by which this program was called.
     pub(super) fn run(self, color: bool, program: &str) -> Result<(), CliError> {
         match self {
-            Self::Run(args) => run::run(args),
+            Self::Run(args) => super::run::run(args),
             Self::Restart(args) => restart::restart(&args),
             Self::Check(args) => check::check(&args, color),
             Self::Cluster(command) => command.run(color),

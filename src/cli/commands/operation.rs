@@ -2,19 +2,28 @@
 
 use clap::Subcommand;
 
-use crate::cli::alerts::{self, AlertsArgs};
-use crate::cli::api::{self, ApiArgs};
-use crate::cli::check_node::{self, CheckNodeArgs};
-use crate::cli::drain::{self, DrainArgs, UndrainArgs};
-use crate::cli::endpoints::{self, EndpointsArgs};
-use crate::cli::failover::{self, FailoverArgs};
-use crate::cli::health::{self, HealthArgs};
-use crate::cli::outcome::CliError;
-use crate::cli::rebalance::{self, RebalanceArgs};
-use crate::cli::register::{self, RegisterArgs};
-use crate::cli::speed_test::{self, SpeedTestArgs};
+use crate::api::alerts::command as alerts;
+use crate::api::alerts::command::AlertsArgs;
+use crate::api::client::any_request as api;
+use crate::api::client::any_request::ApiArgs;
+use crate::api::client::error::CliError;
+use crate::api::failover::command as failover;
+use crate::api::failover::command::FailoverArgs;
+use crate::api::health::command as health;
+use crate::api::health::command::HealthArgs;
+use crate::api::instances::command as register;
+use crate::api::instances::command::RegisterArgs;
+use crate::api::nodes::check_command::CheckNodeArgs;
+use crate::api::nodes::drain_command::{DrainArgs, UndrainArgs};
+use crate::api::nodes::endpoints_command::EndpointsArgs;
+use crate::api::nodes::rebalance_command::RebalanceArgs;
+use crate::api::nodes::{
+    check_command as check_node, drain_command as drain, endpoints_command as endpoints, rebalance_command as rebalance,
+};
+use crate::api::speed_tests::command as speed_test;
+use crate::api::speed_tests::command::SpeedTestArgs;
 #[cfg(feature = "top")]
-use crate::cli::top::{self, TopArgs};
+use crate::api::top::{self, TopArgs};
 
 #[derive(Clone, Debug, Subcommand)]
 pub(in crate::cli) enum OperationCommand {

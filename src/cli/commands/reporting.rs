@@ -2,11 +2,13 @@
 
 use clap::Subcommand;
 
-use crate::cli::events::{self, EventsArgs};
-use crate::cli::forecast::{self, ForecastArgs};
-use crate::cli::history::{self, HistoryArgs};
-use crate::cli::outcome::CliError;
-use crate::cli::report::{self, ReportArgs};
+use crate::api::client::error::CliError;
+use crate::api::events::command as events;
+use crate::api::events::command::EventsArgs;
+use crate::api::history::command as history;
+use crate::api::history::command::HistoryArgs;
+use crate::api::reports::command::{ForecastArgs, ReportArgs};
+use crate::api::reports::{command as forecast, command as report};
 
 #[derive(Clone, Debug, Subcommand)]
 pub(in crate::cli) enum ReportingCommand {

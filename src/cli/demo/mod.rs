@@ -25,8 +25,8 @@ use self::keys::{KeyAction, KeyPresses};
 use self::leader::LeaderReporter;
 use self::node::SampleNode;
 use self::peer::DemoPeer;
-use super::outcome::CliError;
-use super::signals::StopSignals;
+use crate::api::client::error::CliError;
+use crate::signals::StopSignals;
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\

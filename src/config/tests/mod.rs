@@ -4,8 +4,8 @@ use evenkeel_core::model::{CheckKind, HashKey, HostHeaderSource, ObserverPolicy,
 use evenkeel_core::telemetry::log::{self, LogSettings};
 use evenkeel_proxy::Protocol;
 
+use super::api_settings::ApiSettings;
 use super::*;
-use crate::api::{self, ApiSettings};
 
 mod access;
 mod bad_values;

@@ -16,9 +16,10 @@ use std::path::{Path, PathBuf};
 /// The modules of all crates by layer. A module may import lower layers and its own folder.
 const LAYERS: &[(u8, &[&str])] = &[
     (TOP, &["cli"]),
-    (14, &["config"]),
-    (13, &["api", "dashboard"]),
-    (12, &["peer"]),
+    (PROCESS, &["process"]),
+    (14, &["api"]),
+    (13, &["config"]),
+    (12, &["peer", "signals"]),
     (PARTS, &["proxy"]),
     (10, &["speed_test"]),
     (9, &["containers"]),
@@ -34,7 +35,10 @@ const LAYERS: &[(u8, &[&str])] = &[
 ];
 
 /// The layer of the files in the root of a crate, such as `lib.rs` and `main.rs`.
-const TOP: u8 = 15;
+const TOP: u8 = 16;
+
+/// The layer from which on folders may use the items in the root of the crate, such as `start`.
+const PROCESS: u8 = 15;
 
 /// The layer of every folder of `src/control/` that is not in [`LAYERS`], so that a new part needs no entry there.
 const PARTS: u8 = 11;
@@ -76,7 +80,7 @@ const RUNTIME_ALLOWED: &[&str] = &[
 ];
 
 /// The only files that may use ractor.
-const ACTORS: &[&str] = &["api/actor.rs", "supervise/mod.rs", "supervise/task.rs"];
+const ACTORS: &[&str] = &["api/server/actor.rs", "supervise/mod.rs", "supervise/task.rs"];
 
 fn layer_of(folder: &str) -> Option<u8> {
     let listed = LAYERS.iter().find(|(_, folders)| folders.contains(&folder)).map(|(layer, _)| *layer);
@@ -114,7 +118,7 @@ fn violations_of(file: &str, text: &str) -> Vec<String> {
                     .push(format!("src/{file}:{line}: {folder}/ of layer {layer} names {target}/ of layer {upper}"));
             }
             // An item of lib.rs itself, or a module of `driver/` or `proxy/`, which are crates of their own.
-            None if layer == TOP || matches!(folder, "driver" | "proxy") => {}
+            None if layer >= PROCESS || matches!(folder, "driver" | "proxy") => {}
             None => {
                 violations
                     .push(format!("src/{file}:{line}: {folder}/ of layer {layer} names crate::{target}, of the top"));
@@ -433,7 +437,7 @@ fn imports_of_higher_and_sibling_modules_are_found() {
         (
             "proxy/http/exchange.rs",
             "use super::super::super::api::X;",
-            "src/proxy/http/exchange.rs:1: proxy/ of layer 11 names api/ of layer 13",
+            "src/proxy/http/exchange.rs:1: proxy/ of layer 11 names api/ of layer 14",
         ),
         (
             "tls/mod.rs",
@@ -443,7 +447,7 @@ fn imports_of_higher_and_sibling_modules_are_found() {
         (
             "tls/mod.rs",
             "macro_rules! m { () => { $crate::api::f() } }",
-            "src/tls/mod.rs:1: tls/ of layer 2 names api/ of layer 13",
+            "src/tls/mod.rs:1: tls/ of layer 2 names api/ of layer 14",
         ),
         (
             "model/id.rs",

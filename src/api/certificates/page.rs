@@ -1,0 +1,95 @@
+//! The page of the certificates: those that the cluster orders, and those in the files of this peer.
+
+use axum::response::Response;
+use maud::{Markup, html};
+
+use super::{CertificateResponse, all_certificates};
+use crate::api::dashboard::action_buttons::certificate_action_buttons;
+use crate::api::dashboard::actions::Action;
+use crate::api::dashboard::format::{TimeStyle, capitalized, table_head, time_element, with_code};
+use crate::api::dashboard::page_context::PageContext;
+use crate::api::operation::values::parse_time;
+
+/// `GET /ui/certificates`: the certificates.
+pub(crate) async fn show(page: PageContext) -> Response {
+    let all = all_certificates(&page.dashboard.handles);
+    let (files, ordered): (Vec<_>, Vec<_>) = all.iter().partition(|certificate| certificate.file_of.is_some());
+    let has_authority = page.dashboard.handles.catalog.applied().catalog.acme().is_some();
+    let add =
+        Action::find("add-certificate").filter(|add| has_authority && page.can_change() && page.visitor.may(add.role));
+    let content = html! {
+        h1 { "Certificates" }
+        h2 #ordered { "Ordered for all peers" }
+        @if !ordered.is_empty() { (table(&page, "ordered", "Next step", &ordered)) }
+        @if !has_authority {
+            p { "For certificates from Let's Encrypt, add this to the catalog. It accepts their terms of service." }
+            pre tabindex="0" {
+                "[acme]\nemail = \"ops@example.com\"\n\n[[certificate]]\nnames = [\"shop.example.com\"]"
+            }
+        }
+        @if let Some(add) = add {
+            form.filter action=(format!("/ui/actions/{}", add.name)) {
+                label {
+                    "Host name "
+                    input type="search" name=(add.subject.name()) placeholder="shop.example.com" required;
+                }
+                button { (add.title) }
+            }
+        }
+        h2 #files { "From files" }
+        (page.own_settings_notice())
+        @if files.is_empty() { p { "This peer uses no certificate files." } } @else {
+            (table(&page, "files", "Used by", &files))
+            p.quiet { "To renew such a certificate, replace its files. The peer loads them within seconds." }
+        }
+    };
+    page.respond_with_live_page("Certificates", &content)
+}
+
+/// Shows a table under the heading with this id. `last_column` is for the next step, or for the user of a file.
+fn table(page: &PageContext, id: &str, last_column: &'static str, certificates: &[&CertificateResponse]) -> Markup {
+    let time =
+        |text: &Option<String>| Some(time_element(parse_time(text.as_ref()?, page.now_ms).ok()?, TimeStyle::Full));
+    let columns =
+        [("Names", None), ("State", None), ("Authority", Some("wide")), ("Expires", Some("wide")), (last_column, None)];
+    html! {
+        div.table {
+            table aria-labelledby=(id) tabindex="0" {
+                (table_head(&columns))
+                tbody {
+                    @for certificate in certificates {
+                        tr {
+                            th scope="row" {
+                                @for name in &certificate.names { div { (name) } }
+                                @if certificate.names.is_empty() { "CA or client certificate" }
+                            }
+                            td.one-line { (state_mark(certificate.state)) }
+                            td.wide { (certificate.authority.as_deref().unwrap_or("\u{2013}")) }
+                            td.wide { (time(&certificate.expires).unwrap_or_else(|| html! { "\u{2013}" })) }
+                            td {
+                                @if let Some(user) = &certificate.file_of { (user) }
+                                @if let Some(step) = certificate.next_step {
+                                    (step) " " (time(&certificate.next_step_at).unwrap_or_else(|| html! { "now" }))
+                                    @if let Some(error) = &certificate.error {
+                                        p.warning { (with_code(&capitalized(error))) }
+                                    }
+                                    @for record in &certificate.dns_records { p.quiet { "Needs " code { (record) } } }
+                                    (certificate_action_buttons(page, certificate))
+                                }
+                            }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn state_mark(state: &str) -> Markup {
+    let (class, symbol) = match state {
+        "valid" => ("ok", "\u{2713}"),
+        "expiring" => ("warning", "!"),
+        _ => ("critical", "\u{2715}"),
+    };
+    html! { span.(class) { span aria-hidden="true" { (symbol) } " " (state) } }
+}

@@ -1,0 +1,88 @@
+//! `evenkeel api`: sends any request to the API, and prints the response.
+
+use std::fmt;
+use std::io::{self, Read, Write};
+
+use clap::Args;
+use evenkeel_core::sys::decode_text;
+use hyper::Method;
+use serde_json::Value;
+
+use super::connection::ApiConnection;
+use super::error::CliError;
+use super::transport::{RequestContent, api_error, block_on, send_raw};
+
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "\
+`evenkeel api /api/openapi.json` prints the OpenAPI document, which describes all paths.
+
+Examples:
+  evenkeel api /api/config
+  evenkeel api /api/v1/lb/strategy --method PUT --body '{\"strategy\": \"least_latency\"}'")]
+pub(crate) struct ApiArgs {
+    /// The path, with its query
+    #[arg(value_name = "PATH")]
+    path: String,
+    /// Request method; default: GET, or POST with --body
+    #[arg(long)]
+    method: Option<String>,
+    /// Request body in JSON; `-` reads standard input
+    #[arg(long, value_name = "JSON")]
+    body: Option<String>,
+    #[command(flatten)]
+    api: ApiConnection,
+}
+
+/// Runs `evenkeel api`.
+pub(crate) fn api(args: &ApiArgs) -> Result<(), CliError> {
+    if !args.path.starts_with('/') {
+        return Err(CliError::new(
+            format_args!("The path {:?} does not begin with /", args.path),
+            "Example: evenkeel api /api/v1/nodes",
+        ));
+    }
+    let sent = match args.body.as_deref() {
+        None => RequestContent::default(),
+        Some(text) => {
+            let cannot = |error: &dyn fmt::Display| {
+                CliError::new(format_args!("Cannot read the request body: {error}"), "Write JSON to standard input.")
+            };
+            let mut bytes = text.as_bytes().to_vec();
+            if text == "-" {
+                bytes.clear();
+                io::stdin().lock().read_to_end(&mut bytes).map_err(|error| cannot(&error))?;
+            }
+            let text = decode_text(&bytes).map_err(|error| cannot(&error))?;
+            let body: Value = serde_json::from_str(&text).map_err(|error| {
+                CliError::new(
+                    format_args!("The request body is not valid JSON: {error}"),
+                    "Example: --body '{\"strategy\": \"random\"}'",
+                )
+            })?;
+            RequestContent::from_json(&body)
+        }
+    };
+    let method = match (&args.method, &args.body) {
+        (Some(method), _) => method
+            .to_ascii_uppercase()
+            .parse::<Method>()
+            .map_err(|error| CliError::new(error, "Example: --method PUT"))?,
+        (None, Some(_)) => Method::POST,
+        (None, None) => Method::GET,
+    };
+    let (status, bytes) = block_on(send_raw(&args.api, method, &args.path, &sent))?;
+    let mut out = io::stdout().lock();
+    match serde_json::from_slice::<Value>(&bytes) {
+        Ok(body) if !status.is_success() && body["error"].is_object() => return Err(api_error(&body)),
+        Ok(body) => writeln!(out, "{body:#}")?,
+        // The metrics are not JSON.
+        Err(_) => out.write_all(&bytes)?,
+    }
+    if status.is_success() {
+        return Ok(());
+    }
+    Err(CliError::new(
+        format_args!("{} responded with {status}", args.api),
+        "The response body, if any, is printed above.",
+    ))
+}

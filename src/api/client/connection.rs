@@ -1,0 +1,223 @@
+//! Connection of a command to the API: address, credentials and TLS, from flags, the environment or a context.
+//!
+//! Passwords and tokens are never arguments, because every process of the machine can read the command line of another.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use clap::Args;
+use evenkeel_core::sys::{decode_by_byte_order_mark, decode_text};
+use evenkeel_core::tls::{Authorities, ClientConfigs, client_configs_with_system_roots};
+use rustls::ClientConfig;
+use zeroize::Zeroizing;
+
+use super::address::ApiAddress;
+use super::contexts::{SavedContext, SavedContexts};
+use super::terminal;
+use crate::config;
+
+const HEADING: &str = "API connection";
+
+/// Options for the connection to the API
+#[derive(Clone, Debug, Default, Args)]
+pub(crate) struct ApiConnection {
+    /// A peer's API: host:port, https://host:port or unix:/path [default: the peer on this machine]
+    #[arg(long, env = "EVENKEEL_API", value_name = "ADDRESS", help_heading = HEADING)]
+    api: Option<ApiAddress>,
+    /// API user; the password comes from --password-file, EVENKEEL_PASSWORD or a prompt
+    #[arg(long, env = "EVENKEEL_USER", value_name = "NAME", help_heading = HEADING)]
+    user: Option<String>,
+    /// A file with the user's password
+    #[arg(long, env = "EVENKEEL_PASSWORD_FILE", value_name = "FILE", help_heading = HEADING, hide_short_help = true)]
+    password_file: Option<PathBuf>,
+    /// File with an API token, instead of a user; EVENKEEL_TOKEN can hold the token itself
+    #[arg(long, env = "EVENKEEL_TOKEN_FILE", value_name = "FILE", help_heading = HEADING, hide_short_help = true)]
+    token_file: Option<PathBuf>,
+    /// PEM file with the certificate of the API or of its CA; default: the system's trusted CAs
+    #[arg(long, env = "EVENKEEL_CA_FILE", value_name = "FILE", help_heading = HEADING, hide_short_help = true)]
+    ca_file: Option<PathBuf>,
+    /// Context to use, see `evenkeel context`; the other options override it
+    #[arg(long, env = "EVENKEEL_CONTEXT", value_name = "NAME", help_heading = HEADING, hide_short_help = true)]
+    context: Option<String>,
+    /// Address and credentials that these options result in. They are stored, so that a password is prompted for only
+    /// once.
+    #[arg(skip)]
+    target: Arc<OnceLock<ApiTarget>>,
+}
+
+/// Address and credentials for requests to the API.
+#[derive(Debug)]
+pub(crate) struct ApiTarget {
+    pub(crate) address: ApiAddress,
+    /// Value of the `Authorization` header; `None` if the request has no credentials.
+    pub(crate) authorization: Option<Zeroizing<String>>,
+    /// TLS configuration for connections to the API; `None` if its address does not use TLS.
+    pub(crate) tls: Option<Arc<ClientConfig>>,
+}
+
+/// Error in the connection options, with a hint.
+#[derive(Debug)]
+pub(crate) struct ConnectionOptionsError {
+    pub(crate) message: String,
+    pub(crate) hint: String,
+}
+
+impl ConnectionOptionsError {
+    pub(crate) fn new(message: impl fmt::Display, hint: &str) -> Self {
+        Self { message: message.to_string(), hint: hint.to_owned() }
+    }
+}
+
+impl From<ApiAddress> for ApiConnection {
+    fn from(api: ApiAddress) -> Self {
+        Self { api: Some(api), ..Self::default() }
+    }
+}
+
+/// Writes the address of the API.
+impl fmt::Display for ApiConnection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.target.get(), &self.api) {
+            (Some(target), _) => target.address.fmt(f),
+            (None, Some(api)) => api.fmt(f),
+            (None, None) => f.write_str("the API"),
+        }
+    }
+}
+
+impl ApiConnection {
+    /// Returns the address and credentials for requests. The first call reads files, and prompts for the password if no
+    /// option has it.
+    pub(crate) fn load_address_and_credentials(&self) -> Result<&ApiTarget, ConnectionOptionsError> {
+        if let Some(target) = self.target.get() {
+            return Ok(target);
+        }
+        let target = self.resolve()?;
+        Ok(self.target.get_or_init(|| target))
+    }
+
+    /// Returns true if neither an option nor a context names an API, and the user may not use the socket of the peer on
+    /// this machine.
+    pub(crate) fn needs_other_user(&self) -> bool {
+        let is_default = self.target.get().is_some_and(|target| target.address == ApiAddress::on_this_machine());
+        self.api.is_none() && is_default && ApiAddress::needs_other_user()
+    }
+
+    fn resolve(&self) -> Result<ApiTarget, ConnectionOptionsError> {
+        // A context applies only to its own cluster, not to another address on the command line.
+        let context = match (&self.api, &self.context) {
+            (Some(_), None) => SavedContext::default(),
+            (_, name) => SavedContexts::read()?.select(name.as_deref())?,
+        };
+        let SavedContext { api, user, password_file, token_file, ca_file } = context;
+        let address = self.api.clone().or(api).unwrap_or_else(ApiAddress::on_this_machine);
+        // User and credentials always come from the same place: the token of a context is not valid for a user from a
+        // flag.
+        let is_configured =
+            self.user.is_some() || self.token_file.is_some() || config::secret_variable("TOKEN").is_some();
+        let login = match is_configured {
+            true => (self.user.clone(), self.password_file.clone(), self.token_file.clone()),
+            false => (user, self.password_file.clone().or(password_file), token_file),
+        };
+        let tls = address.is_tls().then(|| tls_config(self.ca_file.as_deref().or(ca_file.as_deref()))).transpose()?;
+        let authorization = authorization_header(login, &address)?;
+        if authorization.is_some() && address.is_unencrypted_remote() {
+            let hint = format!("Use https://{address}. Except on its own machine, a peer requires TLS.");
+            return Err(ConnectionOptionsError::new("Refused to send a password or token without TLS", &hint));
+        }
+        Ok(ApiTarget { address, authorization, tls })
+    }
+}
+
+fn authorization_header(
+    (user, password_file, token_file): (Option<String>, Option<PathBuf>, Option<PathBuf>),
+    address: &ApiAddress,
+) -> Result<Option<Zeroizing<String>>, ConnectionOptionsError> {
+    let token = match &token_file {
+        Some(file) => Some(read_first_line(file)?),
+        None if user.is_none() => config::secret_variable("TOKEN"),
+        None => None,
+    };
+    if let Some(token) = token {
+        return Ok(Some(Zeroizing::new(format!("Bearer {}", *token))));
+    }
+    let Some(user) = user else { return Ok(None) };
+    let password = match password_file {
+        Some(file) => read_first_line(&file)?,
+        None => match config::secret_variable("PASSWORD") {
+            Some(password) => password,
+            None => terminal::prompt_password(&format!("Password for {user} at {address}: ")).map_err(|error| {
+                ConnectionOptionsError::new(
+                    format_args!("Cannot prompt for the password of {user}: {error}"),
+                    "Use --password-file, or set EVENKEEL_PASSWORD.",
+                )
+            })?,
+        },
+    };
+    let both = Zeroizing::new(format!("{user}:{}", *password));
+    Ok(Some(Zeroizing::new(format!("Basic {}", STANDARD.encode(both.as_bytes())))))
+}
+
+fn read_first_line(file: &Path) -> Result<Zeroizing<String>, ConnectionOptionsError> {
+    let cannot = |error: &dyn fmt::Display| {
+        ConnectionOptionsError::new(
+            format_args!("Cannot read {}: {error}", file.display()),
+            "The first line of the file must contain the password or token.",
+        )
+    };
+    let bytes = std::fs::read(file).map(Zeroizing::new).map_err(|error| cannot(&error))?;
+    let bytes = decode_by_byte_order_mark(&bytes).map_or(bytes, Zeroizing::new);
+    let text = decode_text(&bytes).map_err(|error| cannot(&error))?;
+    let line = text.lines().next().unwrap_or_default().trim();
+    if line.is_empty() {
+        return Err(cannot(&"the first line is empty"));
+    }
+    Ok(Zeroizing::new(line.to_owned()))
+}
+
+fn tls_config(ca_file: Option<&Path>) -> Result<Arc<ClientConfig>, ConnectionOptionsError> {
+    let configs = match ca_file {
+        None => client_configs_with_system_roots(),
+        Some(file) => {
+            let cannot = |error: &dyn fmt::Display| {
+                ConnectionOptionsError::new(
+                    format_args!("Cannot use {}: {error}", file.display()),
+                    "The file must contain the certificate of the API or of its CA, in PEM format.",
+                )
+            };
+            let pem = std::fs::read(file).map_err(|error| cannot(&error))?;
+            let pem = decode_by_byte_order_mark(&pem).unwrap_or(pem);
+            let authorities = Authorities::from_pem(&pem).map_err(|error| cannot(&error))?;
+            ClientConfigs::with_authorities(&authorities)
+        }
+    };
+    let configs = configs.map_err(|error| {
+        ConnectionOptionsError::new(error, "Set --ca-file to the certificate of the API or of its CA.")
+    })?;
+    Ok(configs.http)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use evenkeel_testing::saved_forms;
+
+    #[test]
+    fn a_password_or_token_file_may_have_any_common_encoding() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("token");
+        for (form, bytes) in saved_forms("größe 7\n# a comment\n") {
+            std::fs::write(&path, bytes).unwrap();
+            let secret = read_first_line(&path).unwrap_or_else(|error| panic!("{form}: {}", error.message));
+            assert_eq!(*secret, "größe 7", "{form}");
+        }
+        for (bytes, cause) in [(&b"gr\xf6\xdfe"[..], "line 1 is not valid UTF-8"), (b"\n", "the first line is empty")] {
+            std::fs::write(&path, bytes).unwrap();
+            let error = read_first_line(&path).unwrap_err();
+            assert!(error.message.contains(cause), "{}", error.message);
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! Tables with aligned columns and without borders, so that they are also easy to process in a pipe. They have colors
+//! on a terminal, and leave out optional columns if it is too narrow.
+
+use comfy_table::{Attribute, Cell, CellAlignment, Color, ColumnConstraint, ContentArrangement, presets};
+
+use super::terminal;
+
+/// A column of a table: its title, and the function that formats a cell. `>` before the title aligns the column to the
+/// right, for numbers. `~` before that marks an optional column: if the terminal is too narrow, these are hidden, the
+/// last one first.
+pub(crate) type Column<R> = (&'static str, fn(&R) -> String);
+
+/// Formats rows as a table.
+pub(crate) fn format_table<'r, R: 'r>(
+    columns: &[Column<R>],
+    rows: impl IntoIterator<Item = &'r R>,
+    color: bool,
+) -> String {
+    let titles: Vec<&str> = columns.iter().map(|(title, _)| *title).collect();
+    let mut table = OutputTable::new(&titles, color);
+    for row in rows {
+        table.add_row(columns.iter().map(|(_, cell)| cell(row)));
+    }
+    table.to_text()
+}
+
+/// Formats a list as a table. If the list is empty, the sentence `empty` replaces the table.
+pub(crate) fn format_list<R>(columns: &[Column<R>], rows: &[R], empty: &str, color: bool) -> String {
+    if rows.is_empty() { format!("{empty}\n") } else { format_table(columns, rows, color) }
+}
+
+/// A table for the output of a command.
+struct OutputTable {
+    table: comfy_table::Table,
+    color: bool,
+    /// Indexes of the optional columns, which are hidden if the terminal is too narrow.
+    may_go: Vec<usize>,
+    /// Width of the terminal; `None` if the output is not a terminal, which gets all columns.
+    width: Option<u16>,
+}
+
+/// Rating of a state in a table, which sets its color.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum StateRating {
+    Plain,
+    Good,
+    Doubtful,
+    Bad,
+}
+
+impl StateRating {
+    /// Returns the rating of a health verdict, a status or a component state of the API.
+    fn from_state(word: &str) -> Self {
+        match word {
+            "up" | "healthy" | "running" => Self::Good,
+            "degraded" | "restarting" | "starting" | "ejected" | "unknown" => Self::Doubtful,
+            "down" | "unhealthy" | "given_up" => Self::Bad,
+            _ => Self::Plain,
+        }
+    }
+
+    fn color(self) -> Option<Color> {
+        match self {
+            Self::Plain => None,
+            Self::Good => Some(Color::Green),
+            Self::Doubtful => Some(Color::Yellow),
+            Self::Bad => Some(Color::Red),
+        }
+    }
+}
+
+impl OutputTable {
+    /// Creates a table with columns of these titles, which have the marks of [`Column`].
+    fn new(columns: &[&str], color: bool) -> Self {
+        Self::with_width(columns, color, terminal::width())
+    }
+
+    fn with_width(columns: &[&str], color: bool, width: Option<u16>) -> Self {
+        let mut table = comfy_table::Table::new();
+        table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled).force_no_tty();
+        if color {
+            table.enforce_styling();
+        }
+        let header =
+            columns.iter().map(|name| Cell::new(name.trim_start_matches(['~', '>'])).add_attribute(Attribute::Bold));
+        table.set_header(header);
+        for (at, name) in columns.iter().enumerate() {
+            if let Some(column) = table.column_mut(at) {
+                column.set_padding((0, 2));
+                if name.trim_start_matches('~').starts_with('>') {
+                    column.set_cell_alignment(CellAlignment::Right);
+                }
+            }
+        }
+        let may_go = columns.iter().enumerate().filter(|(_, name)| name.starts_with('~')).map(|(at, _)| at).collect();
+        Self { table, color, may_go, width }
+    }
+
+    /// Adds a row to the table. States get the color of their rating.
+    fn add_row(&mut self, cells: impl IntoIterator<Item = String>) {
+        let color = self.color;
+        self.table.add_row(cells.into_iter().map(|text| {
+            let tone = StateRating::from_state(&text).color().filter(|_| color);
+            let cell = Cell::new(text);
+            tone.map_or(cell.clone(), |tone| cell.fg(tone))
+        }));
+    }
+
+    /// Formats the table, without spaces at the ends of the lines.
+    fn to_text(&self) -> String {
+        let mut table = self.table.clone();
+        for at in self.may_go.iter().rev() {
+            let widths = table.column_max_content_widths();
+            let shown =
+                widths.iter().enumerate().filter(|(at, _)| table.column(*at).is_some_and(|column| !column.is_hidden()));
+            // Each column is followed by two spaces. With colors, this includes the last one.
+            let needed: usize = shown.map(|(_, width)| usize::from(*width) + 2).sum();
+            if self.width.is_none_or(|width| needed <= usize::from(width)) {
+                break;
+            }
+            if let Some(column) = table.column_mut(*at) {
+                column.set_constraint(ColumnConstraint::Hidden);
+            }
+        }
+        let mut text = table.trim_fmt();
+        text.push('\n');
+        text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sample(color: bool) -> String {
+        let mut table = OutputTable::new(&["NODE", "VERDICT", ">IN FLIGHT"], color);
+        table.add_row(["web-1", "up", "7"].map(str::to_owned));
+        table.add_row(["a-longer-name", "down", "123"].map(str::to_owned));
+        table.to_text()
+    }
+
+    #[test]
+    fn optional_columns_are_hidden_on_a_narrow_terminal() {
+        let lines = |width| {
+            let mut table = OutputTable::with_width(&["NODE", "~POOL", "VERDICT", "~>REQUESTS"], false, width);
+            table.add_row(["web-1", "web", "up", "7"].map(str::to_owned));
+            table.to_text().lines().next().unwrap().split_whitespace().map(str::to_owned).collect::<Vec<_>>()
+        };
+        assert_eq!(lines(None), ["NODE", "POOL", "VERDICT", "REQUESTS"]);
+        assert_eq!(lines(Some(80)), ["NODE", "POOL", "VERDICT", "REQUESTS"]);
+        assert_eq!(lines(Some(24)), ["NODE", "POOL", "VERDICT"]);
+        assert_eq!(lines(Some(5)), ["NODE", "VERDICT"]);
+    }
+
+    #[test]
+    fn columns_are_aligned_and_plain_in_a_pipe() {
+        let expected = "\
+NODE           VERDICT  IN FLIGHT
+web-1          up               7
+a-longer-name  down           123
+";
+        assert_eq!(sample(false), expected);
+    }
+
+    #[test]
+    fn states_are_colored_on_a_terminal() {
+        // crossterm reads `NO_COLOR` itself.
+        crossterm::style::force_color_output(true);
+        let shown = sample(true);
+        assert!(shown.contains("\u{1b}[38;5;10mup"), "{shown:?}");
+        assert!(shown.contains("\u{1b}[38;5;9mdown"), "{shown:?}");
+        assert!(!shown.contains("\u{1b}[38;5;10mweb-1"), "{shown:?}");
+    }
+}

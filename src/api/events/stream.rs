@@ -1,0 +1,204 @@
+//! Live events of the cluster, as server-sent events (HTML Standard, section 9.2).
+//!
+//! All clients share one task that polls the peers. A client that reconnects with the id of its last event gets the
+//! events after it.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use evenkeel_control::history::{
+    HistoryFilter, HistoryKind, HistoryQuery, TimelineEvent, TimelineItem, TimelinePosition,
+};
+use evenkeel_core::model::bounds::HISTORY_ITEMS_MAX;
+use evenkeel_core::sys;
+use tokio::sync::{broadcast, mpsc};
+use tokio::time::{sleep, timeout};
+
+use super::EventResponse;
+use super::cursor::{LATE_MAX_MS, StreamPosition};
+use crate::api::access::Caller;
+use crate::api::catalog::visible::visible_event;
+use crate::peer::Handles;
+
+/// Interval at which the peers are polled for new events.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Maximum number of events that wait for one client. A slower client is disconnected, and reconnects.
+const BEHIND_MAX: usize = 1_024;
+/// Interval of keep-alive comments in an event stream. Proxies and clients close a connection that is silent for too
+/// long.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
+/// Time after which an event stream ends and the client must reconnect.
+const STREAM_LIFETIME: Duration = Duration::from_secs(3_600);
+
+/// Distributes new events to all connected clients.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct EventBroadcaster(Arc<Mutex<Option<broadcast::Sender<Arc<TimelineEvent>>>>>);
+
+impl EventBroadcaster {
+    /// Subscribes to new events, and starts the polling task if it is not running.
+    fn subscribe(&self, handles: &Handles) -> broadcast::Receiver<Arc<TimelineEvent>> {
+        let mut following = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(sender) = &*following {
+            return sender.subscribe();
+        }
+        let (sender, receiver) = broadcast::channel(BEHIND_MAX);
+        *following = Some(sender.clone());
+        let (live, handles, now_ms) = (self.clone(), handles.clone(), sys::wall_now_ms());
+        tokio::spawn(async move { live.poll_peers(&handles, &sender, now_ms).await });
+        receiver
+    }
+
+    /// Polls all peers for new events while there are subscribers.
+    async fn poll_peers(&self, handles: &Handles, sender: &broadcast::Sender<Arc<TimelineEvent>>, began_ms: u64) {
+        // Events before the start are not sent, but those that happen during the first poll are.
+        let (mut latest, mut news_from_ms) = (BTreeMap::new(), began_ms);
+        loop {
+            let now_ms = sys::wall_now_ms();
+            for event in latest_events(handles).await {
+                let mut is_unknown = true;
+                for TimelinePosition { at_ms, name } in event.places() {
+                    is_unknown &= latest.insert(name, at_ms).is_none();
+                }
+                if is_unknown && event.event.at_ms >= news_from_ms {
+                    let _ = sender.send(Arc::new(event));
+                }
+            }
+            latest.retain(|_, at_ms| *at_ms + 2 * LATE_MAX_MS > now_ms);
+            // From the second poll on, every event that is not known yet is new, even if it happened earlier.
+            news_from_ms = 0;
+            sleep(POLL_INTERVAL).await;
+            {
+                let mut following = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+                if sender.receiver_count() == 0 {
+                    *following = None;
+                    return;
+                }
+            }
+        }
+    }
+
+    /// Sends a client the events that it missed since its last connection, and then new events until it disconnects.
+    pub(crate) async fn stream_to_client(
+        self,
+        handles: Handles,
+        (only, position): (HistoryFilter, Option<StreamPosition>),
+        caller: Caller,
+        out: mpsc::Sender<Bytes>,
+    ) {
+        let mut live = self.subscribe(&handles);
+        // Events that were already sent and may also arrive from the subscription.
+        let mut already_sent = HashSet::new();
+        let had = position;
+        let mut position = had.clone().unwrap_or_else(|| StreamPosition::starting_at(sys::wall_now_ms()));
+        // The first message has an id, so that a client that is disconnected before the first event can resume without
+        // a gap.
+        if out.send(format!("retry: 1000\nid: {position}\n\n").into()).await.is_err() {
+            return;
+        }
+        if let Some(had) = had {
+            let mut after = None;
+            loop {
+                let (page, _) = handles.timeline(events_query(had.since_ms(), after, only.clone())).await;
+                for event in page.items {
+                    already_sent.extend(event.places().map(|place| place.name));
+                    let event = visible_event(&caller, event);
+                    if !event.places().any(|place| had.was_delivered(&place))
+                        && out.send(format_event(event, &mut position)).await.is_err()
+                    {
+                        return;
+                    }
+                }
+                after = page.next;
+                if after.is_none() {
+                    break;
+                }
+            }
+        }
+        let until = sys::now() + STREAM_LIFETIME;
+        let mut signed_at = sys::now();
+        // If the users in the settings change, the stream ends; clients that still have access reconnect.
+        while caller.is_still_valid() && sys::now() < until {
+            let part = match timeout(POLL_INTERVAL, live.recv()).await {
+                Ok(Ok(event)) if event.places().any(|of| already_sent.contains(&of.name)) => continue,
+                Ok(Ok(event)) if !only.has(&event.event) => continue,
+                Ok(Ok(event)) => format_event(visible_event(&caller, TimelineEvent::clone(&event)), &mut position),
+                // The client was too slow, or the peer shuts down. The client reconnects with its last id.
+                Ok(Err(_)) => return,
+                Err(_) if sys::now() < signed_at + KEEP_ALIVE_INTERVAL => continue,
+                Err(_) => Bytes::from_static(b": nothing new\n\n"),
+            };
+            if !caller.is_still_valid() || out.send(part).await.is_err() {
+                return;
+            }
+            signed_at = sys::now();
+        }
+    }
+}
+
+/// Returns the events of the last seconds. If many nodes fail together, they are more than one page.
+async fn latest_events(handles: &Handles) -> Vec<TimelineEvent> {
+    let from_ms = sys::wall_now_ms().saturating_sub(LATE_MAX_MS);
+    let mut query = events_query(from_ms, None, HistoryFilter::default());
+    let mut events = Vec::new();
+    loop {
+        let (page, _) = handles.timeline(query.clone()).await;
+        events.extend(page.items);
+        query.after = page.next;
+        if query.after.is_none() {
+            return events;
+        }
+    }
+}
+
+fn events_query(from_ms: u64, after: Option<TimelinePosition>, only: HistoryFilter) -> HistoryQuery {
+    // The clocks of other peers may be ahead.
+    let until_ms = sys::wall_now_ms() + 2 * LATE_MAX_MS;
+    HistoryQuery { what: HistoryKind::Events, from_ms, until_ms, after, limit: HISTORY_ITEMS_MAX, only }
+}
+
+/// Formats an event for the event stream. Its data is one line of JSON, as in lists.
+fn format_event(event: TimelineEvent, position: &mut StreamPosition) -> Bytes {
+    position.mark_delivered(&event.event.position());
+    let kind = event.event.happened.kind();
+    let data = serde_json::to_string(&EventResponse::from_timeline(event)).unwrap_or_default();
+    format!("id: {position}\nevent: {kind}\ndata: {data}\n\n").into()
+}
+
+#[cfg(test)]
+mod tests {
+    use evenkeel_control::history::{History, HistorySettings};
+    use evenkeel_core::model::{Event, EventKind, PeerId};
+    use evenkeel_core::telemetry::events::EventLog;
+
+    use super::*;
+    use crate::api::tests::handles;
+
+    #[tokio::test]
+    async fn a_poll_returns_all_events_of_a_burst() {
+        let (folder, events) = (tempfile::tempdir().unwrap(), EventLog::default());
+        let peer: PeerId = "ams-1".parse().unwrap();
+        let mut handles = handles();
+        let disk = Some((HistorySettings::default(), folder.path().to_owned()));
+        handles.history = History::new(peer.clone(), events.clone(), disk);
+        let history = handles.history.clone();
+        tokio::spawn(async move { history.write().await });
+        let from_ms = sys::wall_now_ms() - 5_000;
+        for number in 0..=HISTORY_ITEMS_MAX as u64 {
+            let happened = EventKind::LeaderChanged { leader: Some(peer.clone()), term: number };
+            events.keep(Event { id: number.to_string(), at_ms: from_ms + number, peer: peer.clone(), happened });
+        }
+        // The history is written in the background.
+        let all_found = async {
+            while latest_events(&handles).await.len() <= HISTORY_ITEMS_MAX {
+                sleep(Duration::from_millis(100)).await;
+            }
+        };
+        assert!(
+            timeout(Duration::from_secs(20), all_found).await.is_ok(),
+            "the events after the first page are missing"
+        );
+        handles.history.end().await;
+    }
+}

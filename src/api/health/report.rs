@@ -1,0 +1,122 @@
+//! The health status of this peer, its pools and its cluster, which follows from the problems.
+
+use std::collections::BTreeMap;
+
+use axum::http::StatusCode;
+use evenkeel_control::problems::{HealthStatus, Problem, ProblemCode};
+use evenkeel_core::model::PoolName;
+use evenkeel_core::sys;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::api::operation::values::rfc3339;
+use crate::api::problems::{ProblemResponse, is_serving};
+use crate::peer::Handles;
+
+/// Returns the health status of a peer with these problems.
+pub(crate) fn health_status<'p>(problems: impl IntoIterator<Item = &'p Problem>) -> HealthStatus {
+    problems.into_iter().filter_map(|problem| problem.health).max().unwrap_or(HealthStatus::Healthy)
+}
+
+/// Returns the status code of a response with this health status.
+pub(crate) fn http_status(status: HealthStatus) -> StatusCode {
+    if status == HealthStatus::Unhealthy { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK }
+}
+
+/// An area of the health report. Each reason belongs to one.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum HealthArea {
+    Peer,
+    Listeners,
+    Nodes,
+    Peers,
+    Leader,
+    Catalog,
+    Disk,
+}
+
+impl HealthArea {
+    const ALL: [Self; 7] =
+        [Self::Peer, Self::Listeners, Self::Nodes, Self::Peers, Self::Leader, Self::Catalog, Self::Disk];
+
+    /// Returns the area of a reason for the health status.
+    fn of(code: ProblemCode) -> Self {
+        match code {
+            ProblemCode::Starting
+            | ProblemCode::Draining
+            | ProblemCode::ReloadRejected
+            | ProblemCode::ChildRestarting
+            | ProblemCode::ChildGivenUp => Self::Peer,
+            ProblemCode::ListenerWithoutPool | ProblemCode::WriterWithoutPrimary | ProblemCode::LoginWithoutUsers => {
+                Self::Listeners
+            }
+            ProblemCode::PeersMissing => Self::Peers,
+            ProblemCode::NobodyLeads | ProblemCode::FewElectors | ProblemCode::VotesLost => Self::Leader,
+            ProblemCode::CatalogBehind => Self::Catalog,
+            ProblemCode::DiskFailing | ProblemCode::SecretsUnreadable => Self::Disk,
+            _ => Self::Nodes,
+        }
+    }
+}
+
+/// Status of one area of the health report.
+#[derive(Debug, Eq, PartialEq, Serialize)]
+pub(crate) struct AreaHealth {
+    status: HealthStatus,
+    /// The reasons in words; `null` if there are none.
+    error: Option<String>,
+}
+
+/// Returns the status of every area.
+pub(crate) fn status_by_area(problems: &[Problem]) -> BTreeMap<HealthArea, AreaHealth> {
+    let result = |area: HealthArea| {
+        let reasons =
+            || problems.iter().filter(|problem| problem.health.is_some() && HealthArea::of(problem.code) == area);
+        let messages: Vec<&str> = reasons().map(|reason| reason.message.as_str()).collect();
+        (
+            area,
+            AreaHealth { status: health_status(reasons()), error: (!messages.is_empty()).then(|| messages.join(" ")) },
+        )
+    };
+    HealthArea::ALL.map(result).into()
+}
+
+#[derive(Debug, JsonSchema, Serialize)]
+#[schemars(rename = "PeerHealth")]
+pub(crate) struct HealthResponse {
+    pub(crate) status: HealthStatus,
+    /// The time of the report.
+    pub(crate) timestamp: String,
+    ready: bool,
+    /// The problems from which the status follows.
+    reasons: Vec<ProblemResponse>,
+    /// The problems that do not change the status, such as a full region or an alert about errors.
+    other_problems: Vec<ProblemResponse>,
+    pools_total: usize,
+    pools_without_usable_nodes: Vec<PoolName>,
+    children_given_up: Vec<String>,
+}
+
+impl HealthResponse {
+    pub(crate) fn new(handles: &Handles, problems: &[Problem]) -> Self {
+        let view = handles.view.load();
+        let mut empty: Vec<_> =
+            view.pools().filter(|pool| !is_serving(pool)).map(|pool| pool.pool.name.clone()).collect();
+        empty.sort();
+        let listed = |is_reason: bool| {
+            problems.iter().filter(|problem| problem.health.is_some() == is_reason).map(ProblemResponse::new).collect()
+        };
+        let given_up = problems.iter().filter(|problem| problem.code == ProblemCode::ChildGivenUp);
+        Self {
+            status: health_status(problems),
+            timestamp: rfc3339(sys::wall_now()),
+            ready: handles.ready().is_ok(),
+            reasons: listed(true),
+            other_problems: listed(false),
+            pools_total: view.pools().count(),
+            pools_without_usable_nodes: empty,
+            children_given_up: given_up.map(|problem| problem.name.clone()).collect(),
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! Numbers of nodes by verdict, for the responses about pools and about health.
+
+use std::sync::Arc;
+
+use evenkeel_core::model::{AdminState, Verdict};
+use evenkeel_core::view::NodeView;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+/// The number of nodes, by state.
+#[derive(Clone, Copy, Debug, Default, Eq, JsonSchema, PartialEq, Serialize)]
+#[schemars(rename = "NodeTally")]
+pub(crate) struct VerdictCounts {
+    total: usize,
+    /// Nodes that are enabled, and up or degraded.
+    pub(crate) usable: usize,
+    up: usize,
+    degraded: usize,
+    down: usize,
+    unknown: usize,
+}
+
+impl VerdictCounts {
+    pub(crate) fn from_nodes<'a>(nodes: impl IntoIterator<Item = &'a Arc<NodeView>>) -> Self {
+        let mut tally = Self::default();
+        for node in nodes {
+            tally.total += 1;
+            *match node.state.verdict {
+                Verdict::Up => &mut tally.up,
+                Verdict::Degraded => &mut tally.degraded,
+                Verdict::Down => &mut tally.down,
+                Verdict::Unknown => &mut tally.unknown,
+            } += 1;
+            let answers = matches!(node.state.verdict, Verdict::Up | Verdict::Degraded);
+            tally.usable += usize::from(answers && node.node.admin == AdminState::Enabled);
+        }
+        tally
+    }
+
+    /// Returns the number of nodes with each health verdict, by the name of the verdict.
+    pub(crate) fn by_verdict(&self) -> [(&'static str, usize); 4] {
+        [
+            (Verdict::Up.name(), self.up),
+            (Verdict::Degraded.name(), self.degraded),
+            (Verdict::Down.name(), self.down),
+            (Verdict::Unknown.name(), self.unknown),
+        ]
+    }
+}

@@ -1,0 +1,239 @@
+//! Tables of nodes with their traffic and health side by side, on the page of all nodes and on those of pools and
+//! regions.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::response::Response;
+use evenkeel_control::history::HistoryFilter;
+use evenkeel_control::problems::is_full;
+use evenkeel_core::model::{AdminState, RunState, ServerId, Verdict};
+use evenkeel_core::report::format_count;
+use evenkeel_core::sys;
+use evenkeel_core::view::{LocalStatus, NodeView, PoolView, View};
+use maud::{Markup, html};
+
+use super::list_filter::{NodeFilter, NodeRow, NodeStatus, PAGE_SIZE, SortColumn};
+use crate::api::dashboard::Dashboard;
+use crate::api::dashboard::format::{format_measurement, replace_underscores};
+use crate::api::dashboard::page_context::PageContext;
+use crate::api::dashboard::query::{FilterProblem, PageQuery, describe_filter_problems, percent_encode};
+use crate::api::history::traffic::{NodeTrafficList, load_node_traffic};
+use crate::api::overview::groups::pool_link;
+
+/// Time after which the traffic of the nodes is read again.
+const MAX_AGE: Duration = Duration::from_secs(15);
+
+/// A column of the table: its title, its value, and whether only wide screens show it.
+type NodeTableColumn = (SortColumn, &'static str, fn(&NodeRow<'_>) -> String, bool);
+
+const COLUMNS: [NodeTableColumn; 9] = [
+    (
+        SortColumn::Requests,
+        "Requests",
+        |row| format_measurement(row.traffic.map(|traffic| traffic.per_second), "/s"),
+        false,
+    ),
+    (
+        SortColumn::Errors,
+        "Errors",
+        |row| format_measurement(row.traffic.and_then(|traffic| traffic.errors_percent), "%"),
+        false,
+    ),
+    (
+        SortColumn::ResponseTime,
+        "Response",
+        |row| format_measurement(row.traffic.and_then(|of| of.response_ms), "ms"),
+        true,
+    ),
+    (SortColumn::Connections, "Connections", |row| format_measurement(Some(row.connections.into()), ""), true),
+    (SortColumn::Score, "Score", |row| format_measurement(Some(row.score), ""), true),
+    (SortColumn::Latency, "Latency", |row| format_measurement(row.latency_ms, "ms"), true),
+    (SortColumn::Cpu, "CPU", |row| format_measurement(row.cpu_percent, "%"), true),
+    (SortColumn::Weight, "Weight", |row| row.weight.to_string(), true),
+    (SortColumn::Region, "Region", |row| row.region.to_owned(), true),
+];
+
+/// Returns the state of a node in one word.
+pub(crate) fn node_status(view: &View, pool: &PoolView, node: &NodeView) -> NodeStatus {
+    match (node.node.admin, node.state.run, node.state.verdict) {
+        (AdminState::Disabled, ..) => NodeStatus::Disabled,
+        (AdminState::Draining { .. }, ..) => NodeStatus::Draining,
+        (_, RunState::Starting, _) => NodeStatus::Starting,
+        (_, RunState::Stopping, _) => NodeStatus::Stopping,
+        (.., Verdict::Down) => NodeStatus::Down,
+        (.., Verdict::Unknown) => NodeStatus::Unknown,
+        _ if pool.is_outdated_primary(node) => NodeStatus::FormerPrimary,
+        _ if node.local() == LocalStatus::Ejected => NodeStatus::Avoided,
+        _ if is_full(view, node) => NodeStatus::Full,
+        (.., Verdict::Degraded) => NodeStatus::Degraded,
+        (.., Verdict::Up) => NodeStatus::Up,
+    }
+}
+
+/// Shows the state of a node with a symbol.
+pub(crate) fn status_mark(status: NodeStatus) -> Markup {
+    let (class, symbol) = status.class_and_symbol();
+    html! { span.(class) { span aria-hidden="true" { (symbol) } " " (status.name()) } }
+}
+
+/// `GET /ui/nodes?q=&pool=&region=&state=&sort=&order=&page=`: all nodes.
+pub(crate) async fn show(page: PageContext) -> Response {
+    let table = page.node_table(&NodeFilter::from_query(&page.query)).await;
+    page.respond_with_live_page("Nodes", &html! { h1 { "Nodes" } (table) })
+}
+
+impl Dashboard {
+    /// Returns the recent traffic of the nodes of a pool or of all; `None` while it is read for the first time.
+    pub(crate) async fn node_traffic_if_loaded(&self, pool: Option<&str>) -> Option<Arc<NodeTrafficList>> {
+        let only = HistoryFilter { pool: pool.and_then(|pool| pool.parse().ok()), ..HistoryFilter::default() };
+        let load = |_| load_node_traffic(self.handles.clone(), only, sys::wall_now_ms());
+        self.node_traffic.get(pool.unwrap_or_default(), (MAX_AGE, Self::PATIENCE), load).await
+    }
+}
+
+impl PageContext {
+    /// Returns the form for filters, and the table of the nodes that match them.
+    pub(crate) async fn node_table(&self, filter: &NodeFilter) -> Markup {
+        let Self { dashboard, query, .. } = self;
+        let path = self.path();
+        let traffic = dashboard.node_traffic_if_loaded(filter.pool.as_deref()).await.unwrap_or_default();
+        let view = dashboard.handles.view.load();
+        let nodes = view.pools().flat_map(|pool| pool.nodes.iter().map(move |node| (pool, node)));
+        let rows = nodes.map(|(pool, node)| NodeRow {
+            id: node.node.id.as_str(),
+            pool: pool.pool.name.as_str(),
+            region: view.region_of(&node.node).as_str(),
+            server: node.node.server.as_ref().map(ServerId::as_str),
+            address: &node.node.address,
+            status: node_status(&view, pool, node),
+            // The last known role of any other node would look like a second primary.
+            role: node
+                .replication
+                .filter(|_| node.state.verdict != Verdict::Down && !pool.is_outdated_primary(node))
+                .map(|of| of.role.name()),
+            weight: node.node.weight.get(),
+            score: node.health_score(),
+            connections: node.live.in_flight_everywhere(),
+            latency_ms: node.latency.map(|latency| latency.as_secs_f64() * 1_000.0),
+            cpu_percent: node.usage.cpu_percent,
+            traffic: traffic.get(&node.node.id).copied(),
+        });
+        let (page, count) = filter.select_page(rows);
+        let unknown = filter.unknown_status.as_ref();
+        let problem = unknown.map(|state| FilterProblem { name: "state", text: format!("Unknown state {state:?}.") });
+        html! {
+            (filter_form(filter, query, path))
+            p role="status" { (format_count(count, "node")) }
+            (describe_filter_problems(problem.as_slice(), query, path))
+            @if count > 0 { (table(&page, filter, query, path)) }
+            (page_links(filter.page, count, query, path))
+        }
+    }
+}
+
+fn filter_form(filter: &NodeFilter, query: &PageQuery, path: &str) -> Markup {
+    html! {
+        form.filter role="search" data-filter {
+            @for kept in ["sort", "order", "range", "until", "pool", "region"] {
+                @if let Some(value) = query.get(kept) { input type="hidden" name=(kept) value=(value); }
+            }
+            label { "Find " input type="search" name="q" value=(query.get("q").unwrap_or_default()) autocomplete="off"
+                placeholder="id, pool, region, address"; }
+            label { "State "
+                select name="state" {
+                    option value="" { "all" }
+                    @for status in NodeStatus::ALL {
+                        option value=(status.name()) selected[filter.status == Some(status)] { (status.name()) }
+                    }
+                }
+            }
+            button { "Filter" }
+            @for (name, value) in [("pool", query.get("pool")), ("region", query.get("region"))] {
+                @if let Some(value) = value {
+                    a href=(query.link(path, &[(name, ""), ("page", "")])) data-part {
+                        (replace_underscores(name)) " " (value) " \u{2715}" span.hidden { " (show all)" }
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Returns the link in the head of a column, which sorts by it, and the current order for `aria-sort`.
+fn sort_link(column: SortColumn, filter: &NodeFilter, query: &PageQuery, path: &str) -> (String, Option<&'static str>) {
+    let is_sorted = filter.sort == column;
+    let order = if is_sorted && !filter.is_reversed { "reversed" } else { "" };
+    let link = query.link(path, &[("sort", column.name()), ("order", order), ("page", "")]);
+    let is_ascending = matches!(column, SortColumn::State | SortColumn::Name | SortColumn::Region | SortColumn::Score);
+    let direction = if is_ascending == filter.is_reversed { "descending" } else { "ascending" };
+    (link, is_sorted.then_some(direction))
+}
+
+fn table(rows: &[NodeRow<'_>], filter: &NodeFilter, query: &PageQuery, path: &str) -> Markup {
+    let head = |column: SortColumn, title: &str, class: &str| {
+        let (link, order) = sort_link(column, filter, query, path);
+        html! { th.(class) scope="col" aria-sort=[order] { a href=(link) data-part { (title) } } }
+    };
+    // The page of a pool has its name at the top, and the CPU usage of most nodes is not known.
+    let has_pool = filter.pool.is_none();
+    let has_cpu = rows.iter().any(|row| row.cpu_percent.is_some());
+    let columns = || COLUMNS.into_iter().filter(|(column, ..)| has_cpu || *column != SortColumn::Cpu);
+    html! {
+        div.table {
+            table aria-label="Nodes" {
+                thead { tr {
+                    (head(SortColumn::Name, "Node", "name"))
+                    (head(SortColumn::State, "State", "state"))
+                    @if has_pool { (head(SortColumn::Pool, "Pool", "wide")) }
+                    th.wide scope="col" { "Address" }
+                    @for (column, title, _, is_wide) in columns() { (head(column, title, cell_class(column, is_wide))) }
+                } }
+                tbody {
+                    @for row in rows {
+                        tr data-key=(row.id) {
+                            th scope="row" { a href=(format!("/ui/nodes/{}", percent_encode(row.id))) { (row.id) } }
+                            td { (status_mark(row.status)) @if let Some(role) = row.role { ", " (role) } }
+                            @if has_pool { td.wide.one-line { (pool_link(row.pool)) } }
+                            td.wide.one-line { (row.address) }
+                            @for (column, _, value, is_wide) in columns() {
+                                td.(cell_class(column, is_wide)) { (value(row)) }
+                            }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Returns the classes of the cells in a column.
+fn cell_class(column: SortColumn, is_wide: bool) -> &'static str {
+    match (column, is_wide) {
+        (SortColumn::Region, _) => "wide one-line",
+        (SortColumn::Latency | SortColumn::Cpu | SortColumn::Weight, _) => "number widest",
+        (_, true) => "number wide",
+        (_, false) => "number",
+    }
+}
+
+fn page_links(page: usize, count: usize, query: &PageQuery, path: &str) -> Markup {
+    let pages = count.div_ceil(PAGE_SIZE);
+    // The list may have become shorter while this page was open.
+    let is_after_end = count > 0 && page >= pages;
+    let link = |page: usize| {
+        let number = if page == 0 { String::new() } else { (page + 1).to_string() };
+        query.link(path, &[("page", &number)])
+    };
+    html! {
+        @if pages > 1 || is_after_end {
+            nav.range aria-label="Pages of the list" {
+                ul {
+                    @if page > 0 { li { a href=(link(page.min(pages) - 1)) data-part { "previous" } } }
+                    @if !is_after_end { li { "page " (page + 1) " of " (pages) } }
+                    @if page + 1 < pages { li { a href=(link(page + 1)) data-part { "next" } } }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! Errors in the fields of a request body. Each names the field, and what it must be according to the schema of the
+//! body in the OpenAPI document.
+
+use evenkeel_core::settings::{find_nearest, shorten};
+use schemars::JsonSchema;
+use schemars::generate::SchemaSettings;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
+use serde_path_to_error::{Path, Segment};
+
+use super::error::ApiError;
+
+/// Converts a request body to its type. The error names the first invalid, unknown or missing field.
+pub(crate) fn from_json<T: DeserializeOwned + JsonSchema>(body: &Value) -> Result<T, ApiError> {
+    serde_path_to_error::deserialize(body).map_err(|error| {
+        let settings = SchemaSettings::draft2020_12().for_deserialize().with(|settings| {
+            settings.inline_subschemas = true;
+        });
+        let schema = settings.into_generator().into_root_schema_for::<T>().to_value();
+        ApiError::bad_body(describe_error(body, &schema, error.path(), &error.inner().to_string()))
+    })
+}
+
+/// Describes an error in a request body. `reason` is the message of the JSON parser.
+fn describe_error(body: &Value, schema: &Value, path: &Path, reason: &str) -> String {
+    let (mut value, mut schema, mut parent) = (Some(body), Some(schema), None);
+    for segment in path {
+        parent = schema;
+        (value, schema) = match segment {
+            Segment::Map { key } => {
+                (value.and_then(|value| value.get(key)), schema.and_then(|it| field_schemas(it)?.get(key)))
+            }
+            Segment::Seq { index } => (value.and_then(|value| value.get(index)), schema.and_then(|it| it.get("items"))),
+            Segment::Enum { .. } | Segment::Unknown => (None, None),
+        };
+    }
+    let quoted_name = reason.split('`').nth(1).unwrap_or_default();
+    if reason.starts_with("missing field") {
+        let is_root = path.iter().next().is_none();
+        let place = if is_root { String::new() } else { format!(" in \"{path}\"") };
+        let expected = schema.and_then(|schema| field_schemas(schema)?.get(quoted_name)).and_then(describe_type);
+        let expected = expected.map_or_else(String::new, |expected| format!(" It must be {expected}."));
+        return format!("The field \"{quoted_name}\" is missing{place}.{expected}");
+    }
+    if reason.starts_with("unknown field") {
+        let names: Vec<&str> =
+            parent.and_then(field_schemas).into_iter().flatten().map(|(name, _)| name.as_str()).collect();
+        let advice = match find_nearest(quoted_name, names.iter().copied()) {
+            Some(meant) => format!("Did you mean \"{meant}\"?"),
+            None => format!("The fields are: {}.", names.join(", ")),
+        };
+        return format!("Unknown field \"{}\". {advice}", shorten(&path.to_string()));
+    }
+    let found = value.map_or_else(String::new, |value| format!(" {}", shorten(&value.to_string())));
+    let is_of_type = ["invalid type", "invalid value", "unknown variant"].iter().any(|start| reason.starts_with(start));
+    match schema.and_then(describe_type).filter(|_| is_of_type) {
+        Some(expected) => {
+            let description = schema.and_then(|schema| schema["description"].as_str());
+            let description = description.map_or_else(String::new, |text| format!(" {}", text.replace('\n', " ")));
+            format!("Invalid value{found} for \"{path}\". It must be {expected}.{description}")
+        }
+        None => format!("Invalid value{found} for \"{path}\": {reason}"),
+    }
+}
+
+/// Returns the schemas of the fields of an object. If the object is optional, it is one of two alternatives.
+fn field_schemas(schema: &Value) -> Option<&Map<String, Value>> {
+    let alternatives = schema["anyOf"].as_array().into_iter().flatten();
+    std::iter::once(schema).chain(alternatives).find_map(|schema| schema["properties"].as_object())
+}
+
+/// Returns the type of a field in words, such as `a whole number`.
+fn describe_type(schema: &Value) -> Option<String> {
+    if let Some(alternatives) = schema["anyOf"].as_array() {
+        return alternatives.iter().find_map(describe_type);
+    }
+    let constants = schema["oneOf"].as_array().into_iter().flatten().map(|choice| &choice["const"]);
+    let words = schema["enum"].as_array().into_iter().flatten().chain(constants);
+    let words: Vec<String> = words.filter(|word| word.is_string()).map(Value::to_string).collect();
+    if !words.is_empty() {
+        return Some(words.join(" or "));
+    }
+    let kind = &schema["type"];
+    // The type of an optional field is a list that also has `null`.
+    let kind = kind.as_str().or_else(|| kind.as_array()?.iter().find_map(Value::as_str))?;
+    let name = match kind {
+        "string" => "a string",
+        "integer" => "a whole number",
+        "number" => "a number",
+        "boolean" => "true or false",
+        "array" => match schema["items"]["type"].as_str() {
+            Some("string") => "a list of strings",
+            _ => "a list",
+        },
+        "object" => "an object",
+        _ => return None,
+    };
+    Some(name.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use evenkeel_core::model::{FailoverMode, PeerId};
+    use serde::Deserialize;
+    use serde_json::json;
+
+    use super::*;
+
+    #[derive(Debug, Deserialize, JsonSchema)]
+    #[serde(deny_unknown_fields)]
+    #[expect(dead_code, reason = "only the errors matter")]
+    struct Request {
+        id: PeerId,
+        /// Percentage of the traffic, 1 to 100.
+        #[serde(default)]
+        percent: Option<u8>,
+        #[serde(default)]
+        mode: Option<FailoverMode>,
+        #[serde(default)]
+        nodes: Vec<String>,
+        #[serde(default)]
+        action: Option<Action>,
+    }
+
+    #[derive(Debug, Deserialize, JsonSchema)]
+    #[serde(deny_unknown_fields)]
+    #[expect(dead_code, reason = "only the errors matter")]
+    struct Action {
+        pool: String,
+        #[serde(default)]
+        strict: bool,
+    }
+
+    #[test]
+    fn errors_name_the_field_and_the_expected_type() {
+        let percent = "It must be a whole number. Percentage of the traffic, 1 to 100.";
+        let fields = "The fields are: id, percent, mode, nodes, action.";
+        for (body, expected) in [
+            (json!({}), "The field \"id\" is missing. It must be a string.".to_owned()),
+            (json!({"id": 5}), "Invalid value 5 for \"id\". It must be a string.".to_owned()),
+            (json!({"id": "a", "percent": "5"}), format!("Invalid value \"5\" for \"percent\". {percent}")),
+            (json!({"id": "a", "percent": 300}), format!("Invalid value 300 for \"percent\". {percent}")),
+            (json!({"id": "a", "percnt": 5}), "Unknown field \"percnt\". Did you mean \"percent\"?".to_owned()),
+            (json!({"id": "a", "color": 5}), format!("Unknown field \"color\". {fields}")),
+            (
+                json!({"id": "a", "nodes": "web-1"}),
+                "Invalid value \"web-1\" for \"nodes\". It must be a list of strings.".to_owned(),
+            ),
+            (
+                json!({"id": "a", "nodes": ["b", 1]}),
+                "Invalid value 1 for \"nodes[1]\". It must be a string.".to_owned(),
+            ),
+            (
+                json!({"id": "a", "action": {}}),
+                "The field \"pool\" is missing in \"action\". It must be a string.".to_owned(),
+            ),
+            (
+                json!({"id": "a", "action": {"pool": "b", "strict": 1}}),
+                "Invalid value 1 for \"action.strict\". It must be true or false.".to_owned(),
+            ),
+            (
+                json!({"id": "a", "action": {"pol": "b"}}),
+                "Unknown field \"action.pol\". Did you mean \"pool\"?".to_owned(),
+            ),
+        ] {
+            let (_, message, _) = from_json::<Request>(&body).unwrap_err().into_status_message_and_hint();
+            assert_eq!(message, expected, "{body}");
+        }
+        for (body, start) in [
+            (json!({"id": "A"}), "Invalid value \"A\" for \"id\": 'A' is not allowed in a name"),
+            (json!({"id": "a", "mode": "fast"}), "Invalid value \"fast\" for \"mode\". It must be \""),
+        ] {
+            let (_, message, _) = from_json::<Request>(&body).unwrap_err().into_status_message_and_hint();
+            assert!(message.starts_with(start), "{message}");
+        }
+    }
+}

@@ -1,0 +1,473 @@
+//! Common part of all writes: the author, conditions, the idempotency key, and the response.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Json;
+use axum::body::Bytes;
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use evenkeel_cluster::catalog::{
+    self, AppliedCatalog, Author, CatalogChange, CatalogSource, CatalogWrite, CatalogWriteError, Etag, JsonError,
+    JsonObject, PutMode, ResourceKind, WriteReceipt,
+};
+use evenkeel_cluster::election::IdempotencyId;
+use evenkeel_core::model::bounds::VALUE_BODY_BYTES_MAX;
+use evenkeel_core::model::{Revision, UserName};
+use evenkeel_core::sys::{self, Rng};
+use evenkeel_core::view::View;
+use schemars::JsonSchema;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tokio::time::{sleep, timeout};
+
+use super::body_error;
+use super::error::{ApiError, ServerErrorCode};
+use crate::api::access::{ApiClient, Caller};
+use crate::api::catalog::visible::{required_etag, visible_etag};
+use crate::api::problems::{describe_missing_pool, describe_missing_role_check};
+use crate::peer::Handles;
+
+/// Header with the idempotency key, which makes repeated requests take effect only once.
+pub(crate) const IDEMPOTENCY_KEY: &str = "idempotency-key";
+/// Header with the name of the author. It is used only if the API has no users.
+pub(crate) const USER: &str = "evenkeel-user";
+
+/// Warning for writes at a peer that follows its settings file.
+const FOLLOWS_FILE: &str = "This peer has `catalog.follow_file` enabled: the next start or reload replaces the \
+    catalog with its settings file. To keep this change, make it in the file too.";
+
+/// Hint for changes of traffic shifts that are not possible.
+const SHIFTS_HINT: &str = "`evenkeel failover` or GET /api/v1/failover lists the shifted regions. `evenkeel failover \
+    restore REGION` or DELETE /api/v1/regions/{region}/shift ends a shift.";
+
+/// Longest time that a write waits until the view of this peer reflects the applied catalog. This usually takes
+/// milliseconds.
+const VIEW_WAIT: Duration = Duration::from_secs(1);
+
+/// Author, conditions and idempotency key of a write, from the headers of the request.
+#[derive(Debug)]
+pub(crate) struct WriteHeaders {
+    by: Author,
+    id: IdempotencyId,
+    /// True if the client sent the idempotency key.
+    pub(crate) is_keyed: bool,
+    if_match: Option<Etag>,
+    /// True if the author may read the passwords in the catalog.
+    sees_secrets: bool,
+    /// Condition of a `PUT` request: none, only create, or only replace.
+    pub(crate) mode: PutMode,
+}
+
+impl WriteHeaders {
+    /// Reads the headers of a write. `user` is the authenticated user; without one, the client can send a name.
+    fn from_headers(fields: &HeaderMap, user: Option<&UserName>, from: ApiClient) -> Result<Self, ApiError> {
+        let text = |name: &str| {
+            let mut all = fields.get_all(name).iter();
+            match (all.next().map(HeaderValue::to_str), all.next()) {
+                (None, _) => Ok(None),
+                (Some(_), Some(_)) => Err(ApiError::bad_header(name, "it is repeated", "Send it once.")),
+                (Some(Ok(text)), None) => Ok(Some(text)),
+                (Some(Err(_)), None) => {
+                    Err(ApiError::bad_header(name, "it is not plain text", "Use printable ASCII characters."))
+                }
+            }
+        };
+        // `evenkeel` leaves out letters that a header cannot have, which may be the whole name.
+        let by = match (user, text(USER)?.filter(|name| !name.trim().is_empty())) {
+            (Some(user), _) => Author::new(user.as_str()),
+            (None, Some(name)) => Author::new(name),
+            (None, None) => Author::new(&from.to_string()),
+        };
+        let key = text(IDEMPOTENCY_KEY)?;
+        let is_keyed = key.is_some();
+        let id = match key {
+            None => IdempotencyId::random(&mut Rng::new()),
+            Some(id) => id.parse().map_err(|error: evenkeel_cluster::election::IdempotencyIdError| {
+                ApiError::bad_header(IDEMPOTENCY_KEY, error.to_string(), "Use a UUID, for example.")
+            })?,
+        };
+        let none_match = text(header::IF_NONE_MATCH.as_str())?;
+        let (if_match, mode) = match (text(header::IF_MATCH.as_str())?.map(str::trim), none_match.map(str::trim)) {
+            (None, None) => (None, PutMode::Put),
+            (None, Some("*")) => (None, PutMode::Create),
+            (Some("*"), None) => (None, PutMode::Replace),
+            // RFC 9110 section 13.1.1 requires a strong comparison, in which a weak ETag matches nothing. The status is
+            // not 412, because clients respond to that with another GET, whose ETag is weak again.
+            (Some(etag), None) if etag.starts_with("W/") => {
+                return Err(ApiError::bad_header(
+                    "if-match",
+                    "the ETag is weak, as W/ shows. A proxy marks ETags in this way when it compresses responses",
+                    "Send the ETag without W/, or send the GET request with `Accept-Encoding: identity`.",
+                ));
+            }
+            (Some(etag), None) => {
+                let etag = etag.parse().map_err(|error: catalog::EtagError| {
+                    ApiError::bad_header(
+                        "if-match",
+                        error.to_string(),
+                        "Use the ETag of a GET response; only one is allowed.",
+                    )
+                })?;
+                (Some(etag), PutMode::Replace)
+            }
+            (None, Some(_)) => {
+                return Err(ApiError::bad_header("if-none-match", "only * is supported", "Use *, or omit the header."));
+            }
+            (Some(_), Some(_)) => {
+                return Err(ApiError::bad_header(
+                    "if-match",
+                    "it cannot be combined with if-none-match",
+                    "Remove one of them.",
+                ));
+            }
+        };
+        Ok(Self { by, id, is_keyed, if_match, sees_secrets: false, mode })
+    }
+
+    /// Checks the headers of a change to a part of the catalog. It supports no conditions, because the part has no
+    /// ETag, and no idempotency key, because each request makes a new change.
+    pub(crate) fn reject_conditions_and_key(self) -> Result<Self, ApiError> {
+        if self.is_keyed {
+            let hint = "Remove the header. Check with GET whether an earlier request made the change.";
+            return Err(ApiError::bad_header(
+                IDEMPOTENCY_KEY,
+                "this request does not support it, because each request makes a new change",
+                hint,
+            ));
+        }
+        match (&self.if_match, self.mode) {
+            (None, PutMode::Put) => Ok(self),
+            _ => Err(ApiError::bad_header(
+                "if-match, if-none-match",
+                "this request does not support conditions",
+                "Remove the header.",
+            )),
+        }
+    }
+
+    /// Returns the headers for another write by the same author, which replaces the version of the catalog with this
+    /// ETag.
+    pub(crate) fn with_if_match(&self, if_match: Etag) -> Self {
+        let id = IdempotencyId::random(&mut Rng::new());
+        let (by, if_match) = (self.by.clone(), Some(if_match));
+        Self { by, id, is_keyed: false, if_match, sees_secrets: self.sees_secrets, mode: PutMode::Replace }
+    }
+
+    /// Returns the author of a write, or an error if the request has conditions, which it does not support.
+    pub(crate) fn into_unconditional_author(self) -> Result<Author, ApiError> {
+        match (self.if_match, self.mode) {
+            (None, PutMode::Put) => Ok(self.by),
+            _ => Err(ApiError::bad_header(
+                "if-match, if-none-match",
+                "this request does not support conditions",
+                "Remove the header.",
+            )),
+        }
+    }
+
+    /// Sends a change of the catalog to the leader, and returns the result.
+    pub(crate) async fn write(self, handles: &Handles, change: CatalogChange) -> Result<WriteReceipt, ApiError> {
+        self.write_with_log_revision(handles, change).await.map(|(_, written)| written)
+    }
+
+    /// Sends a change like [`WriteHeaders::write`], and also returns the revision in the log of the election. The
+    /// result has the revision number that users see.
+    pub(crate) async fn write_with_log_revision(
+        self,
+        handles: &Handles,
+        change: CatalogChange,
+    ) -> Result<(u64, WriteReceipt), ApiError> {
+        let Self { by, id, if_match, sees_secrets, mode, .. } = self;
+        let is_of_file = change.is_of_desired();
+        if mode == PutMode::Create && !matches!(change, CatalogChange::Put { .. }) {
+            return Err(ApiError::bad_header(
+                "if-none-match",
+                "it is supported only to create a single resource",
+                "Remove the header.",
+            ));
+        }
+        let is_of_silences = matches!(change, CatalogChange::Silence(_));
+        let is_of_regions = matches!(change, CatalogChange::Shift(_) | CatalogChange::Drill(_));
+        let hides_etag = !sees_secrets && change.resource().is_none();
+        let applied = handles.catalog.applied();
+        let if_match = required_etag(if_match, sees_secrets, &change, &applied).map_err(write_error)?;
+        let write = CatalogWrite { change, if_match, id, by, via: handles.id.clone(), at_ms: sys::wall_now_ms() };
+        let mut written = handles.catalog_file.write_after_file(write).await.map_err(|why| match (why, mode) {
+            (CatalogWriteError::Changed { .. }, _) if hides_etag => {
+                let etag = visible_etag(&handles.catalog.applied()).to_string();
+                write_error(CatalogWriteError::Changed { etag })
+            }
+            (CatalogWriteError::Conflict { message }, _) if is_of_regions => {
+                ApiError::rejected(StatusCode::CONFLICT, "refused", message, SHIFTS_HINT)
+            }
+            (CatalogWriteError::NotFound { message }, _) if is_of_regions => {
+                ApiError::rejected(StatusCode::NOT_FOUND, "not_found", message, SHIFTS_HINT)
+            }
+            (CatalogWriteError::NotFound { message }, _) if is_of_silences => ApiError::rejected(
+                StatusCode::NOT_FOUND,
+                "unknown_silence",
+                message,
+                "`evenkeel alerts silences` or GET /api/v1/alerts/silences lists all silences.",
+            ),
+            (CatalogWriteError::Conflict { message }, _) if is_of_silences => ApiError::rejected(
+                StatusCode::CONFLICT,
+                "refused",
+                message,
+                "End a silence that is no longer needed; `evenkeel alerts silences` lists them.",
+            ),
+            (CatalogWriteError::Conflict { message }, PutMode::Create) => ApiError::rejected(
+                StatusCode::PRECONDITION_FAILED,
+                "exists",
+                message,
+                "To replace it, omit If-None-Match. Otherwise choose another name.",
+            ),
+            (why, _) => write_error(why),
+        })?;
+        let (view, applied) = wait_for_current_view(handles).await;
+        let revision = written.revision;
+        written.revision = match written.change_number.take() {
+            Some(number) => number,
+            None => revision_shown_to_users(&written, &handles.catalog.applied()),
+        };
+        written.applied = written.applied && applied.is_some();
+        if !sees_secrets {
+            written.etag = applied.as_deref().filter(|_| written.etag.is_some()).map(visible_etag);
+        }
+        // The leader does not know the listeners and the settings file of this peer.
+        written.warnings.extend(handles.listeners_without_pool(&view).iter().map(describe_missing_pool));
+        let listeners = handles.listeners.now();
+        written.warnings.extend(listeners.iter().filter_map(|listener| describe_missing_role_check(listener, &view)));
+        if let Some(applied) = applied.filter(|_| is_of_file) {
+            written.warnings.extend(handles.catalog_warnings(&applied.catalog).iter().map(ToString::to_string));
+        }
+        if handles.catalog_file.is_followed && is_of_file && written.changed {
+            written.warnings.push(FOLLOWS_FILE.to_owned());
+        }
+        Ok((revision, written))
+    }
+}
+
+/// Returns the revision number that users see for a write, or the latest one if the write changed nothing. Leaders of
+/// earlier releases do not send it.
+fn revision_shown_to_users(written: &WriteReceipt, applied: &AppliedCatalog) -> u64 {
+    let Some(revision) = Revision::new(written.revision) else { return written.revision };
+    // This peer may not have applied the change yet.
+    let is_next = written.changed && applied.revision() < Some(revision);
+    match applied.recorded_change_number().filter(|_| is_next) {
+        Some(last) => last + 1,
+        None => applied.change_number_at(revision).get(),
+    }
+}
+
+/// Waits until the routing view of this peer reflects the applied catalog, and returns both. So a client that has made
+/// a change sees it in the next response. Returns only the view if this takes longer than [`VIEW_WAIT`].
+pub(crate) async fn wait_for_current_view(handles: &Handles) -> (Arc<View>, Option<Arc<AppliedCatalog>>) {
+    let mut catalogs = handles.view.catalogs();
+    let there = async {
+        loop {
+            let (view, applied) = (handles.view.load(), handles.catalog.applied());
+            if view.is_of(&applied.catalog) {
+                return Some((view, applied));
+            }
+            catalogs.changed().await.ok()?;
+        }
+    };
+    match timeout(VIEW_WAIT, there).await {
+        Ok(Some((view, applied))) => (view, Some(applied)),
+        Ok(None) | Err(_) => (handles.view.load(), None),
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for WriteHeaders {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
+        let caller = parts.extensions.get::<Caller>();
+        let user = caller.and_then(|caller| caller.user.as_ref());
+        let headers = Self::from_headers(&parts.headers, user, ApiClient::from_extensions(&parts.extensions))?;
+        Ok(Self { sees_secrets: Caller::can_see_secrets(caller), ..headers })
+    }
+}
+
+/// Creates the response to a successful write of the whole catalog.
+pub(crate) fn write_response(written: WriteReceipt) -> Response {
+    let etag = written.etag;
+    with_etag(Json(written).into_response(), etag)
+}
+
+/// Adds the `ETag` header to a response.
+pub(crate) fn with_etag(mut response: Response, etag: Option<Etag>) -> Response {
+    let etag = etag.and_then(|etag| HeaderValue::from_str(&format!("\"{etag}\"")).ok());
+    if let Some(etag) = etag {
+        response.headers_mut().insert(header::ETAG, etag);
+    }
+    response
+}
+
+/// Converts the error of a write to an error of the API.
+pub(crate) fn write_error(refused: CatalogWriteError) -> ApiError {
+    let message = refused.to_string();
+    match refused {
+        CatalogWriteError::NotFound { message } => ApiError::rejected(
+            StatusCode::NOT_FOUND,
+            "not_found",
+            message,
+            "Correct the name, or create the missing resource with POST. GET /api/v1/catalog lists all resources.",
+        ),
+        CatalogWriteError::Conflict { message } => {
+            ApiError::rejected(StatusCode::CONFLICT, "exists", message, "Use PUT to change it, or choose another name.")
+        }
+        CatalogWriteError::Missing { message } => ApiError::rejected(
+            StatusCode::PRECONDITION_FAILED,
+            "missing",
+            message,
+            "To create it, omit If-Match. Otherwise choose another name.",
+        ),
+        CatalogWriteError::Changed { etag } => ApiError::rejected(
+            StatusCode::PRECONDITION_FAILED,
+            "changed",
+            message,
+            "GET it again, check what has changed, and send the request with the new ETag.",
+        )
+        .with_detail("etag", if etag.is_empty() { Value::Null } else { Value::String(etag) }),
+        CatalogWriteError::Invalid { faults } => {
+            let count = faults.len();
+            let message = format!(
+                "The catalog would have {count} {}. Nothing was changed.",
+                if count == 1 { "error" } else { "errors" }
+            );
+            ApiError::rejected(
+                StatusCode::UNPROCESSABLE_ENTITY,
+                "invalid",
+                message,
+                "Correct the errors listed in `faults`, and send the request again.",
+            )
+            .with_detail("faults", serde_json::to_value(faults).unwrap_or_default())
+        }
+        CatalogWriteError::OtherWrite { .. } => ApiError::rejected(
+            StatusCode::UNPROCESSABLE_ENTITY,
+            "idempotency_key_reused",
+            message,
+            "Nothing was changed. Use a new key for each change, such as a UUID.",
+        ),
+        CatalogWriteError::TooLarge { .. } => too_large(message),
+        CatalogWriteError::Busy => ApiError::unavailable(
+            ServerErrorCode::TooManyWrites,
+            message,
+            "Nothing was changed. Send the request again in a second.",
+        ),
+        CatalogWriteError::Unavailable { message } => ApiError::no_leader(message),
+        CatalogWriteError::OutcomeUnknown { id } => {
+            let hint = format!(
+                "Send the request again with the header Idempotency-Key: {id}. The change is then made only once."
+            );
+            ApiError::unavailable(ServerErrorCode::WriteOutcomeUnknown, message, hint)
+                .with_detail("idempotency_key", Value::String(id.to_string()))
+        }
+        CatalogWriteError::NotLeading => ApiError::no_leader("There is no leader at the moment"),
+    }
+}
+
+/// Parses a request body that must be a JSON object.
+pub(crate) fn parse_object(body: &Bytes) -> Result<JsonObject, ApiError> {
+    catalog::parse_object(body).map_err(|error| match error {
+        JsonError::TooLong { .. } => too_large(error.to_string()),
+        error => ApiError::bad_body(format!("Invalid request body: {error}")),
+    })
+}
+
+fn too_large(message: String) -> ApiError {
+    let hint = format!("Nothing was changed. The limit for a catalog is {} MiB.", VALUE_BODY_BYTES_MAX >> 20);
+    ApiError::rejected(StatusCode::PAYLOAD_TOO_LARGE, "catalog_too_large", message, hint)
+}
+
+/// Parses a small request body. Unknown fields are errors.
+pub(crate) fn parse_body<T: DeserializeOwned + JsonSchema>(body: &Bytes) -> Result<T, ApiError> {
+    body_error::from_json(&Value::Object(parse_object(body)?))
+}
+
+/// Parses a request body like [`parse_body`]. Without a body, returns the default.
+pub(crate) fn parse_optional_body<T: Default + DeserializeOwned + JsonSchema>(body: &Bytes) -> Result<T, ApiError> {
+    if body.is_empty() { Ok(T::default()) } else { parse_body(body) }
+}
+
+/// Time for which a change to the catalog is retried while other writes change the catalog first.
+const RETRY_TIME_MAX: Duration = Duration::from_secs(5);
+/// Interval at which a retry checks whether this peer has applied the writes of others.
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+
+impl WriteHeaders {
+    /// Applies the function `change` to the current desired state of the catalog, and writes the result. Returns the
+    /// outcome of the write, and the value that `change` returned.
+    pub(crate) async fn edit_catalog<T>(
+        self,
+        handles: &Handles,
+        change: impl Fn(&mut JsonObject) -> Result<T, ApiError>,
+    ) -> Result<(WriteReceipt, T), ApiError> {
+        let whole = self.reject_conditions_and_key()?;
+        let until = sys::now() + RETRY_TIME_MAX;
+        loop {
+            let applied = handles.catalog.applied();
+            let mut desired = applied.desired().clone();
+            let result = change(&mut desired)?;
+            let etag = match &applied.source {
+                // The first committed catalog has the same content, and so the same etag.
+                CatalogSource::File { desired } => Etag::of(desired),
+                CatalogSource::Committed { etag, .. } => *etag,
+            };
+            match whole.with_if_match(etag).write(handles, CatalogChange::Apply { desired }).await {
+                Err(error) if error.is_catalog_changed() => {
+                    while Arc::ptr_eq(&applied, &handles.catalog.applied()) && sys::now() < until {
+                        sleep(CHECK_INTERVAL).await;
+                    }
+                    if sys::now() >= until {
+                        let message = "The catalog kept changing during the request";
+                        return Err(ApiError::unavailable(
+                            ServerErrorCode::ChangedByOthers,
+                            message,
+                            "Nothing was changed. Send the request again in a second.",
+                        ));
+                    }
+                }
+                Err(error) => return Err(error.without_idempotency_key()),
+                Ok(written) => return Ok((written, result)),
+            }
+        }
+    }
+}
+
+/// Returns the list of all resources of a kind in `desired`, the desired state of the catalog. It does not work for
+/// nodes, which are stored in their pools.
+pub(crate) fn resource_list_mut(desired: &mut JsonObject, kind: ResourceKind) -> Result<&mut Vec<Value>, ApiError> {
+    let list = desired.entry(kind.key()).or_insert_with(|| Value::Array(Vec::new()));
+    list.as_array_mut().ok_or_else(|| ApiError::bad_body(format!("`{}` in the catalog is not a list", kind.key())))
+}
+
+/// Returns the resource with this kind and id in `desired`, the desired state of the catalog.
+pub(crate) fn find_resource_mut<'d>(
+    desired: &'d mut JsonObject,
+    kind: ResourceKind,
+    id: &str,
+) -> Result<&'d mut JsonObject, ApiError> {
+    let of_it = resource_list_mut(desired, kind)?.iter_mut().filter_map(Value::as_object_mut);
+    let found = of_it.into_iter().find(|resource| resource.get(kind.id_key()).and_then(Value::as_str) == Some(id));
+    // The caller has already found it, so this fails only if it was deleted meanwhile.
+    found.ok_or_else(|| ApiError::unknown(kind.key(), id, std::iter::empty()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_without_the_name_of_its_author_has_the_address_of_the_client() {
+        for (name, expected) in [(None, "127.0.0.1"), (Some(""), "127.0.0.1"), (Some("ada"), "ada")] {
+            let field = name.map(|name| (header::HeaderName::from_static(USER), HeaderValue::from_static(name)));
+            let headers = WriteHeaders::from_headers(&HeaderMap::from_iter(field), None, ApiClient::LOCAL).unwrap();
+            assert_eq!(headers.by.as_str(), expected, "{name:?}");
+        }
+    }
+}

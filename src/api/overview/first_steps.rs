@@ -1,0 +1,48 @@
+//! The overview of an installation that has no nodes yet: the lines to write, and the command that applies them.
+
+use std::collections::BTreeSet;
+
+use evenkeel_core::model::FinalAction;
+use maud::{Markup, html};
+
+use crate::peer::Handles;
+
+const LISTENER: &str = "[[listener]]\nname = \"web\"\nlisten = \"0.0.0.0:80\"\npool = \"web\"\n";
+
+/// Returns true if the first catalog is still in use, and it has no node, starts none, and has no route that does more
+/// than send a fixed text. If a later change removes all nodes, that is a problem, and not a beginning.
+pub(crate) fn is_empty(handles: &Handles) -> bool {
+    let view = handles.view.load();
+    handles.context().state.load().applied.last_change_number().is_none_or(|number| number.get() <= 1)
+        && view.pools().all(|pool| pool.nodes.is_empty() && pool.pool.scaling.is_none())
+        && view.routes().entries().iter().all(|entry| matches!(entry.route.then.end, Some(FinalAction::Answer(_))))
+}
+
+/// Shows what to write for the listeners of this peer.
+pub(crate) fn first_steps(handles: &Handles) -> Markup {
+    let listeners = handles.listeners.now();
+    let mut pools: BTreeSet<&str> = listeners.iter().map(|listener| listener.pool.as_str()).collect();
+    if pools.is_empty() {
+        pools.insert("web");
+    }
+    let pool = |name: &str| format!("[[pool]]\nname = \"{name}\"\nnodes = [\"10.0.1.10:8000\", \"10.0.1.11:8000\"]\n");
+    let lines = pools.into_iter().map(pool).collect::<Vec<_>>().join("\n");
+    html! {
+        h1 { "Add your servers" }
+        p { "Evenkeel is running, but has no servers to send requests to." }
+        @if handles.catalog_file.is_followed {
+            p { "Write their addresses into the settings file of this peer, in place of its pools and routes:" }
+            pre tabindex="0" { (lines) }
+        } @else {
+            p { "Write their addresses into a file " code { "catalog.toml" } " (the package has one in "
+                code { "/etc/evenkeel" } "):" }
+            pre tabindex="0" { (lines) }
+            p { "Then run this command in its folder, on any one machine. All peers get the change." }
+            pre tabindex="0" { "sudo evenkeel apply catalog.toml" }
+        }
+        @if listeners.is_empty() {
+            p { "This peer also needs an address for clients. Add it to its settings file:" }
+            pre tabindex="0" { (LISTENER) }
+        }
+    }
+}

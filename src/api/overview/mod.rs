@@ -1,0 +1,130 @@
+//! The overview: whether all is well, what is wrong, and the pools, traffic, regions and peers.
+
+pub(crate) mod first_steps;
+pub(crate) mod groups;
+
+use std::time::Duration;
+
+use axum::response::Response;
+use evenkeel_control::history::HistoryFilter;
+use evenkeel_control::problems::{HealthStatus, ProblemCode, Severity};
+use maud::{Markup, html};
+
+use self::first_steps::{first_steps, is_empty};
+use self::groups::{group_table, pool_rows, region_rows};
+use super::dashboard::Dashboard;
+use super::dashboard::layout::health_class_symbol_word;
+use super::dashboard::page_context::PageContext;
+use super::dashboard::time_range::TimeRange;
+use super::events::page::event_list;
+use super::health::report::health_status;
+use super::history::page::traffic_plots;
+use super::peers::page::{PeerList, peer_table};
+use super::problems::page::{ProblemCard, problem_cards, problem_list};
+
+/// Number of events on the overview.
+const EVENTS_SHOWN: usize = 8;
+
+/// `GET /ui/`: the overview.
+pub(crate) async fn show(page: PageContext) -> Response {
+    let PageContext { dashboard, now_ms, .. } = &page;
+    let view = dashboard.handles.view.load();
+    let (mut problems, leader, peers) = (dashboard.problems.current(), dashboard.leader(), dashboard.peers());
+    if is_empty(&dashboard.handles) {
+        // The first steps solve the problems of missing pools and nodes.
+        problems
+            .retain(|of| !matches!(of.code, ProblemCode::ListenerWithoutPool | ProblemCode::PoolWithoutUsableNodes));
+        let content = html! {
+            (first_steps(&dashboard.handles))
+            (problem_list(&problem_cards(&problems), *now_ms))
+            (peer_table(&PeerList { peers: &peers, leader: &leader }))
+        };
+        return page.respond_with_live_page("Overview", &content);
+    }
+    let (plots, events, traffic) = tokio::join!(
+        dashboard.traffic_if_loaded(HistoryFilter::default(), TimeRange::default()),
+        dashboard.events_if_loaded(HistoryFilter::default(), TimeRange::default()),
+        dashboard.node_traffic_if_loaded(None),
+    );
+    let (cards, traffic) = (problem_cards(&problems), traffic.unwrap_or_default());
+    let content = html! {
+        h1.hidden { "Overview" }
+        (banner(health_status(&problems), &cards))
+        (problem_list(&cards, *now_ms))
+        (group_table("Pool", &pool_rows(&view, &traffic)))
+        p.quiet { "Requests, errors and response times are averages of the last minute, over all peers." }
+        section aria-labelledby="traffic" {
+            h2 #traffic { "Traffic of the last hour" }
+            (traffic_plots(plots.as_deref(), &TimeRange::default().bounds(*now_ms)))
+        }
+        div.columns {
+            @let regions = region_rows(&view, &problems, &traffic);
+            @if regions.len() > 1 { (group_table("Region", &regions)) }
+            (peer_table(&PeerList { peers: &peers, leader: &leader }))
+        }
+        section aria-labelledby="events" {
+            h2 #events { "Latest events" }
+            (event_list(events.as_deref(), EVENTS_SHOWN))
+            p { a href="/ui/events" { "All events" } }
+        }
+    };
+    page.respond_with_live_page("Overview", &content)
+}
+
+impl Dashboard {
+    /// Longest time that a page waits for data of other peers. Meanwhile it shows the previous data.
+    pub(crate) const PATIENCE: Duration = Duration::from_millis(60);
+}
+
+/// Says in one line whether all is well.
+fn banner(status: HealthStatus, cards: &[ProblemCard<'_>]) -> Markup {
+    let (class, symbol, word) = health_class_symbol_word(status);
+    let count = |severity: Severity| cards.iter().filter(|card| card.problem.severity == severity).count();
+    let (critical, warnings) = (count(Severity::Critical), count(Severity::Warning));
+    let asks_for_action =
+        |card: &ProblemCard<'_>| matches!(card.problem.code, ProblemCode::CatalogWarning | ProblemCode::RestartDue);
+    let text = match (status, critical, critical + warnings) {
+        (HealthStatus::Healthy, ..) if cards.is_empty() => "All nodes and peers are up.".to_owned(),
+        (HealthStatus::Healthy, _, 0) if cards.iter().any(asks_for_action) => {
+            "Traffic is served. See below.".to_owned()
+        }
+        (HealthStatus::Healthy, _, 0) => "Nothing needs to be repaired.".to_owned(),
+        (HealthStatus::Unhealthy, ..) => "Requests may fail. See below.".to_owned(),
+        (_, _, 0) => "Traffic is served. See below.".to_owned(),
+        (_, 0, 1) => "Traffic is served, but 1 problem needs attention.".to_owned(),
+        (_, 0, all) => format!("Traffic is served, but {all} problems need attention."),
+        // A part of the traffic may fail. The list says which one.
+        (_, _, 1) => "1 critical problem needs attention.".to_owned(),
+        (_, _, all) => format!("{all} problems need attention, {critical} of them critical."),
+    };
+    // The color is that of the worst card.
+    let class = if critical > 0 { "unhealthy" } else { class };
+    html! {
+        p.banner.(class) { span.symbol aria-hidden="true" { (symbol) } " " strong { (word) "." } " " (text) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use evenkeel_control::problems::Problem;
+
+    use super::*;
+
+    #[test]
+    fn the_first_line_promises_nothing_about_traffic_that_may_fail() {
+        use Severity::{Critical, Notice, Warning};
+        let problem = |severity: &Severity| Problem { severity: *severity, ..Problem::new(ProblemCode::Alert, "", "") };
+        for (status, severities, expected) in [
+            (HealthStatus::Healthy, &[][..], "All nodes and peers are up."),
+            (HealthStatus::Healthy, &[Notice], "Nothing needs to be repaired."),
+            (HealthStatus::Degraded, &[Warning, Notice], "Traffic is served, but 1 problem needs attention."),
+            (HealthStatus::Degraded, &[Critical, Notice], "1 critical problem needs attention."),
+            (HealthStatus::Degraded, &[Critical, Warning], "2 problems need attention, 1 of them critical."),
+            (HealthStatus::Unhealthy, &[Critical], "Requests may fail. See below."),
+        ] {
+            let problems: Vec<Problem> = severities.iter().map(problem).collect();
+            let shown = banner(status, &problem_cards(&problems)).into_string();
+            assert!(shown.ends_with(&format!("</strong> {expected}</p>")), "{shown}");
+        }
+    }
+}

@@ -1,0 +1,288 @@
+//! Peers in the API: this one, those known from gossip, and those whose connection was refused.
+
+pub(crate) mod cluster;
+pub(crate) mod command;
+pub(crate) mod metrics;
+pub(crate) mod page;
+
+use std::net::SocketAddr;
+use std::time::Instant;
+
+use axum::Json;
+use axum::extract::{Path, State};
+use axum::http::Uri;
+use axum::response::{IntoResponse, Response};
+use evenkeel_cluster::gossip::PeerRow;
+use evenkeel_cluster::link::{LinkState, PeerLink, SeenRefusal};
+use evenkeel_core::model::{PeerId, PeerState, RegionName, Revision};
+use evenkeel_core::peer_path::PathStatus;
+use evenkeel_core::sys;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::operation::error::ApiError;
+use super::operation::list::{PageRequest, QueryParams};
+use super::operation::values::whole_ms;
+use crate::peer::{ClusterHandles, Handles};
+
+/// `GET /api/v1/peers`: lists the peers, including refused ones.
+pub(crate) async fn list(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
+    let params = QueryParams::from_uri(&uri, &PageRequest::PARAMS)?;
+    let page = PageRequest::from_params(&params)?;
+    Ok(page.paginate(all_peers(&handles), |peer| peer.key.as_str(), PeerResponse::clone, &handles))
+}
+
+/// `GET /api/v1/peers/{id}`: returns a peer.
+pub(crate) async fn get(
+    State(handles): State<Handles>,
+    Path(id): Path<String>,
+    uri: Uri,
+) -> Result<Response, ApiError> {
+    QueryParams::from_uri(&uri, &[])?;
+    let peers = all_peers(&handles);
+    let found = peers.iter().find(|peer| peer.key == id);
+    let peer = found.ok_or_else(|| ApiError::unknown("peer", &id, peers.iter().map(|peer| peer.key.as_str())))?;
+    Ok(Json(peer).into_response())
+}
+
+/// A peer. Unknown values are `null`.
+#[derive(Clone, JsonSchema, Serialize)]
+#[schemars(rename = "Peer")]
+pub(crate) struct PeerResponse {
+    /// Key in the list: the id, or the address and reason of a refused connection, and the side that refused it.
+    #[serde(skip)]
+    key: String,
+    id: Option<PeerId>,
+    region: Option<RegionName>,
+    state: PeerState,
+    /// True for the peer that responds.
+    this: bool,
+    /// The addresses at which other peers reach it.
+    addresses: Vec<SocketAddr>,
+    /// The address of its API.
+    api: Option<String>,
+    software: Option<String>,
+    incarnation: Option<u64>,
+    /// True while it shuts down.
+    leaving: bool,
+    /// True if its health votes do not count, because they contradict most other peers.
+    doubtful: bool,
+    /// The revision of the catalog that it uses; `null` if it uses its settings file, or if unknown.
+    catalog_version: Option<Revision>,
+    /// The time since it was last heard from; `null` for the peer that responds.
+    last_heard_ms: Option<u64>,
+    link: Option<LinkResponse>,
+    /// The paths on which one of the two peers carries connections to nodes for the other.
+    paths: Vec<PathResponse>,
+    /// Why the connection was refused, if it was.
+    refused: Option<RefusalResponse>,
+}
+
+/// The connection to a peer.
+#[derive(Clone, JsonSchema, Serialize)]
+#[schemars(rename = "Link")]
+struct LinkResponse {
+    /// `up`, `dialing` or `lost`.
+    state: &'static str,
+    /// The time since the state changed.
+    since_ms: u64,
+    rtt_ms: Option<f64>,
+    bytes_sent: u64,
+    bytes_received: u64,
+    messages_dropped: u64,
+}
+
+/// A path for traffic between the peer that responds and another one.
+#[derive(Clone, JsonSchema, Serialize)]
+#[schemars(rename = "Path")]
+struct PathResponse {
+    /// `out` if the other peer connects to the nodes, and `in` if the peer that responds does.
+    direction: &'static str,
+    /// The number of open connections to nodes.
+    connections: usize,
+    rtt_ms: f64,
+    bytes_sent: u64,
+    bytes_received: u64,
+}
+
+impl PathResponse {
+    fn from_status(path: &PathStatus) -> Self {
+        let PathStatus { streams: connections, bytes_sent, bytes_received, .. } = *path;
+        let rtt_ms = super::operation::values::to_ms(path.round_trip);
+        Self { direction: path.direction(), connections, rtt_ms, bytes_sent, bytes_received }
+    }
+}
+
+/// Why a connection between two peers was refused.
+#[derive(Clone, JsonSchema, Serialize)]
+#[schemars(rename = "PeerRefused")]
+struct RefusalResponse {
+    reason: &'static str,
+    hint: &'static str,
+    /// The side that refused: `this` or `other`.
+    by: &'static str,
+    count: u64,
+    last_ms_ago: u64,
+}
+
+/// Returns all peers, including this one.
+pub(crate) fn all_peers(handles: &Handles) -> Vec<PeerResponse> {
+    let all_doubtful = handles.view.load().doubtful();
+    let doubtful = |id: &PeerId| all_doubtful.contains(id);
+    let Some(cluster) = &handles.cluster else {
+        return vec![own_peer(handles, None, doubtful(&handles.id))];
+    };
+    let (now, applied) = (sys::now(), handles.catalog.applied());
+    let (links, paths) = (cluster.link.known(), handles.path_statuses());
+    let mut peers = vec![own_peer(handles, Some(cluster), doubtful(&handles.id))];
+    for row in handles.state().peers.iter() {
+        let link = links.peers.iter().find(|link| link.id == row.id);
+        let catalog_version = row.catalog.map(|revision| applied.change_number_at(revision));
+        let paths = paths.iter().filter(|path| path.peer == row.id).map(PathResponse::from_status).collect();
+        peers.push(PeerResponse { catalog_version, paths, ..known_peer(row, link, doubtful(&row.id), now) });
+    }
+    peers.extend(links.refusals.iter().map(|refusal| refused_peer(refusal, now)));
+    peers
+}
+
+/// A peer with a known id, and its state.
+pub(crate) struct PeerOverview {
+    pub(crate) id: PeerId,
+    pub(crate) region: Option<RegionName>,
+    pub(crate) state: PeerState,
+}
+
+/// Returns all peers with a known id, including this one.
+pub(crate) fn peer_states(handles: &Handles) -> Vec<PeerOverview> {
+    let own = PeerOverview { id: handles.id.clone(), region: Some(handles.region.clone()), state: PeerState::Alive };
+    let state = handles.state();
+    let other_peers =
+        state.peers.iter().map(|row| PeerOverview { id: row.id.clone(), region: row.region.clone(), state: row.state });
+    std::iter::once(own).chain(other_peers).collect()
+}
+
+/// Returns the ids of dead peers. Their data is missing from every list.
+pub(crate) fn dead_peers(handles: &Handles) -> Vec<PeerId> {
+    handles.state().peers.iter().filter(|row| row.state == PeerState::Dead).map(|row| row.id.clone()).collect()
+}
+
+/// Returns the URL of a peer's API, with the address of the peer instead of `0.0.0.0` or `[::]`, on which the API
+/// listens but to which nothing can connect.
+fn reachable_api(api: &str, peer: SocketAddr) -> String {
+    let listen = api.split_once("://").and_then(|(scheme, listen)| Some((scheme, listen.parse::<SocketAddr>().ok()?)));
+    match listen.filter(|(_, listen)| listen.ip().is_unspecified()) {
+        Some((scheme, listen)) => format!("{scheme}://{}", SocketAddr::new(peer.ip().to_canonical(), listen.port())),
+        None => api.to_owned(),
+    }
+}
+
+fn own_peer(handles: &Handles, cluster: Option<&ClusterHandles>, doubtful: bool) -> PeerResponse {
+    PeerResponse {
+        key: handles.id.to_string(),
+        id: Some(handles.id.clone()),
+        region: Some(handles.region.clone()),
+        state: PeerState::Alive,
+        this: true,
+        addresses: cluster.map(|cluster| cluster.advertise).into_iter().collect(),
+        api: cluster.map(|cluster| reachable_api(&cluster.api, cluster.advertise)),
+        software: Some(concat!("evenkeel ", env!("CARGO_PKG_VERSION")).to_owned()),
+        incarnation: cluster.map(|cluster| cluster.incarnation),
+        leaving: handles.readiness.check() == Err(crate::peer::NotReadyError::Draining),
+        doubtful,
+        catalog_version: handles.catalog.applied().last_change_number(),
+        last_heard_ms: None,
+        link: None,
+        paths: Vec::new(),
+        refused: None,
+    }
+}
+
+fn known_peer(row: &PeerRow, link: Option<&PeerLink>, doubtful: bool, now: Instant) -> PeerResponse {
+    PeerResponse {
+        key: row.id.to_string(),
+        id: Some(row.id.clone()),
+        region: row.region.clone(),
+        state: row.state,
+        this: false,
+        addresses: vec![row.address],
+        api: row.api.as_deref().map(|api| reachable_api(api, row.address)),
+        software: row.software.clone(),
+        incarnation: Some(row.incarnation),
+        leaving: row.leaving,
+        doubtful,
+        catalog_version: None,
+        last_heard_ms: Some(whole_ms(now.saturating_duration_since(row.heard))),
+        link: link.map(|link| LinkResponse::from_link(link, now)),
+        paths: Vec::new(),
+        refused: None,
+    }
+}
+
+fn refused_peer(refusal: &SeenRefusal, now: Instant) -> PeerResponse {
+    PeerResponse {
+        // Both sides may have refused the other one for the same reason.
+        key: format!("{} {}{}", refusal.address, refusal.reason, if refusal.by_other { " by other" } else { "" }),
+        id: None,
+        region: None,
+        state: PeerState::Refused,
+        this: false,
+        addresses: vec![refusal.address],
+        api: None,
+        software: None,
+        incarnation: None,
+        leaving: false,
+        doubtful: false,
+        catalog_version: None,
+        last_heard_ms: Some(whole_ms(now.saturating_duration_since(refusal.last))),
+        link: None,
+        paths: Vec::new(),
+        refused: Some(RefusalResponse {
+            reason: refusal.reason.name(),
+            hint: refusal.reason.hint(),
+            by: if refusal.by_other { "other" } else { "this" },
+            count: refusal.count,
+            last_ms_ago: whole_ms(now.saturating_duration_since(refusal.last)),
+        }),
+    }
+}
+
+impl LinkResponse {
+    fn from_link(link: &PeerLink, now: Instant) -> Self {
+        Self {
+            state: match link.state {
+                LinkState::Up => "up",
+                LinkState::Dialing => "dialing",
+                LinkState::Lost => "lost",
+            },
+            since_ms: whole_ms(now.saturating_duration_since(link.since)),
+            rtt_ms: link.rtt.map(super::operation::values::to_ms),
+            bytes_sent: link.bytes_sent,
+            bytes_received: link.bytes_received,
+            messages_dropped: link.dropped,
+        }
+    }
+}
+
+impl PeerResponse {
+    pub(crate) fn state(&self) -> PeerState {
+        self.state
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_api_on_all_addresses_is_shown_with_the_address_of_its_peer() {
+        for (peer, api, expected) in [
+            ("10.0.0.2:7940", "https://0.0.0.0:8080", "https://10.0.0.2:8080"),
+            ("[2001:db8::2]:7940", "https://[::]:8443", "https://[2001:db8::2]:8443"),
+            ("[::ffff:10.0.0.3]:7940", "http://[::]:8080", "http://10.0.0.3:8080"),
+            ("10.0.0.2:7940", "http://127.0.0.1:8080", "http://127.0.0.1:8080"),
+            ("10.0.0.2:7940", "unix:/run/evenkeel/api.sock", "unix:/run/evenkeel/api.sock"),
+        ] {
+            assert_eq!(reachable_api(api, peer.parse().unwrap()), expected, "{api} of {peer}");
+        }
+    }
+}

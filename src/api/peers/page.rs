@@ -1,0 +1,213 @@
+//! The peers of the cluster: on the overview, and on a page with everything that helps to find out why one is missing.
+
+use axum::response::Response;
+use evenkeel_control::history::HistoryFilter;
+use evenkeel_control::problems::{Now, no_leader};
+use maud::{Markup, html};
+
+use crate::api::dashboard::format::{
+    Column, elapsed_time, format_duration, format_measurement, join_names, replace_underscores, table_head,
+};
+use crate::api::dashboard::page_context::PageContext;
+use crate::api::dashboard::peers::{LeaderInfo, PeerInfo, dashboard_address};
+use crate::api::dashboard::time_range::TimeRange;
+use crate::api::events::page::event_section;
+
+/// The columns of the table on the overview.
+const COLUMNS: [Column; 5] =
+    [("Peer", None), ("State", None), ("Role", None), ("Region", None), ("Round trip", Some("number wide"))];
+
+/// The peers, and who leads them.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PeerList<'a> {
+    pub(crate) peers: &'a [PeerInfo],
+    pub(crate) leader: &'a LeaderInfo,
+}
+
+impl PeerList<'_> {
+    fn is_leader(&self, peer: &PeerInfo) -> bool {
+        let leader = self.leader.leader.as_ref().map(|leader| leader.id.as_str());
+        leader.is_some() && leader == peer.id.as_deref()
+    }
+
+    fn is_elector(&self, peer: &PeerInfo) -> bool {
+        self.leader.electors.iter().any(|elector| Some(elector.id.as_str()) == peer.id.as_deref())
+    }
+}
+
+/// Shows the state of a peer in words.
+fn peer_state(peer: &PeerInfo) -> Markup {
+    let (class, symbol, word) = match peer.state.as_str() {
+        "alive" if peer.leaving => ("warning", "!", "shutting down".to_owned()),
+        "alive" => ("ok", "\u{2713}", "alive".to_owned()),
+        "suspect" => ("warning", "?", "suspect".to_owned()),
+        state => ("critical", "\u{2715}", replace_underscores(state)),
+    };
+    html! { span.(class) { span aria-hidden="true" { (symbol) } " " (word) } }
+}
+
+/// Shows the peers with their state and role.
+pub(crate) fn peer_table(list: &PeerList<'_>) -> Markup {
+    html! {
+        section aria-labelledby="peers" {
+            h2 #peers { "Peers" }
+            @if list.leader.leader.is_none() { p.warning { "! There is no leader." } }
+            div.table {
+                table aria-labelledby="peers" {
+                    (table_head(&COLUMNS))
+                    tbody {
+                        @for peer in list.peers {
+                            @let key = peer.key();
+                            tr data-key=(key) {
+                                th scope="row" {
+                                    a href=(format!("/ui/peers#peer-{key}")) { (peer.name()) }
+                                    @if peer.this { " (this peer)" }
+                                }
+                                td { (peer_state(peer)) }
+                                td {
+                                    @if list.is_leader(peer) { strong { "leader" } }
+                                    @else if list.is_elector(peer) { "elector" }
+                                }
+                                td { (peer.region.as_deref().unwrap_or("\u{2013}")) }
+                                td.number.wide {
+                                    (format_measurement(peer.link.as_ref().and_then(|link| link.rtt_ms), "ms"))
+                                }
+                            }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// `GET /ui/peers`: each peer with the state of its connection to this one.
+pub(crate) async fn show(page: PageContext) -> Response {
+    let dashboard = &page.dashboard;
+    let leader = dashboard.leader();
+    let peers = dashboard.peers();
+    let list = PeerList { peers: &peers, leader: &leader };
+    let events = dashboard.events_if_loaded(HistoryFilter::default(), TimeRange::default()).await;
+    let content = html! {
+        h1 { "Peers" }
+        @match &leader.leader {
+            Some(peer) => p { "Peer " strong { (peer.id) } " is the leader of term " (leader.term) "." },
+            None => p.warning { "! " (no_leader(&dashboard.handles.state(), Now::read()).summary()) },
+        }
+        @for warning in &leader.warnings { p.warning { "! " (warning) } }
+        @for peer in &peers { (peer_section(&list, peer, page.now_ms)) }
+        (event_section("Events of the last hour", events.as_deref()))
+    };
+    page.respond_with_live_page("Peers", &content)
+}
+
+fn peer_section(list: &PeerList<'_>, peer: &PeerInfo, now_ms: u64) -> Markup {
+    let (key, name) = (peer.key(), peer.name());
+    let own = list.peers.iter().find(|peer| peer.this);
+    let dashboard = own.filter(|_| !peer.this).and_then(|own| dashboard_address(peer, own));
+    let row = |name: &str, value: &dyn std::fmt::Display| html! { div { dt { (name) } dd { (value) } } };
+    html! {
+        section.card #{ "peer-" (key) } data-key=(key) {
+            h2 { (name) " " (peer_state(peer)) }
+            @if peer.state == "suspect" {
+                p {
+                    "The connection to it broke, or its heartbeats stopped. This peer tries to reconnect. If this "
+                    "lasts longer than a few seconds, check the network between the machines."
+                }
+            }
+            @if peer.state == "dead" {
+                p {
+                    "This peer has not heard from it"
+                    @if let Some(ms) = peer.last_heard_ms {
+                        " for " strong { (elapsed_time(now_ms.saturating_sub(ms), now_ms)) }
+                    }
+                    ". Check on its machine whether it runs (" code { "systemctl status evenkeel" } "), "
+                    "and whether the machines reach each other at the address below."
+                }
+            }
+            @if let Some(refused) = &peer.refused {
+                p { "The connection was refused by " (if refused.by == "this" { "this peer" } else { "the other peer" })
+                    ": " (replace_underscores(&refused.reason)) ". " (refused.hint) }
+            }
+            dl {
+                (row("Role", &match (list.is_leader(peer), list.is_elector(peer)) {
+                    (true, _) => "leader",
+                    (false, true) => "elector",
+                    (false, false) => "none",
+                }))
+                (row("Region", &peer.region.as_deref().unwrap_or("\u{2013}")))
+                (row("Address", &join_names(&peer.addresses)))
+                @if let Some(link) = &peer.link {
+                    (row("Connection", &format!("{} for {}", link.state, format_duration(link.since_ms))))
+                    (row("Round trip", &format_measurement(link.rtt_ms, "ms")))
+                }
+                @if let Some(revision) = peer.catalog_version { (row("Catalog revision", &revision)) }
+                @if let Some(software) = &peer.software { (row("Program", software)) }
+            }
+            @if let Some(address) = dashboard {
+                p { a href=(format!("{address}/ui/")) { "Open the dashboard of " (name) } }
+            }
+            @if peer.doubtful {
+                p.warning { "! Its health votes do not count, because they contradict most other peers." }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::api::dashboard::peers::RefusalInfo;
+
+    fn rejected_peer(address: &str, reason: &str, by: &str) -> PeerInfo {
+        let refused = RefusalInfo { reason: reason.to_owned(), by: by.to_owned(), ..RefusalInfo::default() };
+        PeerInfo {
+            state: "refused".to_owned(),
+            addresses: vec![address.parse().unwrap()],
+            refused: Some(refused),
+            ..PeerInfo::default()
+        }
+    }
+
+    #[test]
+    fn a_suspect_peer_has_the_same_name_as_in_the_api_and_is_not_called_silent() {
+        let peer = |state: &str| PeerInfo {
+            id: Some("fra-1".to_owned()),
+            state: state.to_owned(),
+            last_heard_ms: Some(5),
+            ..PeerInfo::default()
+        };
+        let leader = LeaderInfo::default();
+        for (state, expected, is_silent) in [("suspect", "?</span> suspect", false), ("dead", "</span> dead", true)] {
+            let text = peer_section(&PeerList { peers: &[], leader: &leader }, &peer(state), 0).into_string();
+            assert!(text.contains(expected), "{text}");
+            assert_eq!(text.contains("has not heard from it"), is_silent, "{text}");
+        }
+    }
+
+    #[test]
+    fn each_rejected_peer_has_a_key_and_an_anchor_of_its_own() {
+        let peers = [
+            rejected_peer("10.0.0.9:5000", "wrong_key", "this"),
+            rejected_peer("10.0.0.9:5000", "wrong_key", "other"),
+            rejected_peer("10.0.0.9:5000", "other_cluster", "this"),
+            rejected_peer("[2001:db8::9]:5000", "wrong_key", "this"),
+        ];
+        let leader = LeaderInfo::default();
+        let list = PeerList { peers: &peers, leader: &leader };
+        let table = peer_table(&list).into_string();
+        let keys: BTreeSet<String> = peers.iter().map(PeerInfo::key).collect();
+        assert_eq!(keys.len(), peers.len(), "{keys:?}");
+        for peer in &peers {
+            let key = peer.key();
+            let section = peer_section(&list, peer, 0).into_string();
+            assert!(section.contains(&format!("id=\"peer-{key}\" data-key=\"{key}\"")), "{section}");
+            assert!(table.contains(&format!("data-key=\"{key}\"")), "{table}");
+            assert!(table.contains(&format!("href=\"/ui/peers#peer-{key}\"")), "{table}");
+        }
+        let later = rejected_peer("10.0.0.9:5001", "wrong_key", "this");
+        assert_eq!((later.key(), later.name().as_str()), (peers[0].key(), "unknown (10.0.0.9)"));
+    }
+}

@@ -1,0 +1,217 @@
+//! The pages of a pool and of a region: their traffic, their nodes side by side, and their events.
+
+use axum::extract::Path;
+use axum::response::Response;
+use evenkeel_cluster::catalog::ManagedShift;
+use evenkeel_control::history::HistoryFilter;
+use evenkeel_control::problems::OtherRegionsStatus;
+use evenkeel_core::model::{PoolName, RegionName};
+use evenkeel_core::sys;
+use evenkeel_core::view::{PoolView, RegionLoad};
+use maud::{Markup, html};
+
+use crate::api::dashboard::action_buttons::{pool_action_buttons, region_action_buttons};
+use crate::api::dashboard::format::{TimeStyle, format_measurement, replace_underscores, time_element};
+use crate::api::dashboard::layout::PageError;
+use crate::api::dashboard::page_context::PageContext;
+use crate::api::events::page::event_section;
+use crate::api::history::page::history_section;
+use crate::api::nodes::list_filter::NodeFilter;
+use crate::api::operation::error::ApiError;
+use crate::peer::Handles;
+
+/// `GET /ui/pools/{pool}`: a pool.
+pub(crate) async fn show_pool(page: PageContext, Path(name): Path<String>) -> Result<Response, PageError> {
+    let PageContext { dashboard, query, .. } = &page;
+    let view = dashboard.handles.view.load();
+    let pool = name.parse::<PoolName>().ok().and_then(|name| view.pool(&name));
+    let Some(pool) = pool else {
+        let names = view.pools().map(|pool| pool.pool.name.as_str());
+        return Err(ApiError::unknown("pool", &name, names).into());
+    };
+    let only = HistoryFilter { pool: Some(pool.pool.name.clone()), ..HistoryFilter::default() };
+    let filter = NodeFilter { pool: Some(name.clone()), ..NodeFilter::from_query(query) };
+    let content = html! {
+        h1 { "Pool " (name) }
+        (pool_facts(pool, &dashboard.handles))
+        (pool_action_buttons(&page, pool))
+        (page.history_and_nodes(only, &filter).await)
+    };
+    Ok(page.respond_with_live_page(&format!("Pool {name}"), &content))
+}
+
+fn pool_facts(pool: &PoolView, handles: &Handles) -> Markup {
+    let listeners = handles.listeners.now();
+    let listeners: Vec<&str> =
+        listeners.iter().filter(|of| of.pool == pool.pool.name).map(|of| of.name.as_str()).collect();
+    let listeners = if listeners.is_empty() { "none".to_owned() } else { listeners.join(", ") };
+    let checks: Vec<&str> = pool.pool.checks.iter().map(|check| check.kind.name()).collect();
+    html! {
+        dl.facts {
+            div { dt { "Strategy" } dd { (replace_underscores(pool.pool.strategy.name())) } }
+            div { dt { "Health checks" } dd { (checks.join(", ")) } }
+            div { dt { "Listeners of this peer" } dd { (listeners) } }
+            @if let Some(primary) = pool.primary() { div { dt { "Primary" } dd { (primary.node.id) } } }
+            div {
+                dt { "Active requests" }
+                dd { (format_measurement(Some(pool.live.in_flight_everywhere().into()), "")) }
+            }
+            div { dt { "Requests that wait at this peer" } dd { (pool.live.queue.len() + pool.live.writers.len()) } }
+        }
+    }
+}
+
+/// `GET /ui/regions/{region}`: a region.
+pub(crate) async fn show_region(page: PageContext, Path(name): Path<String>) -> Result<Response, PageError> {
+    let PageContext { dashboard, query, .. } = &page;
+    let view = dashboard.handles.view.load();
+    let nodes = || view.pools().flat_map(|pool| &pool.nodes).map(|node| view.region_of(&node.node));
+    let written = || view.regions().get(&name.parse().ok()?);
+    let applied = dashboard.handles.catalog.applied();
+    let shift = applied.managed().and_then(|managed| managed.shifts.get(&name.parse::<RegionName>().ok()?));
+    let found = nodes().find(|region| region.as_str() == name).cloned();
+    let found = found.or_else(|| written().map(|region| region.name.clone()));
+    // A shift lasts longer than the last node of its region.
+    let Some(region) = found.or_else(|| shift.and(name.parse().ok())) else {
+        return Err(ApiError::unknown("region", &name, nodes().map(RegionName::as_str)).into());
+    };
+    let load = view.region_loads(sys::now()).remove(&region).filter(|load| load.capacity.is_finite());
+    let others = OtherRegionsStatus::from_view(&view, &region);
+    let only = HistoryFilter { region: Some(region), ..HistoryFilter::default() };
+    let filter = NodeFilter { region: Some(name.clone()), ..NodeFilter::from_query(query) };
+    let preferred: Vec<&str> =
+        written().map(|region| region.prefer.iter().map(RegionName::as_str).collect()).unwrap_or_default();
+    let content = html! {
+        h1 { "Region " (name) }
+        @if let Some(shift) = shift { (shift_notice(shift, others)) }
+        @if let Some(load) = &load { (load_notice(load, others)) }
+        dl.facts {
+            @if let Some(load) = &load {
+                div { dt { "Requests of its clients" } dd { (format_measurement(Some(load.demand), "requests/s")) } }
+            }
+            @if let Some(capacity) = written().and_then(|region| region.capacity) {
+                div {
+                    dt { "Capacity" }
+                    dd {
+                        (format_measurement(Some(capacity.0.get().into()), "requests/s"))
+                        @if let Some(load) = load.filter(|load| load.capacity < f64::from(capacity.0.get())) {
+                            " with all nodes, " (format_measurement(Some(load.capacity), "requests/s"))
+                            " with the usable ones"
+                        }
+                    }
+                }
+            }
+            @if !preferred.is_empty() { div { dt { "Traffic goes next to" } dd { (preferred.join(", ")) } } }
+        }
+        (region_action_buttons(&page, &name, shift.is_some(), others))
+        (page.history_and_nodes(only, &filter).await)
+    };
+    Ok(page.respond_with_live_page(&format!("Region {name}"), &content))
+}
+
+/// Says whether the region can serve the requests of its clients, and where the others go.
+fn load_notice(load: &RegionLoad, others: OtherRegionsStatus) -> Markup {
+    html! {
+        @if load.capacity <= 0.0 {
+            p.warning {
+                "! The region has no usable node"
+                (match others {
+                    OtherRegionsStatus::Usable => ". Its requests go to other regions that can serve them.",
+                    OtherRegionsStatus::Down | OtherRegionsStatus::Missing => {
+                        ", and no other region can serve its requests."
+                    }
+                })
+            }
+        } @else if load.excess > 0.0 {
+            p.warning {
+                "! The region is full: it gets " (format_measurement(Some(load.demand), "requests/s")) " and can serve "
+                (format_measurement(Some(load.capacity), "requests/s"))
+                (match others {
+                    OtherRegionsStatus::Usable => {
+                        ". The others go to other regions, or are rejected if those are full too."
+                    }
+                    OtherRegionsStatus::Down | OtherRegionsStatus::Missing => ". The others are rejected.",
+                })
+            }
+        } @else if !load.accepts_guests {
+            p.warning {
+                "! The region is nearly full"
+                @if others != OtherRegionsStatus::Missing { ", and takes no requests of other regions" }
+                "."
+            }
+        }
+    }
+}
+
+fn shift_notice(shift: &ManagedShift, others: OtherRegionsStatus) -> Markup {
+    html! {
+        p.warning {
+            @if others == OtherRegionsStatus::Usable {
+                "! Traffic is shifted to " (shift.to.as_ref().map_or("other regions", RegionName::as_str)) " since "
+                (time_element(shift.at_ms, TimeStyle::Full)) ", and " (shift.stays_percent) " % stays."
+            } @else {
+                "! Traffic was shifted at " (time_element(shift.at_ms, TimeStyle::Full))
+                ", but stays here: no other region can serve it."
+            }
+            @if !shift.by.is_empty() { " Shifted by " (shift.by) "." }
+            @if !shift.why.is_empty() { " Reason: " (shift.why) "." }
+            @if let Some(until) = shift.until_ms { " It returns at " (time_element(until, TimeStyle::Full)) "." }
+        }
+    }
+}
+
+impl PageContext {
+    /// Returns the plots, the nodes and the events of a pool or a region.
+    async fn history_and_nodes(&self, only: HistoryFilter, filter: &NodeFilter) -> Markup {
+        let range = self.range();
+        let (traffic, events, nodes) = tokio::join!(
+            self.dashboard.traffic_if_loaded(only.clone(), range),
+            self.dashboard.events_if_loaded(only, range),
+            self.node_table(filter),
+        );
+        html! {
+            section aria-labelledby="nodes" { h2 #nodes { "Nodes" } (nodes) }
+            (history_section(traffic.as_deref(), range, self))
+            (event_section("Events", events.as_deref()))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_notice_names_other_regions_only_if_they_can_help() {
+        let notice = |demand: f64, capacity: f64, others: OtherRegionsStatus| {
+            let excess = if demand > capacity { 0.5 } else { 0.0 };
+            load_notice(&RegionLoad { excess, accepts_guests: false, demand, capacity }, others).into_string()
+        };
+        for (demand, capacity, others, expected) in [
+            (
+                5.0,
+                0.0,
+                OtherRegionsStatus::Usable,
+                "no usable node. Its requests go to other regions that can serve them.",
+            ),
+            (5.0, 0.0, OtherRegionsStatus::Missing, "no usable node, and no other region can serve its requests."),
+            (20.0, 10.0, OtherRegionsStatus::Usable, "go to other regions, or are rejected if those are full too."),
+            (20.0, 10.0, OtherRegionsStatus::Missing, "requests/s. The others are rejected."),
+            (9.5, 10.0, OtherRegionsStatus::Usable, "is nearly full, and takes no requests of other regions."),
+            (9.5, 10.0, OtherRegionsStatus::Missing, "is nearly full."),
+        ] {
+            let notice = notice(demand, capacity, others);
+            assert!(notice.ends_with(&format!("{expected}</p>")), "{notice}");
+        }
+    }
+
+    #[tokio::test]
+    async fn only_regions_with_nodes_of_the_same_pools_can_help() {
+        // Pool `web` has one node in `eu-west`, which is up, and others in the default region, which are not.
+        let view = crate::api::tests::handles().view.load();
+        let find = |region: &str| OtherRegionsStatus::from_view(&view, &region.parse().unwrap());
+        assert_eq!(find("eu-west"), OtherRegionsStatus::Down);
+        assert_eq!(find("default"), OtherRegionsStatus::Usable);
+        assert_eq!(find("us-east"), OtherRegionsStatus::Usable, "it has no nodes of its own");
+    }
+}

@@ -1,0 +1,165 @@
+//! Forecasts of the load of a region.
+
+use axum::Json;
+use axum::extract::{Path, State};
+use axum::http::Uri;
+use axum::response::{IntoResponse, Response};
+use evenkeel_control::history::{HistoryFilter, HistoryKind, HistoryQuery, Resolution};
+use evenkeel_core::model::{NodeSample, PeerId, RegionName};
+use evenkeel_core::report::{Forecast, ForecastError, SeriesMetric, TimeSeries, forecast, round_hundredths};
+use evenkeel_core::sys::{self, spawn_blocking};
+use serde::Serialize;
+use serde_json::json;
+
+use super::{HOUR_MS, parse_hours, query_with_largest_page, report_error};
+use crate::api::compat::region_names;
+use crate::api::operation::error::ApiError;
+use crate::api::operation::list::QueryParams;
+use crate::api::operation::values::{rfc3339, rfc3339_from_ms};
+use crate::peer::Handles;
+
+/// Maximum period of a forecast: a day.
+const AHEAD_HOURS_MAX: u64 = 24;
+
+/// `GET /api/v1/regions/{region}/forecast?hours=`, and `/api/load-balancer/prediction/{country}?hours=`: forecasts the
+/// load of a region.
+pub(crate) async fn forecast_region(
+    State(handles): State<Handles>,
+    Path(region): Path<String>,
+    uri: Uri,
+) -> Result<Response, ApiError> {
+    let hours = parse_hours(&QueryParams::from_uri(&uri, &["hours"])?, 1, AHEAD_HOURS_MAX)?;
+    let view = handles.view.load();
+    let regions: Vec<&RegionName> = region_names(&view).collect();
+    let Some(region) = regions.iter().find(|name| name.as_str() == region).map(|name| RegionName::clone(name)) else {
+        return Err(ApiError::unknown("region", &region, regions.iter().map(|name| name.as_str())));
+    };
+    drop(view);
+    let now_ms = sys::wall_now_ms();
+    // Two weeks of hourly samples show the daily pattern; a day of five-minute samples shows the current trend.
+    let of_region = |hours: u64, resolution| HistoryQuery {
+        only: HistoryFilter { region: Some(region.clone()), ..HistoryFilter::default() },
+        ..query_with_largest_page(HistoryKind::Regions(resolution), now_ms.saturating_sub(hours * HOUR_MS), now_ms)
+    };
+    let (days, missing_peers) = region_samples(&handles, of_region(14 * 24, Resolution::Hour)).await;
+    let (today, _) = region_samples(&handles, of_region(24, Resolution::FiveMinutes)).await;
+    let view = handles.view.load();
+    let others_keep_one = view.members().others().any(|member| !missing_peers.contains(&member.id));
+    let has_history = handles.history.counts().is_some() || others_keep_one;
+    let found = spawn_blocking(move || {
+        let of = |metric| forecast_metric((&days, &today), has_history, metric, hours, now_ms);
+        (of(SeriesMetric::Connections), of(SeriesMetric::RequestsPerSecond))
+    });
+    let (connections, requests_per_second) = found.await.map_err(report_error)?;
+    let answer = json!({
+        "region": region,
+        "country": region,
+        "hours": hours,
+        "generated_at": rfc3339(sys::wall_now()),
+        "connections": connections,
+        "requests_per_second": requests_per_second,
+        "missing_peers": missing_peers,
+    });
+    Ok(Json(answer).into_response())
+}
+
+/// Forecasts a metric from its daily pattern if the history has enough days, and otherwise from the trend of the last
+/// day. If there is no forecast, the result has the reason. `has_history`: a peer may store a history, so there will be
+/// values.
+fn forecast_metric(
+    (days, today): (&[NodeSample], &[NodeSample]),
+    has_history: bool,
+    metric: SeriesMetric,
+    hours: u64,
+    now_ms: u64,
+) -> ForecastResponse {
+    const FIVE_MINUTES_MS: u64 = HOUR_MS / 12;
+    let of = |samples: &[NodeSample], step_ms: u64| {
+        let series = TimeSeries::from_samples(samples, metric, step_ms, now_ms)?;
+        let behind_ms = now_ms.saturating_sub(series.last_at_ms);
+        // The forecast ends at the end of the requested period, even if the last sample is older than now.
+        let steps = (hours * HOUR_MS + behind_ms).div_ceil(step_ms);
+        let steps = usize::try_from(steps).unwrap_or(usize::MAX).min(1_000);
+        Some(forecast(&series, steps))
+    };
+    let daily = of(days, HOUR_MS).and_then(Result::ok).filter(|forecast| forecast.is_daily);
+    let found = daily.map(Ok).or_else(|| of(today, FIVE_MINUTES_MS));
+    if found.is_none() && !has_history {
+        let reason = "this peer keeps no history. Set \"enabled = true\" in [history] of its settings file.";
+        return ForecastResponse::Unknown { reason: reason.to_owned() };
+    }
+    let no_samples = Err(ForecastError::TooFewValues { values: 0, step_ms: FIVE_MINUTES_MS });
+    match found.unwrap_or(no_samples) {
+        Ok(forecast) => ForecastResponse::Known(ForecastDetails::from_forecast(&forecast, now_ms)),
+        Err(error) => ForecastResponse::Unknown { reason: error.to_string() },
+    }
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum ForecastResponse {
+    Known(ForecastDetails),
+    Unknown { reason: String },
+}
+
+#[derive(Serialize)]
+struct ForecastDetails {
+    /// Probability that the real value is between `low` and `high`, in percent.
+    level_percent: f64,
+    /// True if the forecast uses the daily pattern.
+    is_daily: bool,
+    /// Number of past values that the forecast uses, and the interval between them.
+    values: usize,
+    step_s: u64,
+    points: Vec<ForecastPointResponse>,
+}
+
+#[derive(Serialize)]
+struct ForecastPointResponse {
+    at: String,
+    value: f64,
+    low: f64,
+    high: f64,
+}
+
+impl ForecastDetails {
+    fn from_forecast(forecast: &Forecast, now_ms: u64) -> Self {
+        let step_ms = forecast.step_s * 1_000;
+        let to_come = forecast.points.iter().filter(|point| point.at_ms + step_ms > now_ms);
+        let points = to_come.map(|point| ForecastPointResponse {
+            at: rfc3339_from_ms(point.at_ms),
+            value: round_hundredths(point.value),
+            low: round_hundredths(point.low),
+            high: round_hundredths(point.high),
+        });
+        Self {
+            level_percent: round_hundredths(forecast.level * 100.0),
+            is_daily: forecast.is_daily,
+            values: forecast.values,
+            step_s: forecast.step_s,
+            points: points.collect(),
+        }
+    }
+}
+
+/// Returns the combined samples of the nodes of each region.
+async fn region_samples(handles: &Handles, query: HistoryQuery) -> (Vec<NodeSample>, Vec<PeerId>) {
+    let (page, missing) = handles.region_samples(query).await;
+    (page.items.into_iter().map(|of| of.sample).collect(), missing)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_forecast_without_samples_says_what_it_needs() {
+        for (is_kept, expected) in [
+            (true, "it needs 12 consecutive samples of 5 minutes each, and has 0 so far. Try again in 60 minutes."),
+            (false, "this peer keeps no history. Set \"enabled = true\" in [history] of its settings file."),
+        ] {
+            let found = forecast_metric((&[], &[]), is_kept, SeriesMetric::Connections, 3, HOUR_MS);
+            assert_eq!(serde_json::to_value(found).unwrap(), json!({ "reason": expected }));
+        }
+    }
+}

@@ -1,0 +1,278 @@
+//! Reports about past traffic.
+
+pub(crate) mod command;
+pub(crate) mod forecast;
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::Uri;
+use axum::response::{IntoResponse, Response};
+use evenkeel_control::history::{HistoryFilter, HistoryKind, HistoryPage, HistoryQuery, Resolution};
+use evenkeel_core::model::bounds::HISTORY_ITEMS_MAX;
+use evenkeel_core::model::{Event, NodeId, NodeSample, PeerId, RegionName, SpeedTestResult};
+use evenkeel_core::report::{
+    NodeReport, RegionReport, Report, ReportInputs, ReportSummary, ReportedNode, Trend, TrendDirection, create_report,
+    nodes_lacking_values,
+};
+use evenkeel_core::sys::{self, spawn_blocking};
+use serde::Serialize;
+use tokio::task::JoinError;
+
+use super::operation::error::{ApiError, ServerErrorCode};
+use super::operation::list::QueryParams;
+use super::operation::values::rfc3339;
+use crate::peer::Handles;
+
+pub(crate) const HOUR_MS: u64 = 3_600_000;
+/// Default and maximum period of a report: a day, and a month.
+const HOURS_DEFAULT: u64 = 24;
+const HOURS_MAX: u64 = 24 * 31;
+/// Maximum number of history pages that one response reads. This is enough for 10,000 nodes over a day, and limits the
+/// memory.
+const PAGES_MAX: usize = 64;
+
+/// `GET /api/v1/report?hours=`: returns a report about past traffic.
+pub(crate) async fn get(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
+    let (report, missing_peers) = build_report(&handles, &uri).await?;
+    let generated_at = rfc3339(sys::wall_now());
+    Ok(Json(ReportResponse { generated_at, report, missing_peers }).into_response())
+}
+
+/// `GET /api/load-balancer/report?hours=`: returns a report about past traffic, with the field names of the system that
+/// Evenkeel replaces.
+pub(crate) async fn report_by_country(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
+    let (report, missing_peers) = build_report(&handles, &uri).await?;
+    let performance_trends = report.nodes.iter().map(|(node, found)| (node, NodeTrends::from_report(found))).collect();
+    let Report { period_hours, summary, by_region: by_country, recommendations, .. } = &report;
+    let generated_at = rfc3339(sys::wall_now());
+    let shown = CountryReportResponse {
+        period_hours: *period_hours,
+        generated_at,
+        summary,
+        by_country,
+        performance_trends,
+        recommendations,
+        missing_peers,
+    };
+    Ok(Json(shown).into_response())
+}
+
+/// Returns metrics with shorter intervals for the nodes that have too few values in `samples` for a trend, because they
+/// are new or were measured only for a short time.
+async fn fetch_samples_for_short_trends(handles: &Handles, samples: &[NodeSample], until_ms: u64) -> Vec<NodeSample> {
+    let mut finer: Vec<NodeSample> = Vec::new();
+    let mut lacking = nodes_lacking_values(samples);
+    // The report omits nodes that no longer exist.
+    lacking.retain(|node| handles.view.load().node(node).is_some());
+    for (resolution, step_s) in [(Resolution::Hour, 3_600), (Resolution::FiveMinutes, 300), (Resolution::Measured, 0)] {
+        let of_lacking = |sample: &&NodeSample| lacking.contains(&sample.node) && sample.latency_ms.is_some();
+        let usable: Vec<&NodeSample> = samples.iter().chain(&finer).filter(of_lacking).collect();
+        // Only the period in which these nodes were measured is read.
+        let begin = usable.iter().map(|sample| sample.at_ms).min();
+        let end = usable.iter().map(|sample| sample.at_ms + u64::from(sample.interval_s) * 1_000).max();
+        let (Some(begin), Some(end)) = (begin, end) else { break };
+        if usable.iter().all(|sample| sample.interval_s <= step_s) {
+            continue;
+        }
+        let only =
+            HistoryFilter { node: lacking.first().filter(|_| lacking.len() == 1).cloned(), ..HistoryFilter::default() };
+        let query = HistoryQuery {
+            only,
+            ..query_with_largest_page(HistoryKind::Samples(resolution), begin, end.min(until_ms))
+        };
+        let (mut found, _) = self::samples(handles, query).await;
+        found.retain(|sample| lacking.contains(&sample.node));
+        finer.retain(|sample| !lacking.contains(&sample.node));
+        lacking = nodes_lacking_values(&found);
+        finer.append(&mut found);
+    }
+    finer
+}
+
+async fn build_report(handles: &Handles, uri: &Uri) -> Result<(Report, Vec<PeerId>), ApiError> {
+    let hours = parse_hours(&QueryParams::from_uri(uri, &["hours"])?, HOURS_DEFAULT, HOURS_MAX)?;
+    let until_ms = sys::wall_now_ms();
+    let from_ms = until_ms.saturating_sub(hours * HOUR_MS);
+    let ((samples, missing), (events, _), (mut speed_tests, _), (past, without)) = tokio::join!(
+        fetch_report_samples(handles, from_ms, until_ms),
+        ended_plans(handles, from_ms, until_ms),
+        handles.speed_tests.all_results(None),
+        past_speed_tests(handles, from_ms, until_ms),
+    );
+    let finer = fetch_samples_for_short_trends(handles, &samples, until_ms).await;
+    let missing = missing.into_iter().chain(without).collect::<BTreeSet<_>>().into_iter().collect();
+    // Recent tests are in memory, and older ones on disk. A trend needs more than the latest test.
+    let existing: HashSet<String> = speed_tests.iter().map(|found| found.id.clone()).collect();
+    speed_tests.extend(past.into_iter().filter(|found| !existing.contains(&found.id)));
+    speed_tests.retain(|found| found.at_ms >= from_ms);
+    speed_tests.sort_by_key(|found| found.at_ms);
+    let view = handles.view.load();
+    let nodes: Vec<ReportedNode> = view
+        .pools()
+        .flat_map(|pool| pool.nodes.iter().map(move |node| (pool, node)))
+        .map(|(pool, node)| ReportedNode {
+            node: node.node.id.clone(),
+            pool: pool.pool.name.clone(),
+            region: view.region_of(&node.node).clone(),
+            weight: if node.node.backup { 0.0 } else { f64::from(node.node.weight.get()) },
+            connections: node.live.in_flight_everywhere(),
+        })
+        .collect();
+    drop(view);
+    let made = spawn_blocking(move || {
+        create_report(&ReportInputs {
+            period_hours: hours as f64,
+            nodes: &nodes,
+            samples: &samples,
+            finer: &finer,
+            speed_tests: &speed_tests,
+            events: &events,
+        })
+    });
+    Ok((made.await.map_err(report_error)?, missing))
+}
+
+/// Parses the query parameter `hours`, which is at most `max`; returns `default` without it.
+pub(crate) fn parse_hours(params: &QueryParams, default: u64, max: u64) -> Result<u64, ApiError> {
+    let Some(text) = params.get("hours") else { return Ok(default) };
+    text.parse().ok().filter(|hours| (1..=max).contains(hours)).ok_or_else(|| {
+        ApiError::bad_query(
+            format!("Invalid value {text:?} for \"hours\""),
+            format!("Use a whole number from 1 to {max}."),
+        )
+    })
+}
+
+/// Creates a query for all items of one kind that the history has in a period, with the largest page size.
+pub(crate) fn query_with_largest_page(kind: HistoryKind, from_ms: u64, until_ms: u64) -> HistoryQuery {
+    HistoryQuery {
+        what: kind,
+        from_ms,
+        until_ms,
+        after: None,
+        limit: HISTORY_ITEMS_MAX,
+        only: HistoryFilter::default(),
+    }
+}
+
+/// Returns the metrics of all nodes in a period, with an interval that gives some dozens of values for each node. For
+/// more than two days, the interval is a day.
+async fn fetch_report_samples(handles: &Handles, from_ms: u64, until_ms: u64) -> (Vec<NodeSample>, Vec<PeerId>) {
+    const DAY_MS: u64 = 24 * HOUR_MS;
+    let resolution = match (until_ms - from_ms) / HOUR_MS {
+        0..6 => Resolution::FiveMinutes,
+        6..=48 => Resolution::Hour,
+        _ => {
+            let (mut all, mut missing) = (Vec::new(), BTreeSet::new());
+            // The days begin at a full hour, so that no hourly sample is split between two of them.
+            for begin in (from_ms / HOUR_MS * HOUR_MS..until_ms).step_by(usize::try_from(DAY_MS).unwrap_or(usize::MAX))
+            {
+                let day = query_with_largest_page(
+                    HistoryKind::Samples(Resolution::Whole),
+                    begin,
+                    until_ms.min(begin + DAY_MS),
+                );
+                let (day, without) = samples(handles, day).await;
+                all.extend(day);
+                missing.extend(without);
+            }
+            return (all, missing.into_iter().collect());
+        }
+    };
+    samples(handles, query_with_largest_page(HistoryKind::Samples(resolution), from_ms, until_ms)).await
+}
+
+/// Returns all speed tests in a period.
+async fn past_speed_tests(handles: &Handles, from_ms: u64, until_ms: u64) -> (Vec<SpeedTestResult>, Vec<PeerId>) {
+    let query = query_with_largest_page(HistoryKind::SpeedTests, from_ms, until_ms);
+    all_pages(query, |ask| handles.past_speed_tests(ask)).await
+}
+
+/// Returns all node metrics that match a query for the history, and the peers that did not respond.
+async fn samples(handles: &Handles, query: HistoryQuery) -> (Vec<NodeSample>, Vec<PeerId>) {
+    all_pages(query, |ask| handles.samples(ask, None)).await
+}
+
+/// Reads all pages of a query for the history with the function `page_of`. Returns the items, and the peers that did
+/// not respond to every request.
+async fn all_pages<T, P>(mut query: HistoryQuery, page_of: impl Fn(HistoryQuery) -> P) -> (Vec<T>, Vec<PeerId>)
+where
+    P: Future<Output = (HistoryPage<T>, Vec<PeerId>)>,
+{
+    let (mut all, mut missing) = (Vec::new(), BTreeSet::new());
+    for _ in 0..PAGES_MAX {
+        let (page, without) = page_of(query.clone()).await;
+        all.extend(page.items);
+        missing.extend(without);
+        query.after = page.next;
+        if query.after.is_none() {
+            break;
+        }
+    }
+    (all, missing.into_iter().collect())
+}
+
+/// Returns the failover plans that ended in a period.
+async fn ended_plans(handles: &Handles, from_ms: u64, until_ms: u64) -> (Vec<Event>, Vec<PeerId>) {
+    let only = HistoryFilter { kind: Some("plan_ended".to_owned()), ..HistoryFilter::default() };
+    let query = HistoryQuery { only, ..query_with_largest_page(HistoryKind::Events, from_ms, until_ms) };
+    let (page, missing) = handles.timeline(query).await;
+    (page.items.into_iter().map(|entry| entry.event).collect(), missing)
+}
+
+/// Returns the error for a report or forecast whose computation has failed.
+pub(crate) fn report_error(_: JoinError) -> ApiError {
+    ApiError::unavailable(
+        ServerErrorCode::ReportFailed,
+        "Internal error: the report failed",
+        "See the log of this peer, and please report the error.",
+    )
+}
+
+#[derive(Serialize)]
+struct ReportResponse {
+    generated_at: String,
+    #[serde(flatten)]
+    report: Report,
+    /// Peers that did not respond. Their data is missing in the report.
+    missing_peers: Vec<PeerId>,
+}
+
+#[derive(Serialize)]
+struct CountryReportResponse<'a> {
+    period_hours: f64,
+    generated_at: String,
+    summary: &'a ReportSummary,
+    by_country: &'a BTreeMap<RegionName, RegionReport>,
+    performance_trends: BTreeMap<&'a NodeId, NodeTrends>,
+    recommendations: &'a [String],
+    missing_peers: Vec<PeerId>,
+}
+
+/// Trends of a node, with the field names of the system that Evenkeel replaces.
+#[derive(Serialize)]
+struct NodeTrends {
+    speed_trend: &'static str,
+    latency_trend: &'static str,
+    avg_speed_mbps: Option<f64>,
+    avg_latency_ms: Option<f64>,
+}
+
+impl NodeTrends {
+    fn from_report(node: &NodeReport) -> Self {
+        let word = |trend: Option<Trend>, good: TrendDirection| match trend.map(|trend| trend.direction) {
+            None => "insufficient_data",
+            Some(TrendDirection::Steady) => "steady",
+            Some(direction) if direction == good => "improving",
+            Some(_) => "degrading",
+        };
+        Self {
+            speed_trend: word(node.speed_trend, TrendDirection::Rising),
+            latency_trend: word(node.latency_trend, TrendDirection::Falling),
+            avg_speed_mbps: node.avg_speed_mbps,
+            avg_latency_ms: node.avg_latency_ms,
+        }
+    }
+}

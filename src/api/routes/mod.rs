@@ -1,0 +1,3 @@
+//! Routes: their page.
+
+pub(crate) mod page;

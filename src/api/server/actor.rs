@@ -1,0 +1,100 @@
+//! The API as a supervised child of the peer. Its actor lives on the cluster thread; its accept loop and all handlers
+//! run on the service runtime, so that an expensive request never delays a heartbeat.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use evenkeel_cluster::supervise::ChildSpec;
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::runtime;
+use tokio::sync::watch;
+use tokio::task::{AbortHandle, JoinHandle};
+
+use super::router::create_router;
+use super::{BoundApi, serve};
+use crate::api::access::Authenticator;
+use crate::api::problems::Problems;
+use crate::peer::Handles;
+
+/// Time that active API requests have to finish when the peer stops.
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Returns the specification of the supervised child that serves the API on `bound`, with the data of `handles`, on the
+/// runtime `service`.
+pub(crate) fn child(handles: Handles, bound: BoundApi, service: runtime::Handle) -> ChildSpec {
+    let make = move || (ApiActor, (handles.clone(), bound.clone(), service.clone()));
+    ChildSpec::new("api", make).stop_timeout(STOP_TIMEOUT)
+}
+
+struct ApiActor;
+
+/// Message to the actor of the API that its accept loop has ended: it was stopped, or it failed.
+struct AcceptLoopEnded;
+
+struct ApiTask {
+    stop: watch::Sender<()>,
+    accept_loop: AbortHandle,
+    /// Task that notes the beginning of each problem.
+    problem_search: AbortHandle,
+    /// Task that ends when the accept loop has ended.
+    watcher: JoinHandle<()>,
+}
+
+impl Drop for ApiTask {
+    /// Stops the accept loop, so that an actor that is killed or fails does not go on serving beside its successor.
+    fn drop(&mut self) {
+        self.accept_loop.abort();
+        self.problem_search.abort();
+    }
+}
+
+impl Actor for ApiActor {
+    type Msg = AcceptLoopEnded;
+    type State = ApiTask;
+    type Arguments = (Handles, BoundApi, runtime::Handle);
+
+    async fn pre_start(
+        &self,
+        myself: ActorRef<AcceptLoopEnded>,
+        (handles, bound, service): Self::Arguments,
+    ) -> Result<ApiTask, ActorProcessingErr> {
+        let listener = {
+            // A socket must be registered on the runtime that uses it.
+            let _on_service = service.enter();
+            bound.to_listener()?
+        };
+        let (stop, stopped) = watch::channel(());
+        let limiter = Arc::clone(&handles.limits.limiter);
+        let gate = Authenticator::new(Arc::clone(bound.settings()), Arc::clone(&limiter));
+        let problems = Problems::new(handles.clone());
+        let problem_search = service.spawn(problems.clone().keep_updated()).abort_handle();
+        let router = create_router(handles, gate, bound.shown_settings(), bound.restart_cell(), problems);
+        let answering = service.spawn(serve(listener, router, limiter, stopped));
+        let accept_loop = answering.abort_handle();
+        let watcher = tokio::spawn(async move {
+            let _ = answering.await;
+            // Fails if the actor has ended, which is then what stopped the loop.
+            let _ = myself.send_message(AcceptLoopEnded);
+        });
+        Ok(ApiTask { stop, accept_loop, problem_search, watcher })
+    }
+
+    async fn handle(
+        &self,
+        _myself: ActorRef<AcceptLoopEnded>,
+        AcceptLoopEnded: AcceptLoopEnded,
+        _: &mut ApiTask,
+    ) -> Result<(), ActorProcessingErr> {
+        Err("the API stopped accepting connections".into())
+    }
+
+    async fn post_stop(
+        &self,
+        _myself: ActorRef<AcceptLoopEnded>,
+        serving: &mut ApiTask,
+    ) -> Result<(), ActorProcessingErr> {
+        let _ = serving.stop.send(());
+        let _ = (&mut serving.watcher).await;
+        Ok(())
+    }
+}

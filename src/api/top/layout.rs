@@ -1,0 +1,304 @@
+//! Layout of the screen of `evenkeel top`.
+
+use std::collections::HashMap;
+
+use ratatui::Frame;
+use ratatui::layout::{Constraint, Layout, Rect};
+use ratatui::style::{Color, Modifier, Style};
+use ratatui::text::{Line, Span};
+use ratatui::widgets::{Cell, Paragraph, Row, Table};
+use serde_json::Value;
+
+use super::data::{ClusterSnapshot, request_rates};
+use crate::api::client::error::CliError;
+use crate::api::client::format::{format_number, format_value, join_values};
+
+/// Maximum number of alerts on the screen. The others are only counted.
+const ALERTS_MAX: usize = 3;
+
+/// Sort order of the nodes.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum SortOrder {
+    Connections,
+    Requests,
+    Score,
+    Name,
+}
+
+impl SortOrder {
+    fn next(self) -> Self {
+        match self {
+            Self::Connections => Self::Requests,
+            Self::Requests => Self::Score,
+            Self::Score => Self::Name,
+            Self::Name => Self::Connections,
+        }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Connections => "connections",
+            Self::Requests => "requests",
+            Self::Score => "score",
+            Self::Name => "name",
+        }
+    }
+}
+
+/// A column in the list of nodes: its title, its width, the minimum width of the screen on which it is shown, and the
+/// function that formats a cell.
+struct NodeColumn {
+    head: &'static str,
+    width: u16,
+    from: u16,
+    text: fn(&Value, Option<f64>) -> String,
+}
+
+const COLUMNS: [NodeColumn; 12] = [
+    NodeColumn { head: "NODE", width: 20, from: 0, text: |node, _| format_value(&node["id"]) },
+    NodeColumn { head: "POOL", width: 16, from: 110, text: |node, _| format_value(&node["pool"]) },
+    NodeColumn { head: "REGION", width: 12, from: 100, text: |node, _| format_value(&node["region"]) },
+    NodeColumn { head: "ADDRESS", width: 24, from: 140, text: |node, _| format_value(&node["address"]) },
+    NodeColumn { head: "SERVER", width: 16, from: 170, text: |node, _| format_value(&node["server"]) },
+    NodeColumn { head: "STATE", width: 10, from: 0, text: |node, _| node_state(node) },
+    NodeColumn { head: "SCORE", width: 6, from: 0, text: |node, _| format_number(&node["health_score"], "") },
+    NodeColumn { head: "CONN", width: 6, from: 0, text: |node, _| format_value(&node["connections"]) },
+    NodeColumn {
+        // This is the request rate of the contacted peer only.
+        head: "LOCAL REQ/S",
+        width: 11,
+        from: 0,
+        text: |_, rate| rate.map_or_else(|| "-".to_owned(), |rate| format!("{rate:.1}")),
+    },
+    NodeColumn { head: "LATENCY", width: 10, from: 0, text: |node, _| format_number(&node["latency_ms"], " ms") },
+    NodeColumn { head: "CPU", width: 7, from: 80, text: |node, _| format_number(&node["cpu_percent"], "%") },
+    NodeColumn { head: "MEMORY", width: 10, from: 120, text: |node, _| format_number(&node["memory_mb"], " MB") },
+];
+
+/// Returns the most important part of a node's state.
+fn node_state(node: &Value) -> String {
+    let of = &node["state"];
+    let unusual = |key: &str, usual: &str| of[key].as_str().filter(|word| *word != usual);
+    let first = unusual("admin", "enabled").or_else(|| unusual("run", "running")).or_else(|| unusual("verdict", "up"));
+    first.or_else(|| unusual("local", "admitted")).unwrap_or("up").to_owned()
+}
+
+/// The screen of `evenkeel top`, with its data and settings.
+pub(crate) struct Screen {
+    seen: ClusterSnapshot,
+    rates: HashMap<String, f64>,
+    /// Error of the last request for data.
+    failure: Option<String>,
+    sort: SortOrder,
+    first: usize,
+    color: bool,
+}
+
+impl Screen {
+    pub(crate) fn new(seen: ClusterSnapshot, color: bool) -> Self {
+        Self { seen, rates: HashMap::new(), failure: None, sort: SortOrder::Connections, first: 0, color }
+    }
+
+    /// Updates the data on the screen, or shows the error if the request for data failed.
+    pub(crate) fn update(&mut self, seen: Result<ClusterSnapshot, CliError>) {
+        match seen {
+            Ok(seen) => {
+                self.rates = request_rates(&self.seen, &seen);
+                (self.seen, self.failure) = (seen, None);
+                // The list may have become shorter than the position to which the user has scrolled.
+                self.scroll(0);
+            }
+            Err(CliError::Failed { message, .. }) => self.failure = Some(message),
+            Err(_) => self.failure = Some("the request to the API failed".to_owned()),
+        }
+    }
+
+    pub(crate) fn sort_by_next(&mut self) {
+        self.sort = self.sort.next();
+    }
+
+    pub(crate) fn scroll(&mut self, by: isize) {
+        self.first = self.first.saturating_add_signed(by).min(self.seen.nodes.len().saturating_sub(1));
+    }
+
+    pub(crate) fn draw(&self, frame: &mut Frame<'_>) {
+        let head = self.header_lines();
+        let height = u16::try_from(head.len()).unwrap_or(u16::MAX);
+        let [above, nodes, keys] =
+            Layout::vertical([Constraint::Length(height), Constraint::Min(2), Constraint::Length(1)])
+                .areas(frame.area());
+        frame.render_widget(Paragraph::new(head), above);
+        self.draw_nodes(frame, nodes);
+        let key_help = format!("q quit   s sort by {}   \u{2191}\u{2193} scroll", self.sort.next().name());
+        frame.render_widget(Paragraph::new(key_help).style(Style::new().add_modifier(Modifier::DIM)), keys);
+    }
+
+    /// Colors a state by its meaning.
+    fn colored_state(&self, word: String) -> Span<'static> {
+        let color = match word.as_str() {
+            "up" => Color::Green,
+            "down" | "dead" => Color::Red,
+            "-" => Color::Reset,
+            _ => Color::Yellow,
+        };
+        if self.color { Span::styled(word, Style::new().fg(color)) } else { Span::raw(word) }
+    }
+
+    fn header_lines(&self) -> Vec<Line<'static>> {
+        let ClusterSnapshot { cluster, leader, alerts, .. } = &self.seen;
+        let (peers, nodes) = (&cluster["peers"], &cluster["nodes"]);
+        let name = cluster["name"].as_str().unwrap_or("no cluster").to_owned();
+        let leader_text =
+            leader["leader"]["id"].as_str().map_or_else(|| "no leader".to_owned(), |id| format!("leader {id}"));
+        let mut lines = vec![
+            Line::from(format!(
+                "{name}   connected to {}   {leader_text}, term {}",
+                format_value(&cluster["peer"]),
+                format_value(&leader["term"])
+            )),
+            Line::from(format!(
+                "peers {} of {} alive   nodes {} of {} usable, {} down   alerts {}",
+                format_value(&peers["alive"]),
+                format_value(&peers["total"]),
+                format_value(&nodes["usable"]),
+                format_value(&nodes["total"]),
+                format_value(&nodes["down"]),
+                alerts.len(),
+            )),
+        ];
+        let loud = |text: String| {
+            let color = if self.color { Style::new().fg(Color::Yellow) } else { Style::new() };
+            Line::styled(text, color)
+        };
+        lines.extend(alerts.iter().take(ALERTS_MAX).map(|alert| {
+            let silenced = if alert["silence"].is_null() { "" } else { " (silenced)" };
+            loud(format!("! {}{silenced}", format_value(&alert["summary"])))
+        }));
+        if alerts.len() > ALERTS_MAX {
+            lines.push(loud(format!("! and {} more, see `evenkeel alerts`", alerts.len() - ALERTS_MAX)));
+        }
+        let missing = join_values(&cluster["missing_peers"]);
+        if !missing.is_empty() {
+            lines.push(loud(format!("no response from {missing}")));
+        }
+        lines.extend(self.failure.iter().map(|why| loud(format!("not up to date: {why}"))));
+        lines.push(Line::default());
+        lines
+    }
+
+    fn draw_nodes(&self, frame: &mut Frame<'_>, area: Rect) {
+        let columns: Vec<&NodeColumn> = COLUMNS.iter().filter(|column| column.from <= area.width).collect();
+        let rate = |node: &Value| self.rates.get(node["id"].as_str().unwrap_or_default()).copied();
+        let mut nodes: Vec<&Value> = self.seen.nodes.iter().collect();
+        let greatest = |of: &dyn Fn(&Value) -> f64, a: &Value, b: &Value| of(b).total_cmp(&of(a));
+        match self.sort {
+            // The API returns the nodes sorted by name.
+            SortOrder::Name => {}
+            SortOrder::Connections => {
+                nodes.sort_by(|a, b| greatest(&|node| node["connections"].as_f64().unwrap_or(0.0), a, b));
+            }
+            SortOrder::Requests => nodes.sort_by(|a, b| greatest(&|node| rate(node).unwrap_or(0.0), a, b)),
+            // The lowest scores come first.
+            SortOrder::Score => {
+                nodes.sort_by(|a, b| greatest(&|node| -node["health_score"].as_f64().unwrap_or(0.0), a, b));
+            }
+        }
+        let shown = nodes.iter().skip(self.first).take(area.height.into());
+        let lines = shown.map(|node| {
+            Row::new(columns.iter().map(|column| {
+                let text = (column.text)(node, rate(node));
+                if column.head == "STATE" { Cell::from(self.colored_state(text)) } else { Cell::from(text) }
+            }))
+        });
+        let bold = Style::new().add_modifier(Modifier::BOLD);
+        let heads = Row::new(columns.iter().map(|column| column.head)).style(bold);
+        let widths = columns.iter().map(|column| Constraint::Length(column.width));
+        frame.render_widget(Table::new(lines, widths).header(heads), area);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use evenkeel_core::sys;
+    use ratatui::Terminal;
+    use ratatui::backend::TestBackend;
+    use serde_json::json;
+
+    use super::*;
+
+    fn snapshot(requests: u64) -> ClusterSnapshot {
+        let node = |id: &str, verdict: &str, connections: u32| {
+            json!({
+                "id": id, "pool": "web", "region": "eu-west", "address": "10.0.1.10:8000", "server": null,
+                "state": { "admin": "enabled", "run": "running", "verdict": verdict, "local": "admitted" },
+                "health_score": 87.3, "connections": connections, "latency_ms": 1.25, "cpu_percent": null,
+                "memory_mb": 120.0, "totals": { "requests": requests },
+            })
+        };
+        ClusterSnapshot {
+            at: sys::now(),
+            cluster: json!({
+                "name": "prod", "peer": "ams-1", "peers": { "alive": 2, "total": 3 },
+                "nodes": { "usable": 1, "total": 2, "down": 1 }, "missing_peers": ["waw-1"],
+            }),
+            leader: json!({ "leader": { "id": "fra-1" }, "term": 4 }),
+            alerts: vec![json!({ "summary": "node web-2 is down" })],
+            nodes: vec![node("web-1", "up", 3), node("web-2", "down", 9)],
+        }
+    }
+
+    fn text(screen: &Screen, width: u16) -> String {
+        let mut terminal = Terminal::new(TestBackend::new(width, 12)).unwrap();
+        terminal.draw(|frame| screen.draw(frame)).unwrap();
+        terminal.backend().to_string()
+    }
+
+    #[test]
+    fn a_narrow_screen_hides_columns_and_nodes_can_be_sorted() {
+        let mut screen = Screen::new(snapshot(100), false);
+        let narrow = text(&screen, 80);
+        for expected in [
+            "prod   connected to ams-1   leader fra-1, term 4",
+            "! node web-2 is down",
+            "no response from waw-1",
+            "web-1",
+            "87.3",
+        ] {
+            assert!(narrow.contains(expected), "{expected}\n{narrow}");
+        }
+        assert!(!narrow.contains("ADDRESS"));
+        assert!(text(&screen, 200).contains("10.0.1.10:8000"));
+        let position = |text: &str, word: &str| text.find(word).unwrap();
+        assert!(
+            position(&narrow, "web-2  ") < position(&narrow, "web-1  "),
+            "the node with the most connections comes first"
+        );
+        (0..3).for_each(|_| screen.sort_by_next());
+        let by_name = text(&screen, 80);
+        assert!(position(&by_name, "web-1  ") < position(&by_name, "web-2  "));
+        screen.update(Err(CliError::new("the request failed", "")));
+        assert!(text(&screen, 80).contains("not up to date: the request failed"));
+    }
+
+    #[test]
+    fn a_list_that_has_become_shorter_stays_visible() {
+        let mut screen = Screen::new(snapshot(100), false);
+        screen.scroll(1);
+        let mut shorter = snapshot(100);
+        shorter.nodes.truncate(1);
+        screen.update(Ok(shorter));
+        let shown = text(&screen, 80);
+        assert!(shown.contains("web-1"), "{shown}");
+    }
+
+    #[test]
+    fn request_rates_are_the_difference_between_two_snapshots() {
+        let before = snapshot(100);
+        let now = ClusterSnapshot { at: before.at + std::time::Duration::from_secs(2), ..snapshot(300) };
+        assert_eq!(request_rates(&before, &now)["web-1"], 100.0);
+        assert!(
+            request_rates(&now, &ClusterSnapshot { at: now.at, ..before }).is_empty(),
+            "there is no rate if no time has passed or a counter was reset"
+        );
+    }
+}

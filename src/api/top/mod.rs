@@ -1,0 +1,99 @@
+//! `evenkeel top`: a live view of the cluster and its nodes. `data.rs` gets the data from the API, and `layout.rs`
+//! draws it without I/O.
+
+pub(crate) mod data;
+pub(crate) mod layout;
+
+use std::io::{self, IsTerminal};
+use std::sync::mpsc::{Receiver, sync_channel};
+use std::time::Duration;
+
+use clap::Args;
+use ratatui::crossterm::event::{self, Event, KeyCode, KeyEventKind, KeyModifiers};
+use tokio::runtime;
+use tokio::time::sleep;
+
+use self::data::{ClusterSnapshot, fetch_snapshot};
+use self::layout::Screen;
+use super::client::RequestArgs;
+use super::client::error::{CliError, print_result};
+use super::client::transport::block_on;
+
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "\
+Keys: q quits, s changes the sort order, the arrow keys scroll.
+With --json, it prints the current data once, as a JSON object with the fields cluster, leader, alerts, nodes.")]
+pub(crate) struct TopArgs {
+    /// Refresh interval in seconds
+    #[arg(long, value_name = "SECONDS", default_value_t = 1, value_parser = super::client::parse_interval)]
+    every: u16,
+    #[command(flatten)]
+    request: RequestArgs,
+}
+
+/// Time to wait for a key before the screen is updated.
+const KEY_WAITED_FOR: Duration = Duration::from_millis(100);
+
+pub(crate) fn top(args: &TopArgs, color: bool) -> Result<(), CliError> {
+    if args.request.json {
+        let seen = block_on(fetch_snapshot(&args.request.api))?;
+        return print_result(&args.request, &seen.to_json(), String::new);
+    }
+    if !io::stdout().is_terminal() || !io::stdin().is_terminal() {
+        let hint =
+            "With --json, it prints the same data once, for scripts. `evenkeel nodes` prints the nodes as a table.";
+        return Err(CliError::new("`evenkeel top` needs a terminal", hint));
+    }
+    // The first request is made before the screen is taken over, so that a password prompt and error messages are
+    // visible.
+    let runtime = runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
+    let runtime =
+        runtime.map_err(|error| CliError::new(error, "The system may be out of memory or file descriptors."))?;
+    let first = runtime.block_on(fetch_snapshot(&args.request.api))?;
+    let (sender, snapshots) = sync_channel(1);
+    let (api, every) = (args.request.api.clone(), Duration::from_secs(args.every.into()));
+    runtime.spawn(async move {
+        loop {
+            sleep(every).await;
+            if sender.send(fetch_snapshot(&api).await).is_err() {
+                return;
+            }
+        }
+    });
+    let mut terminal = ratatui::try_init()?;
+    let ended = run_screen(&mut terminal, Screen::new(first, color), &snapshots);
+    ratatui::try_restore()?;
+    // A request that is still active is aborted.
+    runtime.shutdown_background();
+    Ok(ended?)
+}
+
+fn run_screen(
+    terminal: &mut ratatui::DefaultTerminal,
+    mut screen: Screen,
+    snapshots: &Receiver<Result<ClusterSnapshot, CliError>>,
+) -> io::Result<()> {
+    loop {
+        while let Ok(seen) = snapshots.try_recv() {
+            screen.update(seen);
+        }
+        terminal.draw(|frame| screen.draw(frame))?;
+        if !event::poll(KEY_WAITED_FOR)? {
+            continue;
+        }
+        let Event::Key(key) = event::read()? else { continue };
+        if key.kind != KeyEventKind::Press {
+            continue;
+        }
+        match key.code {
+            KeyCode::Char('q') | KeyCode::Esc => return Ok(()),
+            KeyCode::Char('c') if key.modifiers.contains(KeyModifiers::CONTROL) => return Ok(()),
+            KeyCode::Char('s') => screen.sort_by_next(),
+            KeyCode::Up => screen.scroll(-1),
+            KeyCode::Down => screen.scroll(1),
+            KeyCode::PageUp => screen.scroll(-10),
+            KeyCode::PageDown => screen.scroll(10),
+            _ => {}
+        }
+    }
+}

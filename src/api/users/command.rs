@@ -1,0 +1,140 @@
+//! `evenkeel users`: lists, sets, imports and removes the users of sites and proxies.
+
+use std::collections::HashSet;
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+use evenkeel_core::login::UserLine;
+use evenkeel_core::sys::{decode_text, read_bounded};
+use hyper::Method;
+use serde_json::{Value, json};
+
+use crate::api::client::RequestArgs;
+use crate::api::client::call::send_change;
+use crate::api::client::error::{CliError, print_result};
+use crate::api::client::format::{as_rows, format_value};
+use crate::api::client::table::{Column, format_list};
+use crate::api::client::terminal::hash_new_password;
+use crate::api::client::transport::{RequestContent, block_on, get_all_pages, percent_encode};
+
+const FILE_BYTES_MAX: usize = 1024 * 1024;
+
+#[derive(Clone, Debug, Args)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    after_help = "A route with then.login names the users who may pass. For users of the API, see `evenkeel passwd`."
+)]
+pub(crate) struct UsersArgs {
+    #[command(flatten)]
+    list: UserListArgs,
+    #[command(subcommand)]
+    command: Option<UsersCommand>,
+}
+
+#[derive(Clone, Debug, Args)]
+struct UserListArgs {
+    /// Use the list for proxy listeners instead of that for sites
+    #[arg(long)]
+    proxy: bool,
+    #[command(flatten)]
+    request: RequestArgs,
+}
+
+#[derive(Clone, Debug, Subcommand)]
+enum UsersCommand {
+    /// Set the password of a new or existing user at all peers
+    #[command(after_help = "The password is read from the terminal, or else from the first line of standard input.")]
+    Set(OneUserArgs),
+    /// Add the users in an htpasswd file, or replace their passwords
+    Import {
+        /// File with a line NAME:HASH for each user
+        #[arg(value_name = "FILE")]
+        file: PathBuf,
+        #[command(flatten)]
+        list: UserListArgs,
+    },
+    /// Remove a user at all peers
+    Remove(OneUserArgs),
+}
+
+#[derive(Clone, Debug, Args)]
+struct OneUserArgs {
+    /// The user's name
+    #[arg(value_name = "NAME")]
+    name: String,
+    #[command(flatten)]
+    list: UserListArgs,
+}
+
+const COLUMNS: [Column<Value>; 2] =
+    [("USER", |user| format_value(&user["name"])), ("PASSWORD SET", |user| format_value(&user["changed"]))];
+
+/// Runs `evenkeel users` and its subcommands.
+pub(crate) fn users(args: &UsersArgs, color: bool) -> Result<(), CliError> {
+    match &args.command {
+        None => {
+            let list = block_on(get_all_pages(&args.list.request.api, args.list.path(), ""))?;
+            let option = if args.list.proxy { " --proxy" } else { "" };
+            let none = format!("No users. Add one with `evenkeel users set NAME{option}`.");
+            print_result(&args.list.request, &list, || format_list(&COLUMNS, as_rows(&list["items"]), &none, color))
+        }
+        Some(UsersCommand::Set(OneUserArgs { name, list })) => {
+            UserLine::check_name(name)
+                .map_err(|error| CliError::new(format!("Invalid name: {error}"), "Example: ada"))?;
+            let user = UserLine { name: name.clone(), hash: hash_new_password(name)? };
+            list.print_change(&list.set(&[user])?, &format!("Set the password of {name}"))
+        }
+        Some(UsersCommand::Import { file, list }) => {
+            let users = read_htpasswd(file)?;
+            let plural = if users.len() == 1 { "" } else { "s" };
+            list.print_change(&list.set(&users)?, &format!("Imported {} user{plural}", users.len()))
+        }
+        Some(UsersCommand::Remove(OneUserArgs { name, list })) => {
+            let path = format!("{}/{}", list.path(), percent_encode(name));
+            let change = send_change(&list.request, Method::DELETE, &path, RequestContent::default())?;
+            list.print_change(&change, &format!("Removed {name}"))
+        }
+    }
+}
+
+impl UserListArgs {
+    fn path(&self) -> &'static str {
+        if self.proxy { "/api/v1/proxy-users" } else { "/api/v1/site-users" }
+    }
+
+    fn set(&self, users: &[UserLine]) -> Result<Value, CliError> {
+        let body = json!({ "users": users.iter().map(UserLine::to_string).collect::<Vec<_>>() });
+        send_change(&self.request, Method::POST, self.path(), RequestContent::from_json(&body))
+    }
+
+    fn print_change(&self, change: &Value, done: &str) -> Result<(), CliError> {
+        let unreached: Vec<String> = as_rows(&change["unreached"]).iter().map(format_value).collect();
+        print_result(&self.request, change, || match unreached.join(", ").as_str() {
+            "" => format!("{done}\n"),
+            peers => format!("{done}. These peers did not respond, and get the change when they are back: {peers}\n"),
+        })
+    }
+}
+
+/// Reads all users of an htpasswd file, or none.
+fn read_htpasswd(file: &Path) -> Result<Vec<UserLine>, CliError> {
+    let fail = |why: String, hint: &str| CliError::new(format!("Cannot import {}: {why}", file.display()), hint);
+    let mut bytes = Vec::new();
+    read_bounded(file, FILE_BYTES_MAX, &mut bytes, "").map_err(|error| fail(error.why, "Check the path."))?;
+    let text = decode_text(&bytes).map_err(|error| fail(error.to_string(), "Save it as UTF-8."))?;
+    let (mut users, mut names) = (Vec::new(), HashSet::new());
+    for (number, line) in (1..).zip(text.split_terminator('\n').flat_map(|line| line.trim().split('\r'))) {
+        if line.is_empty() || line.starts_with('#') {
+            continue;
+        }
+        let hint = "Nothing was imported. Remove the line, and set that password with `evenkeel users set`.";
+        let user: UserLine = line.parse().map_err(|error| fail(format!("line {number}: {error}"), hint))?;
+        // As in nginx and Apache, the first line of a user counts.
+        users.extend(names.insert(user.name.clone()).then_some(user));
+    }
+    if users.is_empty() {
+        Err(fail("it has no users".to_owned(), "Check that it is the right file."))
+    } else {
+        Ok(users)
+    }
+}

@@ -1,0 +1,251 @@
+//! The process of `evenkeel run`: its peer, and the signals and requests to which it responds.
+
+pub(crate) mod restart;
+
+use std::ops::ControlFlow;
+use std::path::PathBuf;
+use std::process;
+use std::time::{Duration, Instant};
+
+use evenkeel_core::sys::{self, ServiceManager, SharedSockets};
+use tokio::sync::{mpsc, watch};
+use tokio::time::sleep;
+
+use super::earlier_peers::EarlierPeers;
+use super::predecessor::Predecessor;
+use super::print_now;
+use super::reload::{ReloadCause, SettingsReloader};
+use crate::api::client::error::CliError;
+use crate::api::{BoundApi, CommandSocket, RestartControl, RestartRequest, RestartStatus};
+use crate::config::{Environment, Setting, Settings};
+use crate::peer::EarlierRequests;
+use crate::signals::{RequestSignals, StopSignals};
+use crate::start::BoundSockets;
+use crate::{RunningPeer, StartError};
+
+use self::restart::RETRY_INTERVAL;
+
+/// Time for systemd to close stored sockets.
+const REMOVAL_MAX: Duration = Duration::from_secs(2);
+/// Interval at which this process tries to bind their addresses.
+const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The process of a peer.
+pub(crate) struct PeerProcess {
+    stops: StopSignals,
+    signals: RequestSignals,
+    reloader: SettingsReloader,
+    /// The systemd service of this process, if it belongs to one.
+    manager: Option<ServiceManager>,
+    /// The reason why no other process can replace this one, if there is one.
+    obstacle: Option<&'static str>,
+    /// Path of the socket for commands on this machine, if the process has one.
+    command_socket: Option<PathBuf>,
+    /// Receives restart requests from the API.
+    requests: mpsc::Receiver<RestartRequest>,
+    control: RestartControl,
+    status: watch::Sender<RestartStatus>,
+    /// The time of a signal for a restart that waits until other peers have restarted.
+    restart_due_since: Option<Instant>,
+    earlier: EarlierPeers,
+}
+
+impl PeerProcess {
+    /// Prepares this process. From now on, no signal to stop is lost. `inherited` has the sockets that systemd or the
+    /// previous process has passed to this one, and `obstacle` the reason why no other process can replace this one, if
+    /// there is one.
+    pub(crate) fn new(
+        environment: &Environment,
+        signals: RequestSignals,
+        reloader: SettingsReloader,
+        inherited: &SharedSockets,
+        obstacle: Option<&'static str>,
+    ) -> Result<Self, CliError> {
+        let manager = environment.notify_socket().and_then(|address| {
+            let manager = ServiceManager::new(address, inherited);
+            manager.inspect_err(|error| tracing::warn!(%error, "Cannot use the address in NOTIFY_SOCKET")).ok()
+        });
+        // The API sends one request at a time.
+        let (sender, requests) = mpsc::channel(1);
+        let status = watch::Sender::new(RestartStatus { process: process::id(), restarting: true, error: None });
+        Ok(Self {
+            stops: StopSignals::install()?,
+            signals,
+            reloader,
+            manager,
+            obstacle,
+            command_socket: environment.command_socket(),
+            requests,
+            control: RestartControl { requests: sender, status: status.subscribe() },
+            status,
+            restart_due_since: None,
+            earlier: EarlierPeers::default(),
+        })
+    }
+
+    /// Prepares the API of a peer that is about to start: it shows `shown_settings`, and can restart this process.
+    pub(crate) fn set_up_api(&self, api: &BoundApi, shown_settings: Vec<Setting>) {
+        api.set_shown_settings(shown_settings);
+        api.allow_restarts(self.control.clone());
+        let Some(path) = self.command_socket.clone() else { return };
+        match CommandSocket::bind(path) {
+            Ok(socket) => api.set_command_socket(socket),
+            Err(error) => tracing::info!(
+                %error,
+                "Cannot create the socket for commands on this machine. They use the address of the API instead."
+            ),
+        }
+    }
+
+    /// Binds the addresses in the settings, with the sockets that systemd has stored. One that the settings do not have
+    /// any more can prevent that, such as one at 127.0.0.1 if the new address is 0.0.0.0 with the same port. Then
+    /// systemd closes it first.
+    pub(crate) async fn bind(
+        &mut self,
+        settings: &Settings,
+        mut stored: SharedSockets,
+    ) -> Result<BoundSockets, StartError> {
+        let mut kept = stored.try_clone().unwrap_or_default();
+        let unused = kept.take_except(&BoundSockets::configured_addresses(settings));
+        let mut bound = BoundSockets::bind(settings, &mut stored);
+        drop(stored);
+        let Some(manager) = self.manager.as_mut().filter(|_| bound.is_err()) else { return bound };
+        if !unused.is_empty() {
+            // If systemd does not respond, the address stays in use, which is reported below.
+            let _ = manager.remove_sockets(&unused);
+            drop(unused);
+            let until = sys::now() + REMOVAL_MAX;
+            while bound.is_err() && sys::now() < until {
+                sleep(REMOVAL_CHECK_INTERVAL).await;
+                bound = BoundSockets::bind(settings, &mut kept.try_clone().unwrap_or_default());
+            }
+        }
+        if bound.is_err() {
+            self.close_stored_sockets();
+        }
+        bound
+    }
+
+    /// Lets systemd close the stored sockets, because this process cannot start, and ends. Clients should notice that,
+    /// instead of waiting for one that can start.
+    pub(crate) fn close_stored_sockets(&mut self) {
+        if let Some(manager) = &mut self.manager {
+            let _ = manager.store_sockets(&SharedSockets::default());
+        }
+    }
+
+    /// Responds to signals and requests until the process ends. `predecessor`: the process that this one replaces.
+    pub(crate) async fn run(
+        mut self,
+        mut running: RunningPeer,
+        mut predecessor: Option<Predecessor>,
+    ) -> Result<(), CliError> {
+        let mut is_settled = false;
+        loop {
+            let request = tokio::select! {
+                () = running.handles().readiness.settled(), if !is_settled => {
+                    is_settled = true;
+                    self.finish_start(&running, predecessor.take());
+                    continue;
+                }
+                () = self.signals.reloads.next() => {
+                    self.reload(ReloadCause::Signal, &running);
+                    continue;
+                }
+                () = self.reloader.files_changed() => {
+                    self.reload(ReloadCause::Files, &running);
+                    continue;
+                }
+                () = self.signals.reopens.next() => {
+                    running.peer().reopen_logs();
+                    continue;
+                }
+                () = self.stops.next() => return self.shut_down(running).await,
+                Some(request) = self.requests.recv() => Some(request),
+                // While the peer starts, the restart would be rejected, and the signal lost.
+                () = self.signals.restarts.next(), if is_settled => None,
+                () = sleep(RETRY_INTERVAL), if self.restart_due_since.is_some() => None,
+            };
+            match self.restart(running, request).await {
+                ControlFlow::Continue(still_running) => running = still_running,
+                ControlFlow::Break(ended) => return ended,
+            }
+        }
+    }
+
+    /// Ends the start of a peer that accepts connections now.
+    fn finish_start(&mut self, running: &RunningPeer, predecessor: Option<Predecessor>) {
+        if let Some(predecessor) = predecessor {
+            running.api().set_socket_path_shared(false);
+            // The old process got the signals until now.
+            running.peer().reopen_logs();
+            let requests = EarlierRequests::new(running.handles().view.clone());
+            let ended = tokio::spawn(predecessor.track_active_requests(requests));
+            if self.manager.is_some() {
+                self.earlier.set_predecessor(ended);
+            }
+        }
+        self.store_sockets(running);
+        self.status.send_modify(|status| status.restarting = false);
+        running.peer().announce_restart(false);
+        print_now("ready\n".to_owned());
+    }
+
+    fn reload(&mut self, cause: ReloadCause, running: &RunningPeer) {
+        self.reloader.reload(cause, running);
+        self.store_sockets(running);
+    }
+
+    /// Lets systemd keep the listening sockets open while the service restarts.
+    fn store_sockets(&mut self, running: &RunningPeer) {
+        let Some(manager) = &mut self.manager else { return };
+        if let Err(error) = running.copy_sockets().and_then(|sockets| manager.store_sockets(&sockets)) {
+            tracing::warn!(
+                %error,
+                "Cannot store the listening sockets in systemd. New connections are refused while the service restarts."
+            );
+        }
+    }
+
+    async fn shut_down(&mut self, running: RunningPeer) -> Result<(), CliError> {
+        // Otherwise, the API would accept a restart, and its client would wait for a response in vain.
+        self.requests.close();
+        while self.requests.try_recv().is_ok() {}
+        tracing::info!(
+            "Shutting down: waiting for active requests. Send the signal again after a second to exit immediately."
+        );
+        let until = self.drain_deadline_from_now();
+        let Self { stops, earlier, manager, .. } = self;
+        let stopped = async {
+            let finished = running.stop_with(manager.is_some(), earlier.wait_ended()).await;
+            earlier.finish(until).await && finished
+        };
+        wait_stopped(stopped, stops.next_deliberate()).await
+    }
+
+    /// Returns the time at which the last connections are closed if the peer begins to shut down now.
+    fn drain_deadline_from_now(&self) -> Instant {
+        let settings = &self.reloader.settings().peer.proxy;
+        sys::now() + settings.announce + settings.drain
+    }
+}
+
+/// Waits until a peer has stopped, or until `interrupted` completes because of a further signal.
+async fn wait_stopped(
+    stopped: impl Future<Output = bool>,
+    interrupted: impl Future<Output = ()>,
+) -> Result<(), CliError> {
+    tokio::select! {
+        finished = stopped => {
+            if finished {
+                tracing::info!("Peer stopped");
+            } else {
+                tracing::warn!("Peer stopped. Requests and connections that were still active after the drain timeout \
+                    were closed.");
+            }
+            Ok(())
+        }
+        () = interrupted => Err(CliError::new("Stopped immediately after a second signal", "Active \
+            requests, if any, were aborted.")),
+    }
+}

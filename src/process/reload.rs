@@ -1,0 +1,647 @@
+//! Reloads the settings after SIGHUP or a change of their files. Listeners with their certificates, cluster keys and
+//! other settings that need no restart are applied, and also the catalog in the file if `catalog.follow_file` is
+//! enabled. The log names the changed sections that need a restart.
+//!
+//! If the settings have an error, or a listener cannot be bound, nothing is applied: the log has all errors, and the
+//! peer keeps its current settings.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::{panic, thread};
+
+use evenkeel_cluster::catalog::{JsonObject, encode_canonical};
+use evenkeel_cluster::link::TrustSource;
+use evenkeel_control::dns::DnsSettings;
+use evenkeel_control::problems::{Problem, ProblemCode};
+use evenkeel_core::model::{ListenerName, PoolName};
+use evenkeel_proxy::{ListenersError, OpenListener, ProxySettings};
+
+use super::file_watcher::{FileStamp, FileWatcher};
+use crate::RunningPeer;
+use crate::config::{self, DocumentFault, LoadedSettings, Settings, SettingsError, SettingsSources};
+use crate::peer::{ClusterSettings, PeerSettings};
+
+/// Loads the settings on a thread of its own, if one can be started, and waits for it. The allocator releases the
+/// temporary memory of the parser when that thread ends; the main thread would keep it, because it is mostly idle.
+pub(crate) fn load_settings(sources: &SettingsSources) -> Result<LoadedSettings, SettingsError> {
+    let load = || config::load(sources);
+    thread::scope(|scope| match thread::Builder::new().name("settings".to_owned()).spawn_scoped(scope, load) {
+        Ok(loader) => loader.join().unwrap_or_else(|payload| panic::resume_unwind(payload)),
+        Err(_) => load(),
+    })
+}
+
+/// Current settings of a running peer, and the files to watch.
+pub(crate) struct SettingsReloader {
+    sources: SettingsSources,
+    /// Settings in effect: those that need no restart are as last applied, the others as at the start. The catalog is
+    /// as last read.
+    settings: Settings,
+    watch: FileWatcher,
+    /// The sections that needed a restart after the last reload that was applied.
+    restart_sections: Vec<&'static str>,
+}
+
+/// Reason why the settings are read again.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum ReloadCause {
+    /// The process received SIGHUP.
+    Signal,
+    /// The settings file, or a file that it names, has changed.
+    Files,
+}
+
+impl SettingsReloader {
+    /// Starts to watch the settings file and `files`, which it names. `stamp` is the version of the settings file
+    /// before it was read, so that a change since then is not lost; `None`: its current version counts as read.
+    pub(crate) fn new(
+        sources: SettingsSources,
+        settings: Settings,
+        files: &BTreeSet<PathBuf>,
+        stamp: FileStamp,
+    ) -> Self {
+        let mut watch = FileWatcher::new();
+        if let Some(file) = sources.file().filter(|_| stamp.is_some()) {
+            watch.store_stamp(file, stamp);
+        }
+        watch.watch_files(sources.file().into_iter().chain(files.iter().map(PathBuf::as_path)));
+        Self { sources, settings, watch, restart_sections: Vec::new() }
+    }
+
+    /// Returns the settings in effect.
+    pub(crate) fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    /// Waits until the settings file, or a file that it names, has changed since it was last read.
+    pub(crate) async fn files_changed(&mut self) {
+        self.watch.changed().await;
+    }
+
+    /// Reads the settings again, and applies those that need no restart.
+    pub(crate) fn reload(&mut self, cause: ReloadCause, running: &RunningPeer) {
+        running.peer().reopen_logs();
+        // Later writes to the files count as another change.
+        self.watch.store_stamps();
+        let loaded = load_settings(&self.sources);
+        let files = loaded.as_ref().map_or_else(|refused| &refused.files, |loaded| &loaded.files);
+        self.watch.watch_files(self.sources.file().into_iter().chain(files.iter().map(PathBuf::as_path)));
+        let rejection = match loaded {
+            Ok(LoadedSettings { settings, warnings, values, .. }) => {
+                for warning in &warnings {
+                    tracing::warn!("{warning}");
+                }
+                match self.apply(&settings, cause, running) {
+                    Ok(sections) => {
+                        running.api().update_shown_settings(values, |key| {
+                            keeps_old_value(key, &sections, &self.settings, &settings)
+                        });
+                        self.restart_sections = sections;
+                        describe_rejected_part(&self.settings.peer, &settings.peer)
+                    }
+                    Err(error) => {
+                        log_listener_errors(&error);
+                        error.0.first().map(ToString::to_string)
+                    }
+                }
+            }
+            Err(refused) => {
+                log_settings_errors(&refused);
+                // The value is left out, because it may be a secret in the wrong place.
+                refused.faults.faults.first().map(|DocumentFault { origin, key, wrong, .. }| match key.as_str() {
+                    "" => format!("{origin}: {wrong}"),
+                    key => format!("{origin}: {key}: {wrong}"),
+                })
+            }
+        };
+        let problems = describe_old_settings(rejection, &self.restart_sections);
+        running.handles().set_settings(&self.settings.peer, problems, config::find_catalog_warnings);
+    }
+
+    /// Applies the new settings, or nothing if a listener cannot be bound. Returns the sections that need a restart.
+    fn apply(
+        &mut self,
+        new_settings: &Settings,
+        cause: ReloadCause,
+        running: &RunningPeer,
+    ) -> Result<Vec<&'static str>, ListenersError> {
+        let has_new_listeners = self.settings.peer.proxy.listeners != new_settings.peer.proxy.listeners;
+        let bound = has_new_listeners.then(|| running.peer().bind(&new_settings.peer.proxy.listeners));
+        let bound = bound.transpose()?;
+        new_settings.peer.apply_node_socket_rules();
+        let changed_sections = [
+            self.apply_tls_profiles(new_settings, running),
+            self.apply_carry_rules(new_settings, running),
+            self.apply_geoip(new_settings, running),
+            self.apply_drivers(new_settings, running),
+            self.apply_receivers(new_settings, running),
+            self.apply_providers(new_settings, running),
+            self.apply_api(new_settings, running),
+            self.apply_speed_test(new_settings, running),
+            self.apply_dns(new_settings, running),
+            self.apply_cluster_keys(new_settings, running),
+        ];
+        // The catalog of the last reload may not be committed yet.
+        let pending_file = running.peer().file_under_way();
+        let is_asked = cause == ReloadCause::Signal || self.settings.peer.desired != new_settings.peer.desired;
+        // A changed certificate does not cause the catalog to be applied again, because users may have changed it
+        // since.
+        let catalog = match is_asked {
+            true => self.apply_catalog(new_settings, pending_file.as_deref(), running),
+            false => {
+                running.peer().file_was_read(&new_settings.peer.desired, false);
+                CatalogReload::Same
+            }
+        };
+        if let Some(listeners) = &bound {
+            // New listeners may need routes from the same file to restrict their traffic, so they open only after the
+            // catalog is applied.
+            let waits = self.settings.peer.follow_file && (pending_file.is_some() || catalog != CatalogReload::Same);
+            running.peer().listen(listeners, waits);
+            self.settings.peer.proxy.listeners.clone_from(&new_settings.peer.proxy.listeners);
+            log_listeners(listeners);
+        }
+        running.peer().set_certificate_validity(self.settings.certificates());
+        let sections = sections_needing_restart(&self.settings, new_settings);
+        if !sections.is_empty() {
+            let sections = sections.join(", ");
+            tracing::warn!(sections, "Some changed settings need a restart; until then, their old values stay in use");
+        }
+        let has_changed = changed_sections.contains(&true) || catalog != CatalogReload::Same || bound.is_some();
+        if !has_changed && sections.is_empty() {
+            tracing::info!("Settings reloaded: nothing changed");
+        }
+        Ok(sections)
+    }
+
+    /// Applies the TLS profiles for nodes. Returns true if they have changed.
+    fn apply_tls_profiles(&mut self, new_settings: &Settings, running: &RunningPeer) -> bool {
+        if self.settings.peer.tls == new_settings.peer.tls {
+            return false;
+        }
+        match running.peer().set_profiles(&new_settings.peer.tls) {
+            Ok(()) => {
+                tracing::info!("Settings reloaded: TLS profiles for nodes updated");
+                self.settings.peer.tls.clone_from(&new_settings.peer.tls);
+            }
+            Err(error) => tracing::error!(%error, "Cannot update TLS profiles for nodes; the old ones stay in use"),
+        }
+        true
+    }
+
+    /// Applies `carry_to`. Returns true if it has changed.
+    fn apply_carry_rules(&mut self, new_settings: &Settings, running: &RunningPeer) -> bool {
+        if self.settings.peer.carry_to == new_settings.peer.carry_to {
+            return false;
+        }
+        running.peer().set_carry_rules(new_settings.peer.carry_to.clone());
+        self.settings.peer.carry_to.clone_from(&new_settings.peer.carry_to);
+        tracing::info!("Settings reloaded: carry_to updated");
+        true
+    }
+
+    /// Applies the GeoIP database. Returns true if it has changed.
+    fn apply_geoip(&mut self, new_settings: &Settings, running: &RunningPeer) -> bool {
+        if self.settings.peer.geo == new_settings.peer.geo {
+            return false;
+        }
+        running.peer().set_geo(new_settings.peer.geo.clone());
+        self.settings.peer.geo.clone_from(&new_settings.peer.geo);
+        match new_settings.peer.geo.as_ref().map(|geo| geo.type_and_build_time()) {
+            Some((kind, made_s)) => tracing::info!(kind, made_s, "Settings reloaded: GeoIP file updated"),
+            None => tracing::info!("Settings reloaded: GeoIP file removed"),
+        }
+        true
+    }
+
+    /// Applies the drivers. Returns true if they have changed.
+    fn apply_drivers(&mut self, new_settings: &Settings, running: &RunningPeer) -> bool {
+        if self.settings.peer.drivers == new_settings.peer.drivers {
+            return false;
+        }
+        running.peer().set_drivers(new_settings.peer.drivers.clone());
+        self.settings.peer.drivers.clone_from(&new_settings.peer.drivers);
+        let drivers: Vec<String> = new_settings.peer.drivers.keys().map(ToString::to_string).collect();
+        tracing::info!(drivers = drivers.join(", "), "Settings reloaded: drivers updated");
+        true
+    }
+
+    /// Applies the webhooks and commands. Returns true if they have changed.
+    fn apply_receivers(&mut self, new_settings: &Settings, running: &RunningPeer) -> bool {
+        if self.settings.peer.receivers == new_settings.peer.receivers {
+            return false;
+        }
+        running.peer().set_receivers(new_settings.peer.receivers.clone());
+        self.settings.peer.receivers.clone_from(&new_settings.peer.receivers);
+        tracing::info!("Settings reloaded: webhooks and commands updated");
+        true
+    }
+
+    /// Applies the OpenID providers and the issuers of tokens. Returns true if they have changed.
+    fn apply_providers(&mut self, new_settings: &Settings, running: &RunningPeer) -> bool {
+        if self.settings.peer.providers == new_settings.peer.providers {
+            return false;
+        }
+        running.peer().handles().users.logins.set_providers(&new_settings.peer.providers);
+        self.settings.peer.providers.clone_from(&new_settings.peer.providers);
+        tracing::info!("Settings reloaded: providers for logins updated");
+        true
+    }
+
+    /// Applies the users and certificates of the API. Returns true if the settings of the API have changed.
+    fn apply_api(&mut self, new_settings: &Settings, running: &RunningPeer) -> bool {
+        if self.settings.api == new_settings.api {
+            return false;
+        }
+        match running.api().set_users_and_tls(&new_settings.api) {
+            // Only the address has changed, which needs a restart.
+            Ok(applied) if applied == self.settings.api => {}
+            Ok(applied) => {
+                self.settings.api = applied;
+                let users = new_settings.api.access().users().len();
+                tracing::info!(users, "Settings reloaded: users and certificates of the API updated");
+            }
+            Err(error) => {
+                tracing::error!(%error, "The new API settings do not allow the current API address; the old ones stay \
+                    in use until a restart");
+            }
+        }
+        true
+    }
+
+    /// Applies the settings of speed tests. Returns true if they have changed.
+    fn apply_speed_test(&mut self, new_settings: &Settings, running: &RunningPeer) -> bool {
+        if self.settings.peer.speed == new_settings.peer.speed {
+            return false;
+        }
+        running.peer().set_speed(new_settings.peer.speed.clone());
+        self.settings.peer.speed.clone_from(&new_settings.peer.speed);
+        tracing::info!("Settings reloaded: speed test settings updated");
+        true
+    }
+
+    /// Applies the names for DNS answers. Returns true if they have changed.
+    fn apply_dns(&mut self, read: &Settings, running: &RunningPeer) -> bool {
+        let (Some(old), Some(new)) = (&mut self.settings.peer.dns, &read.peer.dns) else { return false };
+        if (old.rate_limit, &old.names) == (new.rate_limit, &new.names) {
+            return false;
+        }
+        (old.rate_limit, old.names) = (new.rate_limit, new.names.clone());
+        running.peer().set_dns(old);
+        tracing::info!(names = old.names.len(), "Settings reloaded: names for DNS answers updated");
+        true
+    }
+
+    /// Applies the cluster keys or certificates, and the keys of session cookies. Returns true if they have changed.
+    fn apply_cluster_keys(&mut self, new_settings: &Settings, running: &RunningPeer) -> bool {
+        let (Some(old), Some(new)) = (&mut self.settings.peer.cluster, &new_settings.peer.cluster) else {
+            return false;
+        };
+        if (&old.trust, &old.cookie_keys) == (&new.trust, &new.cookie_keys) {
+            return false;
+        }
+        match running.peer().rekey(new) {
+            Ok(()) => {
+                log_keys(&new.trust);
+                old.trust = new.trust.clone();
+                old.cookie_keys.clone_from(&new.cookie_keys);
+            }
+            Err(error) => {
+                tracing::error!(%error, "Cannot update the cluster keys or certificates; the old ones stay in use");
+            }
+        }
+        true
+    }
+
+    /// Applies the catalog in the settings file if this peer follows the file, and logs the result.
+    fn apply_catalog(
+        &mut self,
+        new_settings: &Settings,
+        pending_file: Option<&JsonObject>,
+        running: &RunningPeer,
+    ) -> CatalogReload {
+        let now = &mut self.settings.peer;
+        let follows = now.follow_file;
+        // With `follow_file`, the file also differs if users have changed the catalog since it was last read.
+        let differs = match follows {
+            true => {
+                let applied = running.peer().handles().catalog.applied();
+                encode_canonical(pending_file.unwrap_or(applied.desired()))
+                    != encode_canonical(&new_settings.peer.desired)
+            }
+            false => now.desired != new_settings.peer.desired,
+        };
+        let left_alone = find_listener_without_pool(&new_settings.peer).filter(|_| follows);
+        running.peer().file_was_read(&new_settings.peer.desired, follows && left_alone.is_none());
+        // A catalog that was not applied is checked again after the next change of any file.
+        if left_alone.is_none() {
+            now.desired = Arc::clone(&new_settings.peer.desired);
+        }
+        match left_alone {
+            Some((listener, pool)) => tracing::warn!(
+                %listener,
+                %pool,
+                "The catalog in the settings file was not applied: the pool of this listener is missing in the file"
+            ),
+            None if !differs => return CatalogReload::Same,
+            None if follows => {
+                tracing::info!("Settings reloaded: applying the catalog in the settings file");
+                return CatalogReload::Applied;
+            }
+            None => tracing::warn!(
+                "The catalog in the settings file changed, but the cluster keeps its own catalog. To compare and \
+                    apply the file, run `evenkeel apply FILE`."
+            ),
+        }
+        CatalogReload::LeftAlone
+    }
+}
+
+/// Result for the catalog in a settings file that was read again.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum CatalogReload {
+    /// The catalog in the file matches that of the cluster.
+    Same,
+    /// The catalog in the file was sent to the cluster.
+    Applied,
+    /// The catalog in the file was not applied.
+    LeftAlone,
+}
+
+/// Returns a listener whose pool is missing in the catalog of the same settings file, with the name of the pool.
+fn find_listener_without_pool(new_settings: &PeerSettings) -> Option<(ListenerName, PoolName)> {
+    let mut listeners = new_settings.proxy.listeners.iter();
+    let missing = listeners.find(|listener| new_settings.catalog.pools().iter().all(|pool| pool.name != listener.pool));
+    missing.map(|listener| (listener.name.clone(), listener.pool.clone()))
+}
+
+/// Describes a part of valid settings that was not applied although it needs no restart.
+fn describe_rejected_part(current: &PeerSettings, read: &PeerSettings) -> Option<String> {
+    let clusters = current.cluster.as_ref().zip(read.cluster.as_ref());
+    if current.tls != read.tls {
+        Some("its [[tls]] profiles cannot be used".to_owned())
+    } else if clusters.is_some_and(|(current, read)| cluster_keys(current) != cluster_keys(read)) {
+        Some("its keys or certificates in [cluster] cannot be used".to_owned())
+    } else {
+        let (listener, pool) = find_listener_without_pool(read).filter(|_| current.follow_file)?;
+        Some(format!("its catalog has no pool {pool} for listener {listener}"))
+    }
+}
+
+/// Describes why the settings in effect differ from the file: a reload was rejected, or sections need a restart.
+fn describe_old_settings(rejection: Option<String>, restart_sections: &[&str]) -> Vec<Problem> {
+    let rejected = rejection.map(|reason| {
+        let message = format!("This peer has rejected its changed settings file, and keeps old settings: {reason}.");
+        let advice = "Correct the file before the next restart. The log and `evenkeel check FILE` have the details.";
+        Problem::new(ProblemCode::ReloadRejected, message, advice)
+    });
+    let due = (!restart_sections.is_empty()).then(|| {
+        let message = format!("Changed settings of this peer need a restart: {}.", restart_sections.join(", "));
+        Problem::new(ProblemCode::RestartDue, message, "Run `evenkeel restart`.")
+    });
+    rejected.into_iter().chain(due).collect()
+}
+
+/// Logs why listeners cannot be started.
+fn log_listener_errors(ListenersError(errors): &ListenersError) {
+    errors.iter().for_each(|error| tracing::error!("{error}"));
+    let faults = errors.len();
+    tracing::error!(faults, "Reload failed: not every listener can be started. The peer keeps its current settings.");
+}
+
+/// Logs the addresses of the listeners.
+fn log_listeners(bound: &[Arc<OpenListener>]) {
+    let shown =
+        |of: &Arc<OpenListener>| format!("{} {}://{}", of.listener.name, of.listener.protocol_shown(), of.address);
+    let listeners: Vec<String> = bound.iter().map(shown).collect();
+    tracing::info!(listeners = listeners.join(", "), "Settings reloaded: listeners updated");
+}
+
+/// Logs the fingerprints of the cluster keys in use, which are the same on every peer.
+fn log_keys(trust: &TrustSource) {
+    match trust {
+        TrustSource::Keys(ring) => {
+            let issuing = ring.issuing().fingerprint();
+            let trusted: Vec<String> = ring.trusted().map(|key| key.fingerprint().to_string()).collect();
+            let trusted = trusted.join(", ");
+            tracing::info!(%issuing, trusted, "Settings reloaded: cluster keys updated");
+        }
+        TrustSource::Authority(_) => {
+            tracing::info!("Settings reloaded: certificates of peers updated");
+        }
+    }
+}
+
+fn log_settings_errors(refused: &SettingsError) {
+    let faults = &refused.faults;
+    for DocumentFault { origin, key, found, wrong, allowed, hint } in &faults.faults {
+        let place = if key.is_empty() { "the settings file" } else { key.as_str() };
+        tracing::error!(%origin, key, found, allowed, hint, "Error in {place}: {wrong}");
+    }
+    tracing::error!(
+        faults = faults.count(),
+        "Reload failed: the settings have errors. The peer keeps its current settings. For details, run \
+         `evenkeel check FILE`."
+    );
+}
+
+/// Returns true if the old value of a setting stays in effect after a reload, because the new one needs a restart or
+/// was rejected. `sections` need a restart, `current` has the settings in effect, and `new_settings` those in the file.
+fn keeps_old_value(key: &str, sections: &[&str], current: &Settings, new_settings: &Settings) -> bool {
+    if let Some((list @ ("address" | "discover"), _)) = key.split_once(' ') {
+        return sections.contains(&format!("[[{list}]]").as_str());
+    }
+    match key.split_once('.') {
+        Some(("api", "listen")) => current.api.listen() != new_settings.api.listen(),
+        Some(("api", _)) => {
+            (current.api.tls(), current.api.access()) != (new_settings.api.tls(), new_settings.api.access())
+        }
+        Some((
+            "cluster",
+            "key_file" | "authority_file" | "certificate_file" | "certificate_key_file" | "cookie_key_file",
+        )) => current.peer.cluster.as_ref().map(cluster_keys) != new_settings.peer.cluster.as_ref().map(cluster_keys),
+        Some(("peer", "carry_to")) => false,
+        // The names and the limit of the rate take effect at once.
+        Some(("dns", key)) if !matches!(key, "listen" | "public_addresses") => {
+            current.peer.dns.is_some() != new_settings.peer.dns.is_some()
+        }
+        Some((section, _)) => sections.iter().any(|changed| changed.trim_matches(['[', ']']) == section),
+        None => false,
+    }
+}
+
+/// Returns the settings of a cluster that take effect immediately.
+fn cluster_keys(cluster: &ClusterSettings) -> impl PartialEq {
+    (&cluster.trust, &cluster.cookie_keys)
+}
+
+/// Returns the sections of the settings that have changed and need a restart.
+fn sections_needing_restart(current: &Settings, new_settings: &Settings) -> Vec<&'static str> {
+    // Every field is named here, so that a new setting cannot be forgotten. Those with `_` take effect immediately.
+    let Settings { peer, api, log } = new_settings;
+    let PeerSettings {
+        id,
+        region,
+        data_dir,
+        proxy,
+        catalog: _,
+        desired: _,
+        follow_file,
+        tls: _,
+        node_sockets: _,
+        carry_to: _,
+        drivers: _,
+        receivers: _,
+        geo: _,
+        history,
+        speed: _,
+        dns,
+        addresses,
+        sources,
+        lists,
+        providers: _,
+        cluster,
+    } = peer;
+    let ProxySettings { workers, listeners: _, announce, drain, idle, connections_max, traces } = proxy;
+    let (old, old_proxy) = (&current.peer, &current.peer.proxy);
+    let is_same_peer = (id, region, data_dir) == (&old.id, &old.region, &old.data_dir)
+        && (workers, announce, drain, connections_max)
+            == (&old_proxy.workers, &old_proxy.announce, &old_proxy.drain, &old_proxy.connections_max);
+    let sections = [
+        ("[peer]", !is_same_peer),
+        ("[api]", *api != current.api),
+        ("[log]", *log != current.log),
+        ("[traces]", *traces != old_proxy.traces),
+        ("[upstream]", *idle != old_proxy.idle),
+        ("[cluster]", cluster.as_ref().map(cluster_start_settings) != old.cluster.as_ref().map(cluster_start_settings)),
+        ("[catalog]", *follow_file != old.follow_file),
+        ("[[address]]", *addresses != old.addresses),
+        ("[[discover]]", *sources != old.sources),
+        ("[[list]]", *lists != old.lists),
+        ("[history]", *history != old.history),
+        ("[dns]", dns.as_ref().map(dns_addresses) != old.dns.as_ref().map(dns_addresses)),
+    ];
+    sections.into_iter().filter(|(_, differs)| *differs).map(|(section, _)| section).collect()
+}
+
+/// Returns the DNS settings that take effect only after a restart.
+fn dns_addresses(dns: &DnsSettings) -> impl PartialEq {
+    let DnsSettings { listen, public_addresses, rate_limit: _, names: _ } = dns;
+    (listen, public_addresses)
+}
+
+/// Returns the settings of a cluster that take effect only after a restart.
+fn cluster_start_settings(cluster: &ClusterSettings) -> impl PartialEq {
+    let ClusterSettings {
+        name,
+        listen,
+        advertise,
+        traffic_port,
+        seeds,
+        preset,
+        election_timeout,
+        trust: _,
+        cookie_keys: _,
+        protocols,
+        founders,
+    } = cluster;
+    (name, listen, advertise, traffic_port, seeds, preset, election_timeout, protocols, founders)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::config::{Environment, SettingsFlags};
+    use crate::process::file_watcher::file_stamp;
+
+    fn settings(variables: &[(&str, &str)]) -> Settings {
+        let regions = [("REGIONAL_ENDPOINTS", "us:us.example:80")];
+        let environment: Environment = regions.iter().chain(variables).copied().collect();
+        let sources = SettingsSources { environment, flags: SettingsFlags::default(), ..SettingsSources::default() };
+        config::load(&sources).unwrap_or_else(|error| panic!("{error}")).settings
+    }
+
+    #[tokio::test]
+    async fn a_change_during_the_start_causes_a_reload() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("evenkeel.toml");
+        std::fs::write(&file, "old").unwrap();
+        let stamp = file_stamp(&file);
+        std::fs::write(&file, "newer").unwrap();
+        let sources = SettingsSources { file: Some(file), ..SettingsSources::default() };
+        let mut reloader = SettingsReloader::new(sources, settings(&[]), &BTreeSet::new(), stamp);
+        timeout(Duration::from_secs(30), reloader.files_changed()).await.expect("the change is detected");
+    }
+
+    #[test]
+    fn sections_whose_changes_need_a_restart_are_named() {
+        let cluster = ("EVENKEEL_CLUSTER_LISTEN", "127.0.0.1:7940");
+        let now = settings(&[cluster]);
+        assert_eq!(sections_needing_restart(&now, &now), [""; 0]);
+        for (variable, section) in [
+            (("EVENKEEL_PEER_DRAIN", "1s"), "[peer]"),
+            (("EVENKEEL_PEER_MAX_CONNECTIONS", "9"), "[peer]"),
+            (("EVENKEEL_API_LISTEN", "127.0.0.1:1"), "[api]"),
+            (("EVENKEEL_LOG_LEVEL", "debug"), "[log]"),
+            (("EVENKEEL_UPSTREAM_IDLE_CONNECTIONS", "1"), "[upstream]"),
+            (("EVENKEEL_CLUSTER_PRESET", "wan"), "[cluster]"),
+            (("EVENKEEL_CLUSTER_EXPECT", "3"), "[cluster]"),
+            (("EVENKEEL_PEER_DATA_DIR", "/elsewhere"), "[peer]"),
+            (("EVENKEEL_CATALOG_FOLLOW_FILE", "true"), "[catalog]"),
+            (("EVENKEEL_DNS_LISTEN", "127.0.0.1:5353"), "[dns]"),
+            (("EVENKEEL_HISTORY_ENABLED", "false"), "[history]"),
+            (("EVENKEEL_HISTORY_INTERVAL", "7s"), "[history]"),
+        ] {
+            assert_eq!(sections_needing_restart(&now, &settings(&[cluster, variable])), [section]);
+        }
+        let other_pool = settings(&[cluster, ("LOAD_BALANCER_STRATEGY", "random")]);
+        assert_eq!(sections_needing_restart(&now, &other_pool), [""; 0], "a change of the catalog needs no restart");
+        assert_eq!(
+            sections_needing_restart(&now, &settings(&[])),
+            ["[cluster]", "[catalog]"],
+            "a peer without a cluster follows its file"
+        );
+        let mut fewer = now.clone();
+        fewer.peer.proxy.listeners.clear();
+        assert_eq!(sections_needing_restart(&now, &fewer), [""; 0], "a change of listeners needs no restart");
+        let mut rekeyed = now.clone();
+        if let Some(cluster) = &mut rekeyed.peer.cluster {
+            let key = evenkeel_core::keys::ClusterKey::generate().unwrap();
+            cluster.trust = TrustSource::Keys(evenkeel_core::keys::KeyRing::of(key));
+        }
+        assert_eq!(sections_needing_restart(&now, &rekeyed), [""; 0], "a change of keys needs no restart");
+    }
+
+    #[test]
+    fn new_cluster_keys_are_shown_even_if_their_section_needs_a_restart() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("cluster.key");
+        std::fs::write(&file, evenkeel_core::keys::ClusterKey::generate().unwrap().to_text().as_bytes()).unwrap();
+        let listen = ("EVENKEEL_CLUSTER_LISTEN", "127.0.0.1:7940");
+        let mut now = settings(&[listen]);
+        let key_file = ("EVENKEEL_CLUSTER_KEY_FILE", file.to_str().unwrap());
+        let new_settings = settings(&[listen, key_file, ("EVENKEEL_CLUSTER_PRESET", "wan")]);
+        let sections = sections_needing_restart(&now, &new_settings);
+        assert_eq!(sections, ["[cluster]"]);
+        assert!(keeps_old_value("cluster.key_file", &sections, &now, &new_settings), "the key was not applied");
+        // The reload applies the key.
+        now.peer.cluster.as_mut().unwrap().trust = new_settings.peer.cluster.as_ref().unwrap().trust.clone();
+        assert!(!keeps_old_value("cluster.key_file", &sections, &now, &new_settings));
+        assert!(keeps_old_value("cluster.preset", &sections, &now, &new_settings));
+    }
+
+    #[test]
+    fn only_the_address_of_the_api_keeps_its_old_value() {
+        let (now, read) = (settings(&[]), settings(&[("EVENKEEL_API_LISTEN", "127.0.0.1:1")]));
+        let sections = sections_needing_restart(&now, &read);
+        assert_eq!(sections, ["[api]"]);
+        for (key, keeps) in [("api.listen", true), ("api.user", false), ("peer.id", false), ("listener", false)] {
+            assert_eq!(keeps_old_value(key, &sections, &now, &read), keeps, "{key}");
+        }
+    }
+}
