@@ -1,10 +1,17 @@
-//! The HTTP API for operators. It reads the state of the peer through the handles of `peer`, without waiting for the
-//! parts.
+//! The HTTP API for operators, with its commands and its dashboard. It reads the state of the peer through the handles
+//! of `peer`, without waiting for the parts.
 //!
-//! `paths/` lists all operations (`operation.rs`), each with its handler, required role, parameters and response.
-//! `router.rs` builds the router from this table, and `openapi.rs` the OpenAPI document, so there is no path outside of
-//! it. `access/` authenticates the callers. `schema.rs` has the schemas that are not derived; other crates have a file
-//! of that name too. `problems/` finds what is wrong, and `dashboard/` has the pages for browsers.
+//! Each subject, such as `nodes/` or `failover/`, has a folder with its operations, its command, its page and its
+//! metrics. `subjects.rs` lists them. The other folders have what they share:
+//!
+//! | folder | contents |
+//! | --- | --- |
+//! | `operation/` | what an operation is; errors, lists and writes |
+//! | `server/`, `access/`, `openapi.rs` | the sockets and the router; logins and roles; the description of the API |
+//! | `client/` | how commands call operations, and print their responses |
+//! | `dashboard/` | what all pages and actions need |
+//! | `metrics/` | the format of `/metrics` |
+//! | `compat/` | the paths of the systems that Evenkeel replaces |
 
 pub mod access;
 pub(crate) mod addresses;
@@ -29,7 +36,6 @@ pub(crate) mod nodes;
 pub(crate) mod openapi;
 pub(crate) mod operation;
 pub(crate) mod overview;
-pub(crate) mod paths;
 pub(crate) mod peers;
 pub(crate) mod pools;
 pub(crate) mod problems;
@@ -38,6 +44,7 @@ pub(crate) mod restart;
 pub(crate) mod routes;
 pub(crate) mod server;
 pub(crate) mod speed_tests;
+pub(crate) mod subjects;
 #[cfg(feature = "top")]
 pub(crate) mod top;
 pub(crate) mod users;
@@ -45,10 +52,9 @@ pub(crate) mod users;
 use evenkeel_core::settings::Setting;
 
 pub use crate::config::api_settings::{ApiSettings, InsecureSettingsError, ListenAddress};
-pub(crate) use failover::ScaleDirection;
 #[doc(hidden)]
 pub use operation::error::SERVER_ERROR_CODES;
-pub(crate) use restart::{NewProcess, RestartControl, RestartError, RestartRequest, RestartStatus};
+pub(crate) use restart::control::{NewProcess, RestartControl, RestartError, RestartRequest, RestartStatus};
 pub use server::BoundApi;
 pub(crate) use server::actor::child;
 pub(crate) use server::bind_inherited;

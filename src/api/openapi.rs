@@ -1,26 +1,39 @@
-//! `GET /api/openapi.json`: the description of the API (OpenAPI 3.1), generated from the table of paths.
+//! The description of the API (OpenAPI 3.1), generated from the types of its operations.
 
+use std::env;
+use std::mem::replace;
 use std::sync::LazyLock;
 
-use axum::http::{HeaderValue, Uri, header};
-use axum::response::{IntoResponse, Response};
-use bytes::Bytes;
+use evenkeel_cluster::catalog::JsonObject;
 use schemars::generate::SchemaSettings;
+use schemars::{JsonSchema, SchemaGenerator};
+use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::access::RequiredAccess;
-use super::operation::ApiOperation;
+use super::operation::endpoint::Endpoint;
 use super::operation::error::ApiError;
-use super::operation::list::QueryParams;
-use super::paths::operations;
+use super::operation::input::InputLayout;
+use super::operation::{ApiRoute, Call, Operation};
+use super::subjects::public_endpoints;
 
-/// `GET /api/openapi.json`: returns the OpenAPI document.
-pub(crate) async fn get(uri: Uri) -> Result<Response, ApiError> {
-    static DOCUMENT: LazyLock<Bytes> = LazyLock::new(|| serde_json::to_vec(&document()).unwrap_or_default().into());
-    QueryParams::from_uri(&uri, &[])?;
-    let mut response = DOCUMENT.clone().into_response();
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    Ok(response)
+pub(crate) fn endpoints() -> Vec<Endpoint> {
+    vec![Endpoint::of::<GetOpenApi>()]
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct GetOpenApi {}
+
+impl Operation for GetOpenApi {
+    const ROUTE: ApiRoute =
+        ApiRoute::get("/api/openapi.json", "Get this OpenAPI document").with_access(RequiredAccess::Nothing);
+    type Response = &'static JsonObject;
+
+    async fn run(self, _: &mut Call) -> Result<Self::Response, ApiError> {
+        static DOCUMENT: LazyLock<JsonObject> =
+            LazyLock::new(|| serde_json::from_value(document()).unwrap_or_default());
+        Ok(&DOCUMENT)
+    }
 }
 
 /// Generates the OpenAPI document.
@@ -32,61 +45,19 @@ pub(crate) fn document() -> Value {
     let mut response_schemas = settings.clone().into_generator();
     let mut request_schemas = settings.for_deserialize().into_generator();
     let mut paths = Map::new();
-    for operation in operations() {
-        let ApiOperation { method, path, needs, about, .. } = &operation;
-        let in_path = path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}')).map(|name| {
-            json!({ "name": name, "in": "path", "required": true, "schema": { "type": "string", "minLength": 1 } })
-        });
-        let in_query = about.query.iter().map(|parameter| {
-            let (name, says) = (parameter.name, parameter.says);
-            json!({ "name": name, "in": "query", "description": says, "schema": (parameter.form)() })
-        });
-        let mut answers = Map::new();
-        let of_kind = |schema: Value| {
-            let mut kinds = json!({ about.kind: { "schema": schema } });
-            if let Some(ongoing) = about.ongoing {
-                kinds[ongoing] = json!({ "schema": { "type": "string" } });
-            }
-            kinds
-        };
-        let schema = (about.answer)(&mut response_schemas).to_value();
-        for status in about.statuses {
-            answers.insert(
-                status.to_string(),
-                json!({ "description": "The result of the request.", "content": of_kind(schema.clone()) }),
-            );
-        }
-        for status in error_statuses(&operation) {
-            let of_it = json!({ "$ref": format!("#/components/responses/{status}") });
-            answers.entry(status.to_string()).or_insert(of_it);
-        }
-        let mut shown = json!({
-            "summary": about.says,
-            "operationId": format!("{} {path}", method.as_str().to_lowercase()),
-            "tags": [tag(path)],
-            "parameters": in_path.chain(in_query).collect::<Vec<_>>(),
-            "responses": answers,
-        });
-        if let Some((body, required)) = about.body {
-            let schema = body(&mut request_schemas).to_value();
-            shown["requestBody"] =
-                json!({ "required": required, "content": { "application/json": { "schema": schema } } });
-        }
-        match needs {
-            RequiredAccess::Nothing => shown["security"] = json!([]),
-            RequiredAccess::Role(role) => shown["x-role"] = role.name().into(),
-        }
+    for endpoint in public_endpoints() {
+        let ApiRoute { method, path, .. } = &endpoint.route;
         let of_path = paths.entry(*path).or_insert_with(|| json!({}));
-        of_path[method.as_str().to_lowercase()] = shown;
+        of_path[method.as_str().to_lowercase()] = describe(&endpoint, &mut request_schemas, &mut response_schemas);
     }
     let mut schemas = response_schemas.take_definitions(true);
     schemas.extend(request_schemas.take_definitions(true));
     schemas.insert("Refusal".to_owned(), error_schema());
     let responses: Map<String, Value> = REFUSALS
         .iter()
-        .map(|(status, says)| {
+        .map(|(status, description)| {
             let content = json!({ "application/json": { "schema": { "$ref": "#/components/schemas/Refusal" } } });
-            (status.to_string(), json!({ "description": says, "content": content }))
+            (status.to_string(), json!({ "description": description, "content": content }))
         })
         .collect();
     json!({
@@ -112,6 +83,48 @@ pub(crate) fn document() -> Value {
     })
 }
 
+/// Describes one operation, and adds the schemas that it refers to.
+fn describe(endpoint: &Endpoint, requests: &mut SchemaGenerator, responses: &mut SchemaGenerator) -> Value {
+    let route @ ApiRoute { method, path, .. } = &endpoint.route;
+    let in_path = path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}')).map(
+        |name| json!({ "name": name, "in": "path", "required": true, "schema": { "type": "string", "minLength": 1 } }),
+    );
+    let in_query = endpoint.layout().query.clone().into_iter().map(|(name, mut schema)| {
+        let description = schema.as_object_mut().and_then(|schema| schema.shift_remove("description"));
+        json!({ "name": name, "in": "query", "description": description.unwrap_or_else(|| "".into()), "schema": schema })
+    });
+    let mut content = json!({ route.media_type: { "schema": (endpoint.response_schema)(responses) } });
+    if let Some(stream_type) = route.stream_type {
+        content[stream_type] = json!({ "schema": { "type": "string" } });
+    }
+    let result = json!({ "description": "The result of the request.", "content": content });
+    let mut statuses: JsonObject = route.statuses.iter().map(|status| (status.to_string(), result.clone())).collect();
+    for status in error_statuses(route) {
+        statuses.entry(status.to_string()).or_insert(json!({ "$ref": format!("#/components/responses/{status}") }));
+    }
+    let mut shown = json!({
+        "summary": endpoint.summary,
+        "operationId": format!("{} {path}", method.as_str().to_lowercase()),
+        "tags": [tag(path)],
+        "parameters": in_path.chain(in_query).collect::<Vec<_>>(),
+        "responses": statuses,
+    });
+    let layout = InputLayout::from_schema(route, (endpoint.input_schema)(requests).to_value());
+    if let Some(mut schema) = layout.body {
+        if !layout.is_whole_body {
+            let reference = json!({ "$ref": format!("#/components/schemas/{}", endpoint.input_name) });
+            requests.definitions_mut().insert(endpoint.input_name.to_string(), replace(&mut schema, reference));
+        }
+        shown["requestBody"] =
+            json!({ "required": layout.needs_body, "content": { "application/json": { "schema": schema } } });
+    }
+    match route.access {
+        RequiredAccess::Role(role) => shown["x-role"] = role.name().into(),
+        RequiredAccess::Nothing | RequiredAccess::CommandSocket => shown["security"] = json!([]),
+    }
+    shown
+}
+
 /// Description of each HTTP error status in the OpenAPI document.
 const REFUSALS: [(u16, &str); 13] = [
     (400, "The path, the query or a header of the request is invalid."),
@@ -130,8 +143,8 @@ const REFUSALS: [(u16, &str); 13] = [
 ];
 
 /// Returns the error statuses that an operation can have.
-fn error_statuses(operation: &ApiOperation) -> impl Iterator<Item = u16> {
-    let (is_open, is_read) = (operation.needs == RequiredAccess::Nothing, operation.method.is_safe());
+fn error_statuses(route: &ApiRoute) -> impl Iterator<Item = u16> + use<> {
+    let (is_open, is_read) = (route.access == RequiredAccess::Nothing, route.method.is_safe());
     let may_be = move |status: u16| match status {
         400 | 403 | 503 => true,
         401 | 429 => !is_open,
@@ -149,7 +162,7 @@ fn tag(path: &str) -> &str {
 }
 
 /// Returns the schema of an error response.
-pub(crate) fn error_schema() -> Value {
+fn error_schema() -> Value {
     json!({
         "type": "object",
         "required": ["error"],
@@ -224,20 +237,50 @@ mod tests {
 
     #[tokio::test]
     async fn the_document_has_exactly_the_query_parameters_of_each_path() {
-        for operation in operations().into_iter().filter(|operation| operation.method == Method::GET) {
-            let path = operation.path.replace(['{', '}'], "");
+        let document = document();
+        for endpoint in public_endpoints().filter(|endpoint| endpoint.route.method == Method::GET) {
+            let path = endpoint.route.path.replace(['{', '}'], "");
             let request = Request::get(format!("{path}?zzzzz=1")).header(header::HOST, "localhost");
             let request = request.body(axum::body::Body::empty()).unwrap();
-            let response =
-                router(handles(), gate(UserList::default()), std::sync::Arc::default()).oneshot(request).await.unwrap();
+            let response = router(handles(), gate(UserList::default())).oneshot(request).await.unwrap();
             let body = response.into_body().collect().await.unwrap().to_bytes();
             let error: Value = serde_json::from_slice(&body).unwrap();
             assert_eq!(error["error"]["code"], "unknown_query", "{path}: {error}");
             let hint = error["error"]["hint"].as_str().unwrap();
             let accepted = hint.strip_prefix("Query parameters of this path: ").filter(|names| *names != "none");
             let accepted: BTreeSet<&str> = accepted.map(|names| names.split(", ").collect()).unwrap_or_default();
-            let documented: BTreeSet<&str> = operation.about.query.iter().map(|parameter| parameter.name).collect();
+            let parameters = document["paths"][endpoint.route.path]["get"]["parameters"].as_array().unwrap().iter();
+            let documented = parameters.filter(|of| of["in"] == "query").map(|of| of["name"].as_str().unwrap());
+            let documented: BTreeSet<&str> = documented.collect();
             assert_eq!(documented, accepted, "{path}");
         }
+    }
+
+    #[test]
+    fn every_operation_of_version_1_outside_compat_has_a_typed_response() {
+        let document = document();
+        let of_compat: Vec<_> = crate::api::compat::endpoints().iter().map(|endpoint| endpoint.route.path).collect();
+        let mut count = 0;
+        for route in public_endpoints().map(|endpoint| endpoint.route) {
+            if !route.path.starts_with("/api/v1/") || of_compat.contains(&route.path) {
+                continue;
+            }
+            let responses = &document["paths"][route.path][route.method.as_str().to_lowercase()]["responses"];
+            let reference = &responses[route.statuses[0].to_string()]["content"]["application/json"]["schema"]["$ref"];
+            let schema = reference.as_str().and_then(|reference| document.pointer(&reference[1..]));
+            let is_typed = |schema: &Value| {
+                schema["anyOf"].is_array() || schema["properties"].as_object().is_some_and(|of| !of.is_empty())
+            };
+            assert!(schema.is_some_and(is_typed), "{} {}", route.method, route.path);
+            count += 1;
+        }
+        assert!(count > 80, "{count}");
+    }
+
+    #[test]
+    fn no_schema_gets_a_number_because_another_one_has_its_name() {
+        let schemas = document()["components"]["schemas"].take();
+        let numbered = schemas.as_object().unwrap().keys().filter(|name| name.ends_with(|c: char| c.is_ascii_digit()));
+        assert_eq!(Vec::from_iter(numbered), Vec::<&String>::new());
     }
 }

@@ -1,4 +1,4 @@
-//! Parses the command line, and defines the options that all commands have. `commands/` lists the commands.
+//! Parses the command line, and defines the options that all commands have. `commands.rs` lists the commands.
 
 use std::ffi::OsString;
 use std::io::IsTerminal;
@@ -9,6 +9,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches, Parser};
 
 use super::commands::Command;
+use crate::api::client::error::USAGE;
 use crate::api::client::parse_interval;
 
 /// The parsed command line.
@@ -175,11 +176,16 @@ Examples:
 
 Exit codes: 0 success, 1 failure, 64 invalid usage or settings. `evenkeel health` has its own.";
 
+/// Returns the exit code for an error of the command line: success for help and version, and wrong usage for everything
+/// else.
+pub(super) fn usage_exit_code(error: &clap::Error) -> u8 {
+    if error.use_stderr() { USAGE } else { 0 }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::api::client::PoolArgs;
-    use crate::api::client::error::{USAGE, usage_exit_code};
 
     #[test]
     fn the_command_line_is_consistent() {

@@ -1,5 +1,5 @@
 //! The command line: runs commands, prints results to standard output and errors to standard error, and returns an exit
-//! code. Commands for a running peer use only its API. `commands/` lists all commands.
+//! code. Commands for a running peer use only its API. `commands.rs` lists all commands.
 
 mod api_user;
 mod args;
@@ -39,12 +39,12 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Err(message) => {
             // This fails if the pipe is closed.
             let _ = message.print();
-            return ExitCode::from(crate::api::client::error::usage_exit_code(&message));
+            return ExitCode::from(args::usage_exit_code(&message));
         }
     };
     let done = match cli.watch {
         None => cli.command.run(cli.color, &program),
-        Some(every) => run_repeatedly(every, || cli.command.clone().run(cli.color, &program)),
+        Some(every) => run_repeatedly(every, || cli.command.run(cli.color, &program)),
     };
     crate::api::client::error::print_error_and_get_exit_code(done)
 }

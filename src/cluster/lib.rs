@@ -23,5 +23,3 @@ pub mod state;
 pub mod supervise;
 pub mod view_part;
 pub mod wire;
-
-mod schema;

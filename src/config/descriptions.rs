@@ -9,7 +9,7 @@ use super::sections::FileSections;
 use super::sources::MachineDefaults;
 
 /// Returns the description of all sections and keys.
-pub(super) fn descriptions() -> &'static [SectionDescription] {
+pub(crate) fn descriptions() -> &'static [SectionDescription] {
     static SECTIONS: LazyLock<Vec<SectionDescription>> =
         LazyLock::new(|| describe(|s| FileSections::read(s, &MachineDefaults::default(), OptionalParts::default())));
     &SECTIONS

@@ -13,7 +13,7 @@ mod catalog_warnings;
 mod client_regions;
 mod cluster;
 mod compat;
-mod descriptions;
+pub(crate) mod descriptions;
 mod dns;
 mod driver;
 mod file;

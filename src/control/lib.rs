@@ -1,6 +1,6 @@
 //! Health checks, failover, alerts, speed tests, history, certificates, floating addresses and DNS answers: the parts
 //! of a peer that watch the nodes and act on what they find. Each folder returns its children, and
-//! `peer/control_plane.rs` of the crate `evenkeel` starts them.
+//! `peer/parts.rs` of the crate `evenkeel` starts them.
 
 pub mod addresses;
 pub mod alert;
@@ -16,6 +16,5 @@ pub mod health;
 pub mod history;
 pub mod limits;
 pub mod problems;
-mod schema;
 pub mod speed_test;
 pub mod users;

@@ -6,8 +6,7 @@ use std::borrow::Cow;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
 use crate::balance::score::HealthRating;
-use crate::model::schema::{enum_schema, object_schema, schemas};
-use crate::report::{NodeReport, RegionReport, Report, ReportSummary};
+use crate::model::schema::{enum_schema, schemas};
 use crate::view::{LocalStatus, NodeRank};
 
 schemas! {
@@ -19,8 +18,4 @@ schemas! {
         "description": "When the node is considered: first `usable`, then `backup`, `out_of_reach` and `last_resort`; \
             `excluded` never.",
     });
-    Report: "Report" = object_schema("Traffic, errors and performance in a period, with recommendations.");
-    ReportSummary: "Summary" = object_schema("Totals of all regions.");
-    RegionReport: "RegionReport" = object_schema("Report on one region.");
-    NodeReport: "NodeReport" = object_schema("Report on one node.");
 }

@@ -6,8 +6,8 @@
 //! on disk the last term and plan that changed each node. It rejects older requests, and responds to repeated ones with
 //! the stored result.
 //!
-//! `executor.rs` processes the orders of leaders (`order.rs`), and `fence.rs` has the state that it stores. The drivers
-//! are `exec.rs` and `docker/`. `container_measurement.rs` is about measurements from inside of a container.
+//! `executor/` processes the orders of leaders (`order.rs`), and `fence/` has the state that it stores. The drivers
+//! are `exec/` and `docker/`. `container_measurement.rs` is about measurements from inside of a container.
 //!
 //! `container_watch.rs` tracks the addresses of containers, and `location.rs` compares them with those of their nodes.
 //! `located_containers.rs` and `restart_watch.rs` decide which addresses stay valid while a driver or its engine does

@@ -26,7 +26,7 @@ use evenkeel_control::history::History;
 use evenkeel_control::limits::LimitsHandle;
 use evenkeel_control::speed_test::SpeedHandle;
 use evenkeel_control::users::UsersHandle;
-use evenkeel_core::model::{ClusterName, PeerId, Preset, RegionName};
+use evenkeel_core::model::{ClusterName, PeerId, PeerState, Preset, RegionName};
 use evenkeel_core::peer_path::PathStatus;
 use evenkeel_core::sys::DataFolder;
 use evenkeel_core::tls::NodeTlsCell;
@@ -102,6 +102,11 @@ impl Handles {
     /// Returns the leader and the electors, as this peer knows them.
     pub fn election_status(&self) -> Arc<ElectionStatus> {
         Arc::clone(&self.state().election)
+    }
+
+    /// Returns the ids of dead peers. Their data is missing from every list.
+    pub(crate) fn dead_peers(&self) -> Vec<PeerId> {
+        self.state().peers.iter().filter(|row| row.state == PeerState::Dead).map(|row| row.id.clone()).collect()
     }
 
     /// Returns the paths for traffic through other peers.

@@ -174,7 +174,7 @@ mod tests {
             json["type"].as_str().unwrap().to_owned()
         };
         let samples = messages.map(|message| Sample::json(&name(&message), message));
-        check(concat!(env!("CARGO_MANIFEST_DIR"), "/src/cli/run/released"), &samples, &[]);
+        check(concat!(env!("CARGO_MANIFEST_DIR"), "/src/process/released"), &samples, &[]);
     }
 
     #[test]

@@ -2,16 +2,16 @@
 //! and never waits for another thread.
 //!
 //! `worker/accept.rs` accepts connections, `first_bytes/` reads their PROXY header and does the TLS handshake, and then
-//! `http/`, `tcp.rs` or `forward_proxy/` handles each request or connection as follows:
+//! `http/`, `tcp/` or `forward_proxy/` handles each request or connection as follows:
 //!
 //! 1. `route/` finds the matching routes, and `request_limits.rs` checks their limits.
 //! 2. `upstream_target.rs` determines the destination: by the routes, or else the pool of the listener.
 //! 3. `pick.rs` picks a node of the pool with `view/pick.rs`, or waits for one.
 //! 4. `connect.rs` takes an idle connection from `upstream_pool.rs`, or opens one. `attempts.rs` decides whether
 //!    another attempt follows a failed one.
-//! 5. `copy.rs` moves the bytes.
+//! 5. `copy/` moves the bytes.
 //!
-//! `explain.rs` does steps 1 to 3 with the same code, and sends nothing.
+//! `explain/` does steps 1 to 3 with the same code, and sends nothing.
 
 pub mod access_log;
 mod attempts;

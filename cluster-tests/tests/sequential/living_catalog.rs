@@ -92,8 +92,8 @@ impl Peer {
         let runtime = Runtime::new().expect("a runtime");
         let running = runtime.block_on(evenkeel::start(settings)).expect("a peer");
         runtime.block_on(running.handles().readiness.settled());
-        let agreed = &running.handles().agreed;
-        wait_until("the first catalog to be committed", || agreed.catalog.applied().revision().is_some());
+        let handles = running.handles();
+        wait_until("the first catalog to be committed", || handles.catalog.applied().revision().is_some());
         running.peer().set_catalog(Arc::new(catalog));
         let peer = Self { running: Some(running), runtime, _folder: folder };
         let view = &peer.running().handles().view;

@@ -66,6 +66,8 @@ pub(crate) enum RequiredAccess {
     Nothing,
     /// A user with at least this role.
     Role(UserRole),
+    /// Root or the user that runs the peer, at the socket for commands. Everywhere else, the path does not exist.
+    CommandSocket,
 }
 
 /// The authenticated user of a request.
@@ -82,6 +84,22 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
+    /// Returns true if the role of the caller is enough for this access.
+    pub(crate) fn may(&self, access: RequiredAccess) -> bool {
+        self.require(access).is_ok()
+    }
+
+    /// Returns an error unless the role of the caller is enough for this access.
+    pub(crate) fn require(&self, access: RequiredAccess) -> Result<(), ApiError> {
+        let role = match access {
+            RequiredAccess::Nothing => return Ok(()),
+            RequiredAccess::Role(role) => role,
+            RequiredAccess::CommandSocket => UserRole::Admin,
+        };
+        let refused = self.user.as_ref().filter(|_| !self.role.includes(role));
+        refused.map_or(Ok(()), |user| Err(ApiError::forbidden(user, self.role, role)))
+    }
+
     /// Returns true if the caller may see passwords in the catalog, which only admins may. `None`: the request was not
     /// authenticated.
     pub(crate) fn can_see_secrets(caller: Option<&Self>) -> bool {
@@ -254,12 +272,20 @@ pub(crate) fn check_expiry(user: &User) -> Result<(), ApiError> {
 
 /// A request to change something. It is written to the log when it is dropped: after the response, or when the client
 /// disconnects.
-struct ChangeRecord {
+pub(crate) struct ChangeRecord {
     method: Method,
     path: String,
     user: Option<UserName>,
     from: ApiClient,
-    status: Option<u16>,
+    pub(crate) status: Option<u16>,
+}
+
+impl ChangeRecord {
+    /// Begins the record of a request; `None`: it changes nothing.
+    pub(crate) fn begin(method: &Method, path: &str, caller: &Caller, from: ApiClient) -> Option<Self> {
+        let (path, user) = (path.to_owned(), caller.user.clone());
+        (!method.is_safe()).then(|| Self { method: method.clone(), path, user, from, status: None })
+    }
 }
 
 impl Drop for ChangeRecord {
@@ -277,25 +303,18 @@ pub(crate) async fn authorize(
     mut request: Request,
     next: Next,
 ) -> Result<Response, ApiError> {
-    let RequiredAccess::Role(role) = needs else { return Ok(next.run(request).await) };
+    if needs == RequiredAccess::Nothing {
+        return Ok(next.run(request).await);
+    }
     let client = ApiClient::from_extensions(request.extensions());
-    let caller = match request.extensions().get::<Caller>() {
-        // The dashboard sends requests to the API within the process, for a user whom it has authenticated.
-        Some(caller) => caller.clone(),
-        None => gate.authenticate(request.headers(), client).await?,
-    };
+    let caller = gate.authenticate(request.headers(), client).await?;
     // Instances renew their leases all the time. The log has the beginning and the end of each.
-    let is_renewal = role == UserRole::Register && request.method() == Method::PUT;
-    let mut change = (!request.method().is_safe() && !is_renewal).then(|| ChangeRecord {
-        method: request.method().clone(),
-        path: request.uri().path().to_owned(),
-        user: caller.user.clone(),
-        from: client,
-        status: None,
-    });
-    let response = match &caller.user {
-        Some(user) if !caller.role.includes(role) => ApiError::forbidden(user, caller.role, role).into_response(),
-        _ => {
+    let is_renewal = needs == RequiredAccess::Role(UserRole::Register) && request.method() == Method::PUT;
+    let mut change =
+        if is_renewal { None } else { ChangeRecord::begin(request.method(), request.uri().path(), &caller, client) };
+    let response = match caller.require(needs) {
+        Err(error) => error.into_response(),
+        Ok(()) => {
             request.extensions_mut().insert(caller);
             next.run(request).await
         }

@@ -33,7 +33,7 @@ impl Authenticator {
     ) -> Result<Zeroizing<String>, ApiError> {
         let settings = self.0.settings.load_full();
         if !is_safe_for_passwords(client, settings.tls().is_some()) {
-            return Err(ApiError::rejected(
+            return Err(ApiError::new(
                 StatusCode::FORBIDDEN,
                 "no_tls",
                 "Passwords from other machines are only accepted over TLS",

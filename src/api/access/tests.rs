@@ -1,8 +1,6 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use std::sync::Arc;
-
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{Method, StatusCode, header};
@@ -14,8 +12,8 @@ use serde_json::Value;
 use tower::ServiceExt;
 
 use super::*;
-use crate::api::paths::operations;
 use crate::api::server::router::router;
+use crate::api::subjects::public_endpoints;
 use crate::api::tests::{gate, handles};
 
 fn token_of(role: UserRole) -> String {
@@ -40,7 +38,7 @@ async fn send(
     method: Method,
     path: &str,
 ) -> (StatusCode, Value) {
-    send_to(router(handles(), gate.clone(), Arc::default()), client, authorization, method, path).await
+    send_to(router(handles(), gate.clone()), client, authorization, method, path).await
 }
 
 async fn send_to(
@@ -71,15 +69,15 @@ const CLIENT: ApiClient = ApiClient::Ip(IpAddr::V4(std::net::Ipv4Addr::new(10, 0
 
 #[tokio::test(start_paused = true)]
 async fn every_operation_requires_its_role() {
-    let api = router(handles(), gate(users_of_all_roles()), Arc::default());
-    for operation in operations() {
+    let api = router(handles(), gate(users_of_all_roles()));
+    for operation in public_endpoints().map(|endpoint| endpoint.route) {
         let path = operation.path.replace(['{', '}'], "");
         let send_with = async |authorization: &str| {
             send_to(api.clone(), CLIENT, authorization, operation.method.clone(), &path).await
         };
         let (anonymous, _) = send_with("").await;
         let request = format!("{} {path}", operation.method);
-        let RequiredAccess::Role(needed) = operation.needs else {
+        let RequiredAccess::Role(needed) = operation.access else {
             assert_eq!(anonymous, StatusCode::OK, "{request}");
             continue;
         };
@@ -225,7 +223,7 @@ async fn requests_from_a_page_with_another_port_or_scheme_are_rejected() {
     ] {
         let request = Request::builder().uri("/api/v1/nodes").header(header::HOST, "localhost:8080");
         let request = request.header(header::ORIGIN, origin).body(Body::empty()).unwrap();
-        let router = router(handles(), gate(UserList::default()), Arc::default());
+        let router = router(handles(), gate(UserList::default()));
         assert_eq!(router.oneshot(request).await.unwrap().status(), status, "{origin}");
     }
 }

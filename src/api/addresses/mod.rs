@@ -5,53 +5,57 @@ pub(crate) mod command;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use axum::Json;
-use axum::body::Bytes;
-use axum::extract::{Path, State};
-use axum::http::{StatusCode, Uri};
-use axum::response::Response;
+use axum::http::StatusCode;
 use evenkeel_control::addresses::{AddressReport, Claim, MoveCause, MoveError};
 use evenkeel_core::model::PeerId;
+use evenkeel_core::telemetry::metrics;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 
+use super::metrics::writer::{EncodeResult, MetricsWriter};
+use super::operation::endpoint::Endpoint;
 use super::operation::error::ApiError;
-use super::operation::list::{PageRequest, QueryParams};
-use super::operation::values::rfc3339_from_ms;
-use super::operation::write::{WriteHeaders, parse_optional_body};
+use super::operation::list::ListResponse;
+use super::operation::lookup::find_name;
+use super::operation::values::{Open, rfc3339_from_ms};
+use super::operation::{ApiRoute, Call, Operation};
+use crate::config::api_users::UserRole;
 use crate::peer::Handles;
 
+pub(crate) fn endpoints() -> Vec<Endpoint> {
+    vec![Endpoint::of::<ListAddresses>(), Endpoint::of::<MoveAddress>()]
+}
+
 /// An address that moves between peers.
-#[derive(JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "FloatingAddress")]
 pub(crate) struct FloatingAddressResponse {
-    address: IpAddr,
+    pub(crate) address: IpAddr,
     /// The peer that clients reach at the address; `null` if none that responds holds it.
-    holder: Option<PeerId>,
+    pub(crate) holder: Option<PeerId>,
     /// The time at which the holder took the address.
-    since: Option<String>,
+    pub(crate) since: Option<String>,
     /// The reason why the holder took the address.
-    cause: Option<MoveCause>,
+    pub(crate) cause: Option<Open<MoveCause>>,
     /// The peers that have the address in their settings.
-    peers: Vec<PeerResponse>,
+    pub(crate) peers: Vec<AddressPeerResponse>,
 }
 
 /// The state of a floating address at one peer.
-#[derive(JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "FloatingAddressPeer")]
-struct PeerResponse {
-    peer: PeerId,
+pub(crate) struct AddressPeerResponse {
+    pub(crate) peer: PeerId,
     /// `holding`, `handing_over`, `taking` (its command runs), `standby`, or `unable`.
-    state: &'static str,
-    prefer: bool,
+    pub(crate) state: String,
+    pub(crate) prefer: bool,
     /// Number of pools in which the peer has a usable node; `null` if it cannot serve clients at the address.
-    usable_pools: Option<u16>,
+    pub(crate) usable_pools: Option<u16>,
     /// A fault that concerns the address at this peer.
-    problem: Option<String>,
+    pub(crate) problem: Option<String>,
 }
 
-impl PeerResponse {
+impl AddressPeerResponse {
     fn new(peer: &PeerId, claim: &Claim) -> Self {
         let state = match &claim.holding {
             Some(holding) if holding.is_routing => "taking",
@@ -62,12 +66,18 @@ impl PeerResponse {
         };
         let not_accepting = "the peer is starting or shutting down, or has no listener for this address";
         let problem = claim.obstacle.clone().or_else(|| claim.usable_pools.is_none().then(|| not_accepting.to_owned()));
-        Self { peer: peer.clone(), state, prefer: claim.is_preferred, usable_pools: claim.usable_pools, problem }
+        Self {
+            peer: peer.clone(),
+            state: state.to_owned(),
+            prefer: claim.is_preferred,
+            usable_pools: claim.usable_pools,
+            problem,
+        }
     }
 }
 
 /// Groups the claims of all peers by their address.
-fn describe_addresses(reports: &[(PeerId, AddressReport)]) -> Vec<(String, FloatingAddressResponse)> {
+fn describe_addresses(reports: &[(PeerId, AddressReport)]) -> Vec<FloatingAddressResponse> {
     let mut by_address: BTreeMap<IpAddr, Vec<(&PeerId, &Claim)>> = BTreeMap::new();
     for (peer, report) in reports {
         report.claims.iter().for_each(|claim| by_address.entry(claim.address).or_default().push((peer, claim)));
@@ -75,65 +85,79 @@ fn describe_addresses(reports: &[(PeerId, AddressReport)]) -> Vec<(String, Float
     let describe = |(address, claims): (IpAddr, Vec<(&PeerId, &Claim)>)| {
         let holder = claims.iter().filter(|(_, claim)| claim.is_routed()).max_by_key(|(_, claim)| claim.term);
         let holding = holder.and_then(|(_, claim)| claim.holding.as_ref());
-        let response = FloatingAddressResponse {
+        FloatingAddressResponse {
             address,
             holder: holder.map(|(peer, _)| PeerId::clone(peer)),
             since: holding.map(|holding| rfc3339_from_ms(holding.since_ms)),
-            cause: holding.map(|holding| holding.cause),
-            peers: claims.iter().map(|(peer, claim)| PeerResponse::new(peer, claim)).collect(),
-        };
-        (address.to_string(), response)
+            cause: holding.map(|holding| holding.cause.into()),
+            peers: claims.iter().map(|(peer, claim)| AddressPeerResponse::new(peer, claim)).collect(),
+        }
     };
     by_address.into_iter().map(describe).collect()
 }
 
-/// `GET /api/v1/addresses`: lists the floating addresses of all peers.
-pub(crate) async fn list(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
-    let page = PageRequest::from_params(&QueryParams::from_uri(&uri, &PageRequest::PARAMS)?)?;
-    let (reports, missing) = handles.addresses.read_all(handles.context()).await;
-    Ok(page.paginate_with_missing(describe_addresses(&reports), |(key, _)| key, |(_, of)| json!(of), missing))
-}
+#[derive(Deserialize, JsonSchema, Serialize)]
+struct ListAddresses {}
 
-/// The next holder of an address.
-#[derive(Default, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct MoveRequest {
-    /// Default: the best other peer. If this is the holder, it announces the address or runs its command again.
-    #[serde(default)]
-    to: Option<PeerId>,
+impl Operation for ListAddresses {
+    const ROUTE: ApiRoute = ApiRoute::list("/api/v1/addresses", "List floating addresses with their holders");
+    type Response = ListResponse<FloatingAddressResponse>;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let (reports, missing) = call.handles.addresses.read_all(call.handles.context()).await;
+        Ok(call.page.select(describe_addresses(&reports), |of| of.address.to_string(), |of| of, missing))
+    }
 }
 
 /// A move that has begun. It takes about two seconds; the list of addresses shows its end.
-#[derive(JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "FloatingAddressMove")]
 pub(crate) struct MoveResponse {
-    address: IpAddr,
-    from: PeerId,
-    to: PeerId,
+    pub(crate) address: IpAddr,
+    pub(crate) from: PeerId,
+    pub(crate) to: PeerId,
 }
 
-/// `POST /api/v1/addresses/{address}/move`: lets the holder of an address hand it over.
-pub(crate) async fn begin_move(
-    State(handles): State<Handles>,
-    Path(text): Path<String>,
-    uri: Uri,
-    headers: WriteHeaders,
-    body: Bytes,
-) -> Result<Json<MoveResponse>, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let (by, MoveRequest { to }) =
-        (headers.reject_conditions_and_key()?.into_unconditional_author()?, parse_optional_body(&body)?);
-    let (addresses, context) = (&handles.addresses, handles.context());
-    let all = describe_addresses(&addresses.read_all(context).await.0);
-    let found = all.iter().find(|(_, of)| text.parse() == Ok(of.address));
-    let (_, FloatingAddressResponse { address, holder, .. }) =
-        found.ok_or_else(|| ApiError::unknown("address", &text, all.iter().map(|(key, _)| key.as_str())))?;
-    let rejected = |error: MoveError| {
-        let hint = "`evenkeel addresses` or GET /api/v1/addresses shows the state of each peer.";
-        ApiError::rejected(StatusCode::CONFLICT, "address_stays", format!("Cannot move {address}: {error}"), hint)
-    };
-    let from = holder.clone().ok_or_else(|| rejected(MoveError::NotHeld))?;
-    let to = addresses.begin_move(context, (&from, *address), to).await.map_err(rejected)?;
-    tracing::info!(by = by.as_str(), %address, %from, %to, "A move of a floating address was requested");
-    Ok(Json(MoveResponse { address: *address, from, to }))
+/// The next holder of an address.
+#[derive(Deserialize, JsonSchema, Serialize)]
+#[serde(deny_unknown_fields)]
+#[schemars(rename = "MoveRequest")]
+struct MoveAddress {
+    address: String,
+    /// Default: the best other peer. If this is the holder, it announces the address or runs its command again.
+    #[schemars(with = "Option<PeerId>")]
+    to: Option<String>,
+}
+
+impl Operation for MoveAddress {
+    const ROUTE: ApiRoute = ApiRoute::post(
+        "/api/v1/addresses/{address}/move",
+        UserRole::Operator,
+        "Begin to move a floating address to another peer",
+    );
+    type Response = MoveResponse;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let (by, to) = (call.author()?, self.to.as_deref().map(str::parse::<PeerId>).transpose());
+        let to = to.map_err(|why| ApiError::bad_field("to", why))?;
+        let (addresses, context) = (&call.handles.addresses, call.handles.context());
+        let all = describe_addresses(&addresses.read_all(context).await.0);
+        let text = self.address.parse().map_or(self.address, |address: IpAddr| address.to_string());
+        let address = find_name("address", &text, all.iter().map(|of| &of.address))?;
+        let holder = all.into_iter().find(|of| of.address == address).and_then(|of| of.holder);
+        let rejected = |error: MoveError| {
+            let hint = "`evenkeel addresses` or GET /api/v1/addresses shows the state of each peer.";
+            ApiError::new(StatusCode::CONFLICT, "address_stays", format!("Cannot move {address}: {error}"), hint)
+        };
+        let from = holder.ok_or_else(|| rejected(MoveError::NotHeld))?;
+        let to = addresses.begin_move(context, (&from, address), to).await.map_err(rejected)?;
+        tracing::info!(by = by.as_str(), %address, %from, %to, "A move of a floating address was requested");
+        Ok(MoveResponse { address, from, to })
+    }
+}
+
+pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
+    let held = handles.addresses.list().into_iter();
+    let held: Vec<_> = held.map(|(address, is_held)| (address.to_string(), is_held)).collect();
+    page.write_metric(metrics::ADDRESS_HELD, held.iter().map(|(address, is_held)| ([address.as_str()], *is_held)))
 }

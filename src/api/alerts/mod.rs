@@ -3,52 +3,81 @@
 pub(crate) mod command;
 pub(crate) mod silences;
 
-use axum::Json;
-use axum::extract::{Path, State};
-use axum::http::Uri;
-use axum::response::{IntoResponse, Response};
+use clap::Args;
 use evenkeel_control::alert::{ActiveAlert, ReceiverReply, ReceiverTest};
 use evenkeel_control::problems::Problem;
-use evenkeel_core::model::{Alert, PeerId, PoolName, ReceiverName, RegionName};
+use evenkeel_core::model::{Alert, AlertSubject, PeerId, PoolName, ReceiverName, RegionName};
+use evenkeel_core::telemetry::metrics;
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use self::silences::SilenceResponse;
+use super::metrics::writer::{EncodeResult, MetricsWriter};
+use super::operation::endpoint::Endpoint;
 use super::operation::error::ApiError;
-use super::operation::list::{PageRequest, QueryParams};
+use super::operation::input::{name_schema, parse_name};
+use super::operation::list::ListResponse;
 use super::operation::values::rfc3339_from_ms;
-use super::problems::Problems;
+use super::operation::{ApiRoute, Call, Operation};
+use crate::config::api_users::UserRole;
 use crate::peer::Handles;
 
-/// `GET /api/v1/alerts?pool=&region=`: lists the active alerts.
-pub(crate) async fn list(State(problems): State<Problems>, uri: Uri) -> Result<Response, ApiError> {
-    let params = QueryParams::from_uri(&uri, &[&["pool", "region"], &PageRequest::PARAMS[..]].concat())?;
-    let (pool, region) = (params.parse_name::<PoolName>("pool")?, params.parse_name::<RegionName>("region")?);
-    let handles = problems.handles();
-    let (problems, mut raised) = problems.current_with_alerts();
-    raised.retain(|raised| {
-        let subject = &raised.alert.alert.subject;
-        (pool.is_none() || subject.pool == pool) && (region.is_none() || subject.region == region)
-    });
-    let show = |raised: &ActiveAlert| AlertResponse::new(raised, &problems);
-    Ok(PageRequest::from_params(&params)?.paginate(raised, |raised| &raised.name, show, handles))
+pub(crate) fn endpoints() -> Vec<Endpoint> {
+    vec![
+        Endpoint::of::<ListAlerts>(),
+        Endpoint::of::<TestReceiver>(),
+        Endpoint::of::<silences::ListSilences>(),
+        Endpoint::of::<silences::BeginSilence>(),
+        Endpoint::of::<silences::EndSilence>(),
+    ]
 }
 
-#[derive(JsonSchema, Serialize)]
+#[derive(Deserialize, JsonSchema, Serialize)]
+pub(crate) struct ListAlerts {
+    /// Only this pool.
+    #[serde(default)]
+    #[schemars(schema_with = "name_schema")]
+    pub(crate) pool: Option<String>,
+    /// Only this region.
+    #[serde(default)]
+    #[schemars(schema_with = "name_schema")]
+    pub(crate) region: Option<String>,
+}
+
+impl Operation for ListAlerts {
+    const ROUTE: ApiRoute = ApiRoute::list("/api/v1/alerts", "List active alerts");
+    type Response = ListResponse<AlertResponse>;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let (pool, region) = (
+            parse_name::<PoolName>("pool", self.pool.as_deref())?,
+            parse_name::<RegionName>("region", self.region.as_deref())?,
+        );
+        let (problems, mut raised) = call.api.problems.current_with_alerts();
+        raised.retain(|raised| {
+            let subject = &raised.alert.alert.subject;
+            (pool.is_none() || subject.pool == pool) && (region.is_none() || subject.region == region)
+        });
+        Ok(call.paginate(raised, |raised| raised.name.clone(), |raised| AlertResponse::new(&raised, &problems)))
+    }
+}
+
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "AlertRaised")]
 pub(crate) struct AlertResponse {
     /// Identifier, such as `node_down:web:eu-west`.
-    name: String,
+    pub(crate) name: String,
     #[serde(flatten)]
-    alert: Alert,
+    pub(crate) alert: Alert,
     /// The time at which the alert was raised.
-    raised_at: String,
+    pub(crate) raised_at: String,
     /// The time since which the peer that responds has seen the problem.
-    since: String,
+    #[serde(default)]
+    pub(crate) since: String,
     /// The strategy to which the pool was switched while the alert is active.
-    strategy: Option<String>,
+    pub(crate) strategy: Option<String>,
     /// The silence that stops notifications of this alert.
-    silence: Option<SilenceResponse>,
+    pub(crate) silence: Option<SilenceResponse>,
 }
 
 impl AlertResponse {
@@ -72,40 +101,49 @@ impl AlertResponse {
 }
 
 /// The response of a receiver to a test message.
-#[derive(JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "ReceiverTested")]
 pub(crate) struct ReceiverTestResponse {
-    receiver: ReceiverName,
+    pub(crate) receiver: ReceiverName,
     /// The peer that sent the message.
-    peer: PeerId,
+    pub(crate) peer: PeerId,
     /// True if the receiver accepted the message.
-    delivered: bool,
+    pub(crate) delivered: bool,
     /// The HTTP status; `null` if there was no HTTP response.
-    status: Option<u16>,
+    pub(crate) status: Option<u16>,
     /// The response as text, or the reason why there is none.
-    answer: String,
+    pub(crate) answer: String,
     /// The next step if the message was not delivered.
-    hint: Option<&'static str>,
+    pub(crate) hint: Option<String>,
 }
 
-/// `POST /api/v1/alerts/receivers/{receiver}/test`: sends a test message to a webhook or command.
-pub(crate) async fn test_receiver(
-    State(handles): State<Handles>,
-    Path(name): Path<String>,
-    uri: Uri,
-) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let applied = handles.catalog.applied();
-    let policies = applied.catalog.pools().iter().map(|pool| applied.catalog.alerts_of(pool));
-    let named = || policies.chain([applied.catalog.alerts(None)]).flat_map(|policy| &policy.notify);
-    let unknown = || ApiError::unknown("receiver", &name, named().map(ReceiverName::as_str));
-    let Ok(receiver) = name.parse::<ReceiverName>() else { return Err(unknown()) };
-    let Ok(ReceiverTest { peer, reply }) = handles.alerts.test_receiver(&receiver).await else {
-        return Err(unknown());
-    };
-    let hint = hint_for_reply(&reply);
-    let ReceiverReply { is_taken, status, text } = reply;
-    Ok(Json(ReceiverTestResponse { receiver, peer, delivered: is_taken, status, answer: text, hint }).into_response())
+#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+struct TestReceiver {
+    /// Name of a `[[webhook]]` or `[[command]]` in the settings of any running peer.
+    receiver: String,
+}
+
+impl Operation for TestReceiver {
+    const ROUTE: ApiRoute = ApiRoute::post(
+        "/api/v1/alerts/receivers/{receiver}/test",
+        UserRole::Operator,
+        "Send a receiver a test message",
+    );
+    type Response = ReceiverTestResponse;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let applied = call.handles.catalog.applied();
+        let policies = applied.catalog.pools().iter().map(|pool| applied.catalog.alerts_of(pool));
+        let named = || policies.chain([applied.catalog.alerts(None)]).flat_map(|policy| &policy.notify);
+        let unknown = || ApiError::unknown("receiver", &self.receiver, named().map(ReceiverName::as_str));
+        let Ok(receiver) = self.receiver.parse::<ReceiverName>() else { return Err(unknown()) };
+        let Ok(ReceiverTest { peer, reply }) = call.handles.alerts.test_receiver(&receiver).await else {
+            return Err(unknown());
+        };
+        let hint = hint_for_reply(&reply).map(str::to_owned);
+        let ReceiverReply { is_taken, status, text } = reply;
+        Ok(ReceiverTestResponse { receiver, peer, delivered: is_taken, status, answer: text, hint })
+    }
 }
 
 fn hint_for_reply(reply: &ReceiverReply) -> Option<&'static str> {
@@ -128,6 +166,19 @@ fn hint_for_reply(reply: &ReceiverReply) -> Option<&'static str> {
         Some(300..=399) => "Set the url of the receiver to the URL to which the service redirects.",
         Some(_) => "The service has an error. Try again later.",
     })
+}
+
+pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
+    let raised = handles.alerts.raised();
+    page.write_metric(metrics::ALERTS, raised.iter().map(|raised| (alert_labels(&raised.alert.alert), true)))?;
+    let silenced = raised.iter().map(|raised| (alert_labels(&raised.alert.alert), raised.silence.is_some()));
+    page.write_metric(metrics::ALERTS_SILENCED, silenced)
+}
+
+fn alert_labels(Alert { subject, level, .. }: &Alert) -> [&str; 4] {
+    let AlertSubject { condition, pool, region } = subject;
+    let (pool, region) = (pool.as_ref().map_or("", PoolName::as_str), region.as_ref().map_or("", RegionName::as_str));
+    [condition.name(), level.name(), pool, region]
 }
 
 #[cfg(test)]

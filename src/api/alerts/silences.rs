@@ -3,11 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use axum::Json;
-use axum::body::Bytes;
-use axum::extract::{Path, State};
-use axum::http::{StatusCode, Uri};
-use axum::response::{IntoResponse, Response};
+use clap::Args;
 use evenkeel_cluster::catalog::{CatalogChange, ManagedSilence, SilenceChange, WriteReceipt};
 use evenkeel_core::model::{AlertCondition, Catalog, PoolName, RegionName};
 use evenkeel_core::settings::find_nearest;
@@ -15,29 +11,30 @@ use evenkeel_core::sys;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::api::failover::{check_reason, parse_duration};
 use crate::api::operation::error::ApiError;
-use crate::api::operation::list::{PageRequest, QueryParams};
+use crate::api::operation::input::{check_reason, parse_duration_field};
+use crate::api::operation::list::ListResponse;
+use crate::api::operation::lookup::find_catalog_pool;
 use crate::api::operation::values::{rfc3339_from_ms, whole_ms};
-use crate::api::operation::write::{WriteHeaders, parse_body};
-use crate::peer::Handles;
+use crate::api::operation::{ApiRoute, Call, Operation};
+use crate::config::api_users::UserRole;
 
 const DURATIONS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(30 * 24 * 3_600);
 
 /// A silence, which stops notifications of some alerts.
-#[derive(JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "Silence")]
 pub(crate) struct SilenceResponse {
-    id: String,
+    pub(crate) id: String,
     /// `null` for alerts of all pools, and for alerts without a pool.
-    pool: Option<PoolName>,
-    region: Option<RegionName>,
-    condition: Option<String>,
-    since: String,
-    until: String,
-    reason: String,
+    pub(crate) pool: Option<PoolName>,
+    pub(crate) region: Option<RegionName>,
+    pub(crate) condition: Option<String>,
+    pub(crate) since: String,
+    pub(crate) until: String,
+    pub(crate) reason: String,
     /// The user who created it.
-    by: String,
+    pub(crate) by: String,
 }
 
 impl SilenceResponse {
@@ -55,86 +52,91 @@ impl SilenceResponse {
     }
 }
 
-/// `GET /api/v1/alerts/silences`: lists the active silences.
-pub(crate) async fn list(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
-    let page = PageRequest::from_params(&QueryParams::from_uri(&uri, &PageRequest::PARAMS)?)?;
-    let (applied, now_ms) = (handles.catalog.applied(), sys::wall_now_ms());
-    let silences = applied.managed().into_iter().flat_map(|managed| &managed.silences);
-    let active = silences.filter(|(_, silence)| silence.is_active(now_ms)).collect();
-    Ok(page.paginate(
-        active,
-        |(id, _)| id.as_str(),
-        |(id, silence)| SilenceResponse::from_managed(id, silence),
-        &handles,
-    ))
-}
+#[derive(Deserialize, JsonSchema, Serialize)]
+pub(super) struct ListSilences {}
 
-/// The alerts to silence. Set at least one of `pool`, `region` and `condition`, or only `all`.
-#[derive(Deserialize, JsonSchema)]
-#[schemars(rename = "SilenceAsked")]
-#[serde(deny_unknown_fields)]
-pub(crate) struct SilenceRequest {
-    #[serde(default)]
-    pool: Option<String>,
-    #[serde(default)]
-    region: Option<String>,
-    #[serde(default)]
-    condition: Option<String>,
-    /// Silence all alerts.
-    #[serde(default)]
-    all: bool,
-    /// Duration, such as `2h`.
-    duration: String,
-    #[serde(default)]
-    reason: Option<String>,
+impl Operation for ListSilences {
+    const ROUTE: ApiRoute = ApiRoute::list("/api/v1/alerts/silences", "List active silences");
+    type Response = ListResponse<SilenceResponse>;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let (applied, now_ms) = (call.handles.catalog.applied(), sys::wall_now_ms());
+        let silences = applied.managed().into_iter().flat_map(|managed| &managed.silences);
+        let active = silences.filter(|(_, silence)| silence.is_active(now_ms));
+        Ok(call.paginate(
+            active,
+            |(id, _)| String::clone(id),
+            |(id, silence)| SilenceResponse::from_managed(id, silence),
+        ))
+    }
 }
 
 /// The new silence.
-#[derive(JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "SilenceBegun")]
 pub(crate) struct NewSilenceResponse {
     /// The id of the silence; `id` is the id of the write.
-    silence: String,
+    pub(crate) silence: String,
     #[serde(flatten)]
-    written: WriteReceipt,
+    pub(crate) written: WriteReceipt,
 }
 
-/// `POST /api/v1/alerts/silences`: creates a silence, which stops notifications of some alerts.
-pub(crate) async fn begin(
-    State(handles): State<Handles>,
-    uri: Uri,
-    headers: WriteHeaders,
-    bytes: Bytes,
-) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let SilenceRequest { pool, region, condition, all, duration, reason } = parse_body(&bytes)?;
-    let is_limited = pool.is_some() || region.is_some() || condition.is_some();
-    if is_limited == all {
-        return Err(ApiError::bad_body("Set a pool, a region or a condition, or only \"all\": true."));
+/// The alerts to silence. Set at least one of `pool`, `region` and `condition`, or only `all`.
+#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[serde(deny_unknown_fields)]
+#[schemars(rename = "SilenceAsked")]
+pub(super) struct BeginSilence {
+    /// Alerts of this pool.
+    #[arg(long)]
+    pool: Option<String>,
+    /// Alerts of this region.
+    #[arg(long)]
+    region: Option<String>,
+    /// Alerts of this condition, such as node_down.
+    #[arg(long)]
+    condition: Option<String>,
+    /// Every alert.
+    #[arg(long, conflicts_with_all = ["pool", "region", "condition"])]
+    #[serde(default)]
+    all: bool,
+    /// Duration, such as 2h; at most 30d.
+    #[arg(long = "for", value_name = "TIME")]
+    pub(super) duration: String,
+    /// Reason, shown in the list of silences.
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
+}
+
+impl Operation for BeginSilence {
+    const ROUTE: ApiRoute =
+        ApiRoute::post("/api/v1/alerts/silences", UserRole::Operator, "Silence alerts for a limited time")
+            .with_statuses(&[201])
+            .idempotent();
+    type Response = NewSilenceResponse;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let Self { pool, region, condition, all, duration, reason } = self;
+        let is_limited = pool.is_some() || region.is_some() || condition.is_some();
+        if is_limited == all {
+            return Err(ApiError::bad_body("Set a pool, a region or a condition, or only \"all\": true."));
+        }
+        let duration = parse_duration_field("duration", Some(&duration), DURATIONS)?.unwrap_or_default();
+        let pool = pool.map(|name| find_catalog_pool(&call.handles, &name)).transpose()?;
+        let region = region.map(|name| name.parse().map_err(|why| ApiError::bad_field("region", why))).transpose()?;
+        let applied = call.handles.catalog.applied();
+        let warning = region.as_ref().and_then(|region| describe_unused_region(region, &applied.catalog));
+        let silencing = SilenceChange::Begin {
+            pool,
+            region,
+            condition: condition.map(|name| parse_condition(&name)).transpose()?,
+            duration_ms: whole_ms(duration),
+            reason: check_reason(reason)?,
+        };
+        let (revision, mut written) =
+            call.write_headers()?.write_with_log_revision(&call.handles, CatalogChange::Silence(silencing)).await?;
+        written.warnings.extend(warning);
+        Ok(NewSilenceResponse { silence: SilenceChange::silence_id(revision), written })
     }
-    let applied = handles.catalog.applied();
-    let pool = pool.map(|name| {
-        let found = applied.catalog.pools().iter().find(|pool| pool.name.as_str() == name);
-        let names = || applied.catalog.pools().iter().map(|pool| pool.name.as_str());
-        found.map(|pool| pool.name.clone()).ok_or_else(|| ApiError::unknown("pool", &name, names()))
-    });
-    let region = region.map(|name| {
-        name.parse::<RegionName>().map_err(|error| ApiError::bad_body(format!("Invalid value for \"region\": {error}")))
-    });
-    let duration = parse_duration(Some(duration), DURATIONS)?.unwrap_or_default();
-    let (pool, region) = (pool.transpose()?, region.transpose()?);
-    let warning = region.as_ref().and_then(|region| describe_unused_region(region, &applied.catalog));
-    let silencing = SilenceChange::Begin {
-        pool,
-        region,
-        condition: condition.map(|name| parse_condition(&name)).transpose()?,
-        duration_ms: whole_ms(duration),
-        reason: check_reason("reason", reason)?,
-    };
-    let (revision, mut written) = headers.write_with_log_revision(&handles, CatalogChange::Silence(silencing)).await?;
-    written.warnings.extend(warning);
-    let response = NewSilenceResponse { silence: SilenceChange::silence_id(revision), written };
-    Ok((StatusCode::CREATED, Json(response)).into_response())
 }
 
 /// Returns a warning if no alert can have this region. Alerts have the region that their nodes have in the catalog.
@@ -160,15 +162,20 @@ fn parse_condition(name: &str) -> Result<String, ApiError> {
     Err(ApiError::bad_body(format!("Unknown condition {:?}. {hint}", evenkeel_core::settings::shorten(name))))
 }
 
-/// `DELETE /api/v1/alerts/silences/{silence}`: ends a silence.
-pub(crate) async fn end(
-    State(handles): State<Handles>,
-    Path(id): Path<String>,
-    uri: Uri,
-    headers: WriteHeaders,
-) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    Ok(Json(headers.write(&handles, CatalogChange::Silence(SilenceChange::End { id })).await?).into_response())
+#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+pub(super) struct EndSilence {
+    /// Id of the silence, from `evenkeel alerts silences`.
+    pub(super) silence: String,
+}
+
+impl Operation for EndSilence {
+    const ROUTE: ApiRoute =
+        ApiRoute::delete("/api/v1/alerts/silences/{silence}", UserRole::Operator, "End a silence").idempotent();
+    type Response = WriteReceipt;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        call.write(CatalogChange::Silence(SilenceChange::End { id: self.silence })).await
+    }
 }
 
 #[cfg(test)]

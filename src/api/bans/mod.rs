@@ -4,36 +4,39 @@ pub(crate) mod command;
 
 use std::time::Duration;
 
-use axum::Json;
-use axum::body::Bytes;
-use axum::extract::State;
-use axum::http::{StatusCode, Uri};
-use axum::response::Response;
+use axum::http::StatusCode;
+use clap::Args;
 use evenkeel_control::limits::{Ban, BanError};
 use evenkeel_core::model::Cidr;
 use evenkeel_core::model::bounds::BAN_MAX;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::failover::{check_reason, parse_duration};
+use super::operation::endpoint::Endpoint;
 use super::operation::error::ApiError;
-use super::operation::list::{PageRequest, QueryParams};
+use super::operation::input::{check_reason, parse_duration_field};
+use super::operation::list::ListResponse;
 use super::operation::values::rfc3339_from_ms;
-use super::operation::write::{WriteHeaders, parse_body};
+use super::operation::{ApiRoute, Call, Operation};
+use crate::config::api_users::UserRole;
 use crate::peer::Handles;
+
+pub(crate) fn endpoints() -> Vec<Endpoint> {
+    vec![Endpoint::of::<ListBans>(), Endpoint::of::<AddBan>(), Endpoint::of::<RemoveBan>()]
+}
 
 const DURATION_DEFAULT: Duration = Duration::from_secs(3_600);
 
 /// A client whose requests and connections all peers reject.
-#[derive(JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "Ban")]
 pub(crate) struct BanResponse {
     /// An address, or a range of addresses.
-    client: String,
-    since: String,
-    until: String,
+    pub(crate) client: String,
+    pub(crate) since: String,
+    pub(crate) until: String,
     /// The route whose limit the client has exceeded, or who has added the ban and why.
-    reason: String,
+    pub(crate) reason: String,
 }
 
 impl From<Ban> for BanResponse {
@@ -42,67 +45,77 @@ impl From<Ban> for BanResponse {
     }
 }
 
+#[derive(Deserialize, JsonSchema, Serialize)]
+struct ListBans {}
+
+impl Operation for ListBans {
+    const ROUTE: ApiRoute = ApiRoute::list("/api/v1/bans", "List banned clients");
+    type Response = ListResponse<BanResponse>;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        Ok(call.paginate(call.handles.limits.bans(), |ban| ban.client.to_string(), BanResponse::from))
+    }
+}
+
 /// A new ban.
-#[derive(Deserialize, JsonSchema)]
+#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct BanRequest {
+#[schemars(rename = "BanRequest")]
+struct AddBan {
     /// An address, or a range such as 203.0.113.0/24.
-    client: String,
-    /// From 1s to 30d. Default: 1h.
-    #[serde(default)]
+    #[schemars(with = "String")]
+    client: Cidr,
+    /// Duration of the ban, from 1s to 30d; default: 1h.
+    #[arg(long = "for")]
     duration: Option<String>,
-    #[serde(default)]
+    /// Reason, which the list of bans shows.
+    #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
 }
 
-/// `GET /api/v1/bans`: lists the bans.
-pub(crate) async fn list(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
-    let page = PageRequest::from_params(&QueryParams::from_uri(&uri, &PageRequest::PARAMS)?)?;
-    let mut bans: Vec<BanResponse> = handles.limits.bans().into_iter().map(BanResponse::from).collect();
-    bans.sort_unstable_by(|a, b| a.client.cmp(&b.client));
-    Ok(page.paginate(bans, |ban| &ban.client, |ban| serde_json::json!(ban), &handles))
+impl Operation for AddBan {
+    const ROUTE: ApiRoute = ApiRoute::post("/api/v1/bans", UserRole::Operator, "Ban a client at all peers");
+    type Response = BanResponse;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let by = call.author()?;
+        let client = self.client;
+        let duration = parse_duration_field("duration", self.duration.as_deref(), Duration::from_secs(1)..=BAN_MAX)?;
+        let duration = duration.unwrap_or(DURATION_DEFAULT);
+        let reason = format!("added by {}: {}", by.as_str(), check_reason(self.reason)?);
+        let ban = call.handles.limits.ban(client, duration, reason.trim_end_matches(": ").to_owned());
+        let ban = ban.map_err(|error| to_api_error(&format!("Cannot ban {client}"), error))?;
+        tracing::info!(by = by.as_str(), %client, seconds = duration.as_secs(), "Banned a client");
+        confirm(ban, &call.handles).await
+    }
 }
 
-/// `POST /api/v1/bans`: bans a client at all peers.
-pub(crate) async fn add(
-    State(handles): State<Handles>,
-    uri: Uri,
-    headers: WriteHeaders,
-    body: Bytes,
-) -> Result<Json<BanResponse>, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let by = headers.reject_conditions_and_key()?.into_unconditional_author()?;
-    let BanRequest { client, duration, reason } = parse_body(&body)?;
-    let client: Cidr =
-        client.parse().map_err(|why| ApiError::bad_body(format!("Invalid value for \"client\": {why}")))?;
-    let duration = parse_duration(duration, Duration::from_secs(1)..=BAN_MAX)?.unwrap_or(DURATION_DEFAULT);
-    let reason = format!("added by {}: {}", by.as_str(), check_reason("reason", reason)?);
-    let ban = handles.limits.ban(client, duration, reason.trim_end_matches(": ").to_owned());
-    let ban = ban.map_err(|error| to_api_error(&format!("Cannot ban {client}"), error))?;
-    tracing::info!(by = by.as_str(), %client, seconds = duration.as_secs(), "Banned a client");
-    confirm(ban, &handles).await
+#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+struct RemoveBan {
+    /// The banned address, or a range such as 203.0.113.0/24. Required.
+    #[schemars(with = "String", example = &"203.0.113.7")]
+    client: Cidr,
 }
 
-/// `DELETE /api/v1/bans?client=`: ends a ban at all peers.
-pub(crate) async fn remove(
-    State(handles): State<Handles>,
-    uri: Uri,
-    headers: WriteHeaders,
-) -> Result<Json<BanResponse>, ApiError> {
-    let client = QueryParams::from_uri(&uri, &["client"])?.get("client").and_then(|text| text.parse::<Cidr>().ok());
-    let invalid = || ApiError::bad_query("The client is missing or invalid", "Example: ?client=203.0.113.7");
-    let (client, by) = (client.ok_or_else(invalid)?, headers.reject_conditions_and_key()?.into_unconditional_author()?);
-    let ban = handles.limits.remove_ban(client);
-    let ban = ban.map_err(|error| to_api_error(&format!("Cannot remove the ban of {client}"), error))?;
-    tracing::info!(by = by.as_str(), %client, "Removed the ban of a client");
-    confirm(ban, &handles).await
+impl Operation for RemoveBan {
+    const ROUTE: ApiRoute =
+        ApiRoute::delete("/api/v1/bans", UserRole::Operator, "End the ban of a client at all peers");
+    type Response = BanResponse;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let (client, by) = (self.client, call.author()?);
+        let ban = call.handles.limits.remove_ban(client);
+        let ban = ban.map_err(|error| to_api_error(&format!("Cannot remove the ban of {client}"), error))?;
+        tracing::info!(by = by.as_str(), %client, "Removed the ban of a client");
+        confirm(ban, &call.handles).await
+    }
 }
 
 /// Responds with a ban when its change is on the disk of this peer.
-async fn confirm(ban: Ban, handles: &Handles) -> Result<Json<BanResponse>, ApiError> {
+async fn confirm(ban: Ban, handles: &Handles) -> Result<BanResponse, ApiError> {
     let unsaved = handles.limits.save().await.err().map(|error| (handles.id.clone(), error));
     ApiError::unless_saved(&unsaved.into_iter().collect())?;
-    Ok(Json(ban.into()))
+    Ok(ban.into())
 }
 
 fn to_api_error(action: &str, error: BanError) -> ApiError {
@@ -114,5 +127,5 @@ fn to_api_error(action: &str, error: BanError) -> ApiError {
             (StatusCode::NOT_FOUND, "not_banned", "`evenkeel bans` or GET /api/v1/bans lists the bans.")
         }
     };
-    ApiError::rejected(status, code, format!("{action}: {error}"), hint)
+    ApiError::new(status, code, format!("{action}: {error}"), hint)
 }

@@ -7,74 +7,117 @@ pub(crate) mod visible;
 
 use std::sync::Arc;
 
-use axum::body::Bytes;
-use axum::extract::{Path, State};
-use axum::http::Uri;
-use axum::response::{IntoResponse, Response};
-use axum::{Extension, Json};
 use evenkeel_cluster::catalog::schema::is_about_filled_pool;
 use evenkeel_cluster::catalog::{
     AppliedCatalog, CatalogChange, CatalogDiff, CatalogHistoryEntry, CatalogSource, Etag, JsonObject, ManagedState,
-    compare_documents, encode_canonical,
+    WriteReceipt, compare_documents, encode_canonical,
 };
-use evenkeel_core::model::Catalog;
+use evenkeel_core::model::{Catalog, Revision};
 use evenkeel_core::settings::Warning;
-use evenkeel_core::sys;
+use evenkeel_core::telemetry::metrics;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use self::visible::visible_catalog;
 use super::access::Caller;
+use super::metrics::writer::{EncodeResult, MetricsWriter};
+use super::operation::endpoint::Endpoint;
 use super::operation::error::ApiError;
-use super::operation::list::QueryParams;
-use super::operation::values::{rfc3339, rfc3339_from_ms};
-use super::operation::write::{WriteHeaders, parse_body, parse_object, with_etag, write_error, write_response};
+use super::operation::list::ListResponse;
+use super::operation::values::{now_rfc3339, rfc3339_from_ms};
+use super::operation::write::write_error;
+use super::operation::{ApiRoute, Call, Operation};
+use crate::config::api_users::UserRole;
 use crate::peer::Handles;
+
+pub(crate) fn endpoints() -> Vec<Endpoint> {
+    [
+        Endpoint::of::<GetCatalog>(),
+        Endpoint::of::<PutCatalog>(),
+        Endpoint::of::<DiffCatalog>(),
+        Endpoint::of::<ListRevisions>(),
+        Endpoint::of::<GetRevision>(),
+        Endpoint::of::<RollBack>(),
+    ]
+    .into_iter()
+    .chain(resources::endpoints())
+    .collect()
+}
 
 /// Keys in the response of `GET /api/v1/catalog` other than `desired`. A `PUT` request may send them back; they are
 /// ignored.
 const SHOWN: [&str; 8] = ["revision", "etag", "source", "managed", "behind", "warnings", "file", "as_of"];
 
-/// `GET /api/v1/catalog`: returns the catalog, with the changes that the cluster manages itself.
-pub(crate) async fn get(
-    State(handles): State<Handles>,
-    uri: Uri,
-    caller: Option<Extension<Caller>>,
-) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let applied = handles.catalog.applied();
-    let unmanaged = ManagedState::default();
-    let caller = caller.as_deref();
-    let desired = visible_catalog(caller, applied.desired());
-    let (source, managed, etag) = match &applied.source {
-        CatalogSource::File { .. } => ("file", &unmanaged, None),
-        CatalogSource::Committed { body, etag, .. } => {
-            ("cluster", &body.managed, Some(if Caller::can_see_secrets(caller) { *etag } else { Etag::of(&desired) }))
-        }
-    };
-    let shown = json!({
-        "revision": applied.last_change_number(),
-        "etag": etag,
-        "source": source,
-        "desired": desired,
-        "managed": managed,
-        "behind": unusable_revision(&applied),
-        "warnings": format_warnings(&handles, &applied.catalog, &applied.warnings),
-        "file": CatalogFileResponse::from_handles(&handles, &applied),
-        "as_of": rfc3339(sys::wall_now()),
-    });
-    Ok(with_etag(Json(shown).into_response(), etag))
+#[derive(Deserialize, JsonSchema, Serialize)]
+struct GetCatalog {}
+
+impl Operation for GetCatalog {
+    const ROUTE: ApiRoute = ApiRoute::get("/api/v1/catalog", "Get the catalog, and runtime state such as drains");
+    type Response = CatalogResponse;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let applied = call.handles.catalog.applied();
+        let unmanaged = ManagedState::default();
+        let caller = call.caller.as_ref();
+        let desired = visible_catalog(caller, applied.desired());
+        let (source, managed, etag) = match &applied.source {
+            CatalogSource::File { .. } => ("file", &unmanaged, None),
+            CatalogSource::Committed { body, etag, .. } => (
+                "cluster",
+                &body.managed,
+                Some(if Caller::can_see_secrets(caller) { *etag } else { Etag::of(&desired) }),
+            ),
+        };
+        let response = CatalogResponse {
+            revision: applied.last_change_number(),
+            etag,
+            source: source.to_owned(),
+            desired: desired.into_owned(),
+            managed: json!(managed),
+            behind: unusable_revision(&applied),
+            warnings: format_catalog_warnings(&call.handles, &applied.catalog, &applied.warnings),
+            file: CatalogFileResponse::from_handles(&call.handles, &applied),
+            as_of: now_rfc3339(),
+        };
+        call.set_etag(etag);
+        Ok(response)
+    }
 }
 
-/// Returns the revision of the catalog that is committed but cannot be used by this peer, with the reason; `null` if
-/// there is none.
-pub(crate) fn unusable_revision(applied: &AppliedCatalog) -> Option<Value> {
-    applied.behind.as_ref().map(|behind| json!({ "revision": behind.revision, "why": behind.why }))
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[schemars(rename = "Catalog")]
+struct CatalogResponse {
+    /// `null` until the cluster has committed a catalog.
+    revision: Option<Revision>,
+    etag: Option<Etag>,
+    /// `cluster`, or `file` until the cluster has committed a catalog.
+    source: String,
+    /// Pools, regions, servers, routes and policies, with the same keys as in a settings file.
+    desired: JsonObject,
+    /// What operators and the cluster have changed on top of it, such as drains.
+    #[schemars(with = "JsonObject")]
+    managed: Value,
+    behind: Option<UnusableRevision>,
+    warnings: Vec<String>,
+    file: CatalogFileResponse,
+    as_of: String,
+}
+
+/// A revision of the catalog that is committed, but that the peer cannot use.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+pub(crate) struct UnusableRevision {
+    revision: Revision,
+    why: String,
+}
+
+pub(crate) fn unusable_revision(applied: &AppliedCatalog) -> Option<UnusableRevision> {
+    applied.behind.as_ref().map(|behind| UnusableRevision { revision: behind.revision, why: behind.why.clone() })
 }
 
 /// State of the catalog in this peer's own settings file.
-#[derive(Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[schemars(rename = "CatalogFile")]
 struct CatalogFileResponse {
     /// True if the catalog in the file is applied each time this peer starts.
     follow: bool,
@@ -89,37 +132,81 @@ impl CatalogFileResponse {
     }
 }
 
-/// `PUT /api/v1/catalog`: replaces the catalog.
-pub(crate) async fn put(
-    State(handles): State<Handles>,
-    uri: Uri,
-    headers: WriteHeaders,
-    body: Bytes,
-) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let desired = parse_desired(&body)?;
-    Ok(write_response(headers.write(&handles, CatalogChange::Apply { desired }).await?))
+/// The new catalog. The other keys in the response of `GET` are allowed, and ignored.
+#[derive(Deserialize, JsonSchema, Serialize)]
+#[schemars(deny_unknown_fields, rename = "Desired")]
+struct CatalogRequest {
+    /// Pools, regions, servers, routes and policies, with the same keys as in a settings file.
+    desired: JsonObject,
+    #[serde(flatten)]
+    #[schemars(skip)]
+    other: JsonObject,
 }
 
-/// `POST /api/v1/catalog/diff`: the changes that a `PUT` of the same body would make.
-pub(crate) async fn diff(
-    State(handles): State<Handles>,
-    uri: Uri,
-    caller: Option<Extension<Caller>>,
-    body: Bytes,
-) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let desired = parse_desired(&body)?;
-    // A catalog that `PUT` would reject has no difference to show.
-    let read = handles.catalog.applied().check(&desired).map_err(write_error)?;
-    let catalog = Arc::new(handles.state().discovered.add_to(&read.catalog, None).unwrap_or(read.catalog));
-    let mut shown = json!(difference_to_current(&handles, caller.as_deref(), &desired));
-    shown["warnings"] = format_warnings(&handles, &catalog, &read.warnings).into();
-    Ok(Json(shown).into_response())
+impl CatalogRequest {
+    fn new(desired: JsonObject) -> Self {
+        Self { desired, other: JsonObject::new() }
+    }
+
+    fn into_desired(self) -> Result<JsonObject, ApiError> {
+        let error =
+            |key| ApiError::bad_body(format!("Unexpected key {key:?} outside of `desired`. Move it into `desired`."));
+        self.other.keys().find(|key| !SHOWN.contains(&key.as_str())).map_or(Ok(self.desired), |key| Err(error(key)))
+    }
+}
+
+#[derive(Deserialize, JsonSchema, Serialize)]
+struct PutCatalog {
+    body: CatalogRequest,
+}
+
+impl Operation for PutCatalog {
+    const ROUTE: ApiRoute = ApiRoute::put(
+        "/api/v1/catalog",
+        UserRole::Admin,
+        "Replace the catalog; drains and other runtime state are kept",
+    )
+    .idempotent();
+    type Response = WriteReceipt;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let written = call.write(CatalogChange::Apply { desired: self.body.into_desired()? }).await?;
+        Ok(call.with_catalog_etag(written))
+    }
+}
+
+/// The changes that a write would make, and the warnings about the new catalog.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[schemars(rename = "Difference")]
+struct DiffResponse {
+    #[serde(flatten)]
+    difference: CatalogDiff,
+    #[serde(default)]
+    warnings: Vec<String>,
+}
+
+#[derive(Deserialize, JsonSchema, Serialize)]
+struct DiffCatalog {
+    body: CatalogRequest,
+}
+
+impl Operation for DiffCatalog {
+    const ROUTE: ApiRoute =
+        ApiRoute::post("/api/v1/catalog/diff", UserRole::Viewer, "Show what replacing the catalog would change");
+    type Response = DiffResponse;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let desired = self.body.into_desired()?;
+        // A catalog that `PUT` would reject has no difference to show.
+        let read = call.handles.catalog.applied().check(&desired).map_err(write_error)?;
+        let catalog = Arc::new(call.handles.state().discovered.add_to(&read.catalog, None).unwrap_or(read.catalog));
+        let difference = difference_to_current(&call.handles, call.caller.as_ref(), &desired);
+        Ok(DiffResponse { difference, warnings: format_catalog_warnings(&call.handles, &catalog, &read.warnings) })
+    }
 }
 
 /// Formats the warnings about a catalog: those from reading it, and those that need the settings of this peer.
-fn format_warnings(handles: &Handles, catalog: &Arc<Catalog>, of_reading: &[Warning]) -> Vec<String> {
+fn format_catalog_warnings(handles: &Handles, catalog: &Arc<Catalog>, of_reading: &[Warning]) -> Vec<String> {
     let of_reading = of_reading.iter().filter(|warning| !is_about_filled_pool(warning, catalog));
     of_reading.chain(&handles.catalog_warnings(catalog)).map(ToString::to_string).collect()
 }
@@ -132,101 +219,114 @@ fn difference_to_current(handles: &Handles, caller: Option<&Caller>, desired: &J
     compare_documents(&now, &desired, applied.managed().unwrap_or(&ManagedState::default()))
 }
 
-/// Parses a request body with a catalog, and returns its field `desired`.
-fn parse_desired(body: &Bytes) -> Result<JsonObject, ApiError> {
-    let mut whole = parse_object(body)?;
-    let Some(Value::Object(desired)) = whole.remove("desired") else {
-        return Err(ApiError::bad_body("The body has no object `desired`, such as {\"desired\": {\"pool\": [...]}}"));
-    };
-    match whole.keys().find(|key| !SHOWN.contains(&key.as_str())) {
-        Some(key) => {
-            Err(ApiError::bad_body(format!("Unexpected key {key:?} outside of `desired`. Move it into `desired`.")))
-        }
-        None => Ok(desired),
+/// A change of the catalog.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[schemars(rename = "CatalogChange")]
+struct ChangeResponse {
+    revision: u64,
+    at: String,
+    by: String,
+    /// The peer that has received the request.
+    via: String,
+    what: String,
+    /// `null` if the peer that responds does not have the catalog of this revision.
+    etag: Option<Etag>,
+}
+
+impl ChangeResponse {
+    /// `etag` is the ETag of the catalog that the caller may know.
+    fn new(record: &CatalogHistoryEntry, etag: Option<Etag>) -> Self {
+        let (by, via, what) = (record.by.as_str().to_owned(), record.via.to_string(), record.what.clone());
+        Self { revision: record.change_number(), at: rfc3339_from_ms(record.at_ms), by, via, what, etag }
     }
 }
 
-/// `GET /api/v1/catalog/history`: the latest changes, newest first.
-pub(crate) async fn history(
-    State(handles): State<Handles>,
-    uri: Uri,
-    caller: Option<Extension<Caller>>,
-) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let catalog = &handles.catalog;
-    let history = catalog.history();
-    let items: Vec<Value> = if Caller::can_see_secrets(caller.as_deref()) {
-        history.iter().rev().map(|record| history_entry(record, Some(record.etag))).collect()
-    } else {
-        let visible = catalog.etags_without_secrets(history.iter().map(|record| record.etag).collect()).await;
-        history.iter().rev().map(|record| history_entry(record, visible.get(&record.etag).copied())).collect()
-    };
-    Ok(Json(json!({
-        "items": items,
-        "next": null,
-        "as_of": rfc3339(sys::wall_now()),
-        "missing_peers": super::peers::dead_peers(&handles),
-    }))
-    .into_response())
+#[derive(Deserialize, JsonSchema, Serialize)]
+struct ListRevisions {}
+
+impl Operation for ListRevisions {
+    const ROUTE: ApiRoute =
+        ApiRoute::get("/api/v1/catalog/history", "List recent changes of the catalog, newest first");
+    type Response = ListResponse<ChangeResponse>;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let catalog = &call.handles.catalog;
+        let history = catalog.history();
+        let items = if call.sees_secrets() {
+            history.iter().rev().map(|record| ChangeResponse::new(record, Some(record.etag))).collect()
+        } else {
+            let visible = catalog.etags_without_secrets(history.iter().map(|record| record.etag).collect()).await;
+            history.iter().rev().map(|record| ChangeResponse::new(record, visible.get(&record.etag).copied())).collect()
+        };
+        Ok(ListResponse::new(items, None, call.handles.dead_peers()))
+    }
 }
 
-/// `GET /api/v1/catalog/history/{revision}`: one revision with its desired state, its difference from the revision
-/// before (`null` if that one is no longer stored), and the changes that a rollback to it would make.
-pub(crate) async fn get_revision(
-    State(handles): State<Handles>,
-    Path(revision): Path<String>,
-    uri: Uri,
-    caller: Option<Extension<Caller>>,
-) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let (record, desired) = desired_at(&handles, revision.parse().ok(), &revision).await?;
-    let catalog = &handles.catalog;
-    let before = catalog.history().into_iter().take_while(|earlier| earlier.revision < record.revision).last();
-    let before = match before {
-        Some(before) => catalog.fetch_desired(before.etag).await,
-        None => None,
-    };
-    let caller = caller.as_deref();
-    let shown = visible_catalog(caller, &desired);
-    let changed =
-        before.map(|before| compare_documents(&visible_catalog(caller, &before), &shown, &ManagedState::default()));
-    let mut answer = history_entry(&record, Some(Etag::of(&shown)));
-    answer["difference"] = serde_json::to_value(changed).unwrap_or_default();
-    answer["rollback_difference"] =
-        serde_json::to_value(difference_to_current(&handles, caller, &desired)).unwrap_or_default();
-    answer["desired"] = Value::Object(shown.into_owned());
-    Ok(Json(answer).into_response())
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[schemars(rename = "CatalogRevision")]
+struct RevisionResponse {
+    #[serde(flatten)]
+    change: ChangeResponse,
+    /// The difference from the revision before; `null` if that one is no longer stored.
+    difference: Option<CatalogDiff>,
+    /// The changes that a rollback to this revision would make.
+    #[schemars(with = "CatalogDiff")]
+    rollback_difference: Option<CatalogDiff>,
+    desired: JsonObject,
 }
 
-/// The new catalog. The other keys in the response of `GET` are allowed, and ignored.
-#[derive(JsonSchema)]
-#[schemars(deny_unknown_fields)]
-#[schemars(rename = "Desired")]
-pub(crate) struct CatalogRequest {
-    /// Pools, regions, servers, routes and policies, with the same keys as in a settings file.
-    #[expect(dead_code, reason = "it only says what `desired` reads")]
-    desired: serde_json::Map<String, Value>,
+#[derive(Deserialize, JsonSchema, Serialize)]
+struct GetRevision {
+    revision: String,
 }
 
-#[derive(Deserialize, JsonSchema)]
+impl Operation for GetRevision {
+    const ROUTE: ApiRoute = ApiRoute::get(
+        "/api/v1/catalog/history/{revision}",
+        "Get a change of the catalog, and what a rollback to it would change",
+    );
+    type Response = RevisionResponse;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let (record, desired) = desired_at(&call.handles, self.revision.parse().ok(), &self.revision).await?;
+        let catalog = &call.handles.catalog;
+        let before = catalog.history().into_iter().take_while(|earlier| earlier.revision < record.revision).last();
+        let before = match before {
+            Some(before) => catalog.fetch_desired(before.etag).await,
+            None => None,
+        };
+        let caller = call.caller.as_ref();
+        let shown = visible_catalog(caller, &desired);
+        let changed =
+            before.map(|before| compare_documents(&visible_catalog(caller, &before), &shown, &ManagedState::default()));
+        Ok(RevisionResponse {
+            change: ChangeResponse::new(&record, Some(Etag::of(&shown))),
+            difference: changed,
+            rollback_difference: Some(difference_to_current(&call.handles, caller, &desired)),
+            desired: shown.into_owned(),
+        })
+    }
+}
+
+#[derive(Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Rollback")]
-pub(crate) struct RollbackRequest {
+struct RollBack {
     revision: u64,
 }
 
-/// `POST /api/v1/catalog/rollback`: restores an earlier revision of the catalog.
-pub(crate) async fn rollback(
-    State(handles): State<Handles>,
-    uri: Uri,
-    headers: WriteHeaders,
-    bytes: Bytes,
-) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let RollbackRequest { revision } = parse_body(&bytes)?;
-    let (_, desired) = desired_at(&handles, Some(revision), &revision.to_string()).await?;
-    let change = CatalogChange::Rollback { revision, desired };
-    Ok(write_response(headers.write(&handles, change).await?))
+impl Operation for RollBack {
+    const ROUTE: ApiRoute =
+        ApiRoute::post("/api/v1/catalog/rollback", UserRole::Admin, "Roll back the catalog to an earlier revision")
+            .idempotent();
+    type Response = WriteReceipt;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let Self { revision } = self;
+        let (_, desired) = desired_at(&call.handles, Some(revision), &revision.to_string()).await?;
+        let written = call.write(CatalogChange::Rollback { revision, desired }).await?;
+        Ok(call.with_catalog_etag(written))
+    }
 }
 
 async fn desired_at(
@@ -245,15 +345,8 @@ async fn desired_at(
     Ok((record, desired))
 }
 
-/// Returns an entry of the history. `etag` is the ETag of the catalog that the caller may know; `None`: this peer does
-/// not have the catalog of this revision.
-fn history_entry(record: &CatalogHistoryEntry, etag: Option<Etag>) -> Value {
-    json!({
-        "revision": record.change_number(),
-        "at": rfc3339_from_ms(record.at_ms),
-        "by": record.by,
-        "via": record.via,
-        "what": record.what,
-        "etag": etag,
-    })
+pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
+    let applied = handles.catalog.applied();
+    page.write_single(metrics::CATALOG_REVISION, [applied.last_change_number().map_or(0, Revision::get)])?;
+    page.write_single(metrics::CATALOG_BEHIND, [applied.behind.is_some()])
 }

@@ -9,19 +9,19 @@ use evenkeel_cluster::catalog::CatalogDiff;
 use evenkeel_control::history::HistoryFilter;
 use evenkeel_core::model::{EventKind, PeerId, PlanEvent};
 use maud::{Markup, html};
-use serde_json::Value;
 
+use super::{GetCatalog, GetRevision, RevisionResponse, RollBack};
 use crate::api::dashboard::action_pages::hidden_fields;
-use crate::api::dashboard::actions::Action;
-use crate::api::dashboard::api_request::ApiRequest;
+use crate::api::dashboard::actions::{Action, SubjectKind};
 use crate::api::dashboard::cache::EventList;
 use crate::api::dashboard::format::{TimeStyle, capitalized, table_head, time_element};
 use crate::api::dashboard::layout::{PageError, pending_notice};
 use crate::api::dashboard::page_context::PageContext;
-use crate::api::dashboard::query::percent_encode;
 use crate::api::dashboard::time_range::{RangeLength, TimeRange};
 use crate::api::events::page::missing_peers_notice;
 use crate::api::history::page::range_links;
+use crate::api::operation::Operation;
+use crate::api::operation::values::parse_time;
 
 /// Something that a user did.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -134,37 +134,30 @@ fn change_table(changes: &[UserChange], revisions: &[u64]) -> Markup {
 /// `GET /ui/changes/{revision}`: what a revision of the catalog changed, and what a rollback to it would change.
 pub(crate) async fn show_revision(page: PageContext, Path(revision): Path<String>) -> Result<Response, PageError> {
     let PageContext { dashboard, visitor, .. } = &page;
-    let path = format!("/api/v1/catalog/history/{}", percent_encode(&revision));
     // The version before the comparison: if somebody changes the catalog later, the rollback is refused.
-    let catalog = dashboard.send_request(visitor, ApiRequest::get("/api/v1/catalog".to_owned())).await?;
-    let shown = dashboard.send_request(visitor, ApiRequest::get(path)).await?.body;
-    let text = |key: &str| shown[key].as_str().unwrap_or_default().to_owned();
-    let difference = |key: &str| serde_json::from_value::<Option<CatalogDiff>>(shown[key].clone()).ok().flatten();
-    let rollback = difference("rollback_difference");
+    let etag = dashboard.call(visitor, GetCatalog {}, None).await?.etag;
+    let RevisionResponse { change, difference, rollback_difference: rollback, .. } =
+        dashboard.call(visitor, GetRevision { revision: revision.clone() }, None).await?;
+    let at = time_element(parse_time(&change.at, 0).unwrap_or_default(), TimeStyle::Full);
     let has_effect = rollback.as_ref().is_some_and(|diff| !diff.changes.is_empty() || !diff.other.is_empty());
-    let action = Action::find("rollback").filter(|action| has_effect && page.can_change() && visitor.may(action.role));
+    let action = Some(&ROLLBACK).filter(|action| has_effect && page.can_change() && visitor.may(action.route));
     let title = format!("Revision {revision}");
     let content = html! {
         h1 { "Revision " (revision) " of the catalog" }
-        p { (capitalized(&text("what"))) ", by " (text("by")) " at peer " (text("via")) ", " (revision_time(&shown)) }
+        p { (capitalized(&change.what)) ", by " (change.by) " at peer " (change.via) ", " (at) }
         h2 { "What it changed" }
-        (difference_text(difference("difference").as_ref(), "There is no earlier revision to compare it with."))
+        (difference_text(difference.as_ref(), "There is no earlier revision to compare it with."))
         h2 { "What a rollback would change now" }
         (difference_text(rollback.as_ref(), "It is not known."))
         @if let Some(action) = action {
             p { (action.effect) }
             form.action method="post" action="/ui/actions/rollback" {
-                (hidden_fields(visitor, action, &revision, catalog.etag.as_deref()))
+                (hidden_fields(visitor, action, &revision, etag))
                 p.buttons { button { "Roll back to revision " (revision) } " " a href="/ui/changes" { "Cancel" } }
             }
         }
     };
     Ok(page.respond_with_static_page(&title, &content))
-}
-
-fn revision_time(shown: &Value) -> Markup {
-    let at_ms = shown["at"].as_str().and_then(|at| crate::api::operation::values::parse_time(at, 0).ok());
-    html! { @if let Some(at_ms) = at_ms { (time_element(at_ms, TimeStyle::Full)) } }
 }
 
 fn difference_text(difference: Option<&CatalogDiff>, if_unknown: &str) -> Markup {
@@ -177,6 +170,18 @@ fn difference_text(difference: Option<&CatalogDiff>, if_unknown: &str) -> Markup
         }
     }
 }
+
+pub(crate) const ROLLBACK: Action = Action {
+    name: "rollback",
+    title: "Roll back",
+    subject: SubjectKind::Revision,
+    effect: "The catalog gets the content of this revision again. Drains and other runtime state are kept.",
+    fields: &[],
+    route: &RollBack::ROUTE,
+    perform: |input| {
+        Box::pin(async { input.write(RollBack { revision: input.number("revision")?.unwrap_or_default() }).await })
+    },
+};
 
 #[cfg(test)]
 mod tests {

@@ -1,80 +1,295 @@
-//! Operations on single resources of the catalog: create, get, change and delete.
+//! Operations on single resources of the catalog: create, get, change and delete. They exist for each kind of resource.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use axum::Json;
-use axum::body::Bytes;
-use axum::extract::{Path, State};
-use axum::http::{HeaderValue, StatusCode, Uri, header};
-use axum::response::{IntoResponse, Response};
+use axum::http::{HeaderValue, StatusCode, header};
 use evenkeel_cluster::catalog::{
     AppliedCatalog, CatalogChange, Etag, JsonObject, PutMode, ResourceKind, ResourceName, WriteReceipt, find_resource,
     hide_pool_secrets, list_resources,
 };
+use evenkeel_control::failover::OperationAction;
 use evenkeel_core::model::Server;
-use schemars::JsonSchema;
-use serde::Serialize;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::api::access::Caller;
-use crate::api::failover::{forget_node, managed};
+use crate::api::failover::plans::{PlanResponse, request_plan};
+use crate::api::operation::endpoint::Endpoint;
 use crate::api::operation::error::ApiError;
-use crate::api::operation::list::{PageRequest, QueryParams};
-use crate::api::operation::write::{WriteHeaders, parse_object, with_etag};
+use crate::api::operation::input::name_schema;
+use crate::api::operation::list::ListResponse;
+use crate::api::operation::lookup::parse_node_id;
+use crate::api::operation::{ApiRoute, Call, Operation};
+use crate::config::api_users::UserRole;
+use crate::config::descriptions::descriptions;
 use crate::peer::Handles;
 
-/// Reads the query parameter `pool` of a write to a resource. Only nodes support it.
-fn parse_pool(kind: ResourceKind, uri: &Uri) -> Result<Option<String>, ApiError> {
-    let params = QueryParams::from_uri(uri, if kind == ResourceKind::Node { &["pool"] } else { &[] })?;
-    Ok(params.get("pool").map(str::to_owned))
+/// The paths of the list and of one resource, for each kind except nodes.
+const PATHS: [(ResourceKind, &str, &str); 4] = [
+    (ResourceKind::Pool, "/api/v1/pools", "/api/v1/pools/{pool}"),
+    (ResourceKind::Region, "/api/v1/regions", "/api/v1/regions/{region}"),
+    (ResourceKind::Server, "/api/v1/servers", "/api/v1/servers/{server}"),
+    (ResourceKind::Route, "/api/v1/routes", "/api/v1/routes/{route}"),
+];
+
+pub(super) fn endpoints() -> Vec<Endpoint> {
+    let mut all = vec![
+        Endpoint::of::<CreateNode>(),
+        Endpoint::of::<AddNode>(),
+        Endpoint::of::<PutNode>(),
+        Endpoint::of::<DeleteNode>(),
+    ];
+    for (kind, list, one) in PATHS {
+        let summary = format!("Create a {kind}");
+        all.push(match kind.id_key() {
+            "id" => Endpoint::variant(list, summary, move |of| CreateResource::<true> { kind, ..of }),
+            _ => Endpoint::variant(list, summary, move |of| CreateResource::<false> { kind, ..of }),
+        });
+        all.push(Endpoint::variant(one, format!("Create or replace a {kind}"), move |of| PutResource { kind, ..of }));
+        all.push(Endpoint::variant(one, format!("Delete a {kind}"), move |of| DeleteResource { kind, ..of }));
+        // Pools and nodes have a state, so their folders have the operations that show them.
+        if kind != ResourceKind::Pool {
+            let summary = |what: String| format!("{what}, as defined in the catalog");
+            all.push(Endpoint::variant(list, summary(format!("List {kind}s")), move |_| ListResources { kind }));
+            all.push(Endpoint::variant(one, summary(format!("Get a {kind}")), move |of| GetResource { kind, ..of }));
+        }
+    }
+    all
 }
 
-/// Handles a request that creates a resource of the catalog.
-pub(crate) async fn create_resource(
-    kind: ResourceKind,
-    State(handles): State<Handles>,
-    uri: Uri,
-    headers: WriteHeaders,
-    body: Bytes,
-) -> Result<Response, ApiError> {
-    create(kind, &handles, parse_pool(kind, &uri)?, headers, &body).await
+/// The kind of resource in the routes of the operations. Other paths replace it.
+fn region_kind() -> ResourceKind {
+    ResourceKind::Region
 }
 
-/// Handles a request that replaces a resource of the catalog, or creates it.
-pub(crate) async fn put(
+/// Returns the schema of a new resource, which has an id or else a name.
+fn new_resource_schema<const HAS_ID: bool>(_: &mut SchemaGenerator) -> Schema {
+    let key = if HAS_ID { "id" } else { "name" };
+    json_schema!({ "type": "object", "required": [key], "properties": { key: { "type": "string" } } })
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct CreateResource<const HAS_ID: bool> {
+    #[schemars(schema_with = "new_resource_schema::<HAS_ID>")]
+    body: JsonObject,
+    #[serde(skip, default = "region_kind")]
     kind: ResourceKind,
-    State(handles): State<Handles>,
-    id: String,
-    uri: Uri,
-    headers: WriteHeaders,
-    body: Bytes,
-) -> Result<Response, ApiError> {
-    let pool = parse_pool(kind, &uri)?;
-    let (mode, content) = (headers.mode, parse_object(&body)?);
+}
+
+impl<const HAS_ID: bool> Operation for CreateResource<HAS_ID> {
+    const ROUTE: ApiRoute = ApiRoute::post("/api/v1/regions", UserRole::Admin, "Create a region").with_statuses(&[201]);
+    type Response = WriteReceipt;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        create(call, self.kind, None, self.body).await
+    }
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct CreateNode {
+    /// The pool of the node. Required.
+    #[serde(default)]
+    #[schemars(schema_with = "name_schema")]
+    pool: Option<String>,
+    #[schemars(schema_with = "new_resource_schema::<true>")]
+    body: JsonObject,
+}
+
+impl Operation for CreateNode {
+    const ROUTE: ApiRoute =
+        ApiRoute::post("/api/v1/nodes", UserRole::Admin, "Create a node").with_query(&["pool"]).with_statuses(&[201]);
+    type Response = WriteReceipt;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        create(call, ResourceKind::Node, self.pool, self.body).await
+    }
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct AddNode {
+    pool: String,
+    #[schemars(schema_with = "new_resource_schema::<true>")]
+    body: JsonObject,
+}
+
+impl Operation for AddNode {
+    const ROUTE: ApiRoute =
+        ApiRoute::post("/api/v1/pools/{pool}/nodes", UserRole::Admin, "Add a node to a pool").with_statuses(&[201]);
+    type Response = WriteReceipt;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        create(call, ResourceKind::Node, Some(self.pool), self.body).await
+    }
+}
+
+async fn create(
+    call: &mut Call,
+    kind: ResourceKind,
+    pool: Option<String>,
+    content: JsonObject,
+) -> Result<WriteReceipt, ApiError> {
+    let Some(Value::String(id)) = content.get(kind.id_key()).cloned() else {
+        return Err(ApiError::bad_body(format!("A new {kind} needs `{}`, a string", kind.id_key())));
+    };
     let name = ResourceName { kind, id };
-    let before = handles.catalog.applied();
-    let change = CatalogChange::Put { name: name.clone(), pool, content, mode };
-    let written = headers.write(&handles, change).await?;
+    let written = call.write(CatalogChange::Put { name: name.clone(), pool, content, mode: PutMode::Create }).await?;
+    // A repeated request gets the same status as the first one.
+    Ok(with_resource_headers(call, &name, WriteReceipt { created: true, ..written }))
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct PutResource {
+    id: String,
+    body: JsonObject,
+    #[serde(skip, default = "region_kind")]
+    kind: ResourceKind,
+}
+
+impl Operation for PutResource {
+    const ROUTE: ApiRoute = ApiRoute::put("/api/v1/regions/{region}", UserRole::Admin, "Create or replace a region")
+        .with_statuses(&[200, 201]);
+    type Response = WriteReceipt;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        put(call, ResourceName { kind: self.kind, id: self.id }, None, self.body).await
+    }
+}
+
+#[derive(Deserialize, JsonSchema, Serialize)]
+pub(crate) struct PutNode {
+    pub(crate) node: String,
+    /// The pool of the node. Required for a new one.
+    #[serde(default)]
+    #[schemars(schema_with = "name_schema")]
+    pub(crate) pool: Option<String>,
+    pub(crate) body: JsonObject,
+}
+
+impl Operation for PutNode {
+    const ROUTE: ApiRoute = ApiRoute::put("/api/v1/nodes/{node}", UserRole::Admin, "Create or replace a node")
+        .with_query(&["pool"])
+        .with_statuses(&[200, 201]);
+    type Response = WriteReceipt;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        put(call, ResourceName { kind: ResourceKind::Node, id: self.node }, self.pool, self.body).await
+    }
+}
+
+async fn put(
+    call: &mut Call,
+    name: ResourceName,
+    pool: Option<String>,
+    content: JsonObject,
+) -> Result<WriteReceipt, ApiError> {
+    let (before, mode) = (call.handles.catalog.applied(), call.write_headers()?.mode);
+    let written = call.write(CatalogChange::Put { name: name.clone(), pool, content, mode }).await?;
     // If the write had to be repeated at a second leader, the result does not say whether the resource is new.
     let created = written.created || (written.etag.is_none() && find_resource(before.desired(), &name).is_none());
-    Ok(put_response(&name, WriteReceipt { created, ..written }))
+    Ok(with_resource_headers(call, &name, WriteReceipt { created, ..written }))
 }
 
-/// Handles a request that deletes a resource of the catalog.
-pub(crate) async fn delete(
-    kind: ResourceKind,
-    State(handles): State<Handles>,
-    id: String,
-    uri: Uri,
-    headers: WriteHeaders,
-) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    if kind == ResourceKind::Node && must_forget_instead_of_delete(&handles, &id)? {
-        return forget_node(&handles, headers, &id).await;
+/// Sets the head of the response to a write. Its `ETag` is that of the resource, for `If-Match` in the next request.
+fn with_resource_headers(
+    call: &mut Call,
+    ResourceName { kind, id }: &ResourceName,
+    written: WriteReceipt,
+) -> WriteReceipt {
+    call.set_etag(written.resource_etag);
+    if written.created {
+        let location = HeaderValue::from_str(&format!("/api/v1/{kind}s/{id}"));
+        call.status = StatusCode::CREATED;
+        call.response_headers.extend(location.map(|location| (header::LOCATION, location)));
     }
-    let change = CatalogChange::Delete { name: ResourceName { kind, id } };
-    Ok(Json(headers.write(&handles, change).await?).into_response())
+    written
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct DeleteResource {
+    id: String,
+    #[serde(skip, default = "region_kind")]
+    kind: ResourceKind,
+}
+
+impl Operation for DeleteResource {
+    const ROUTE: ApiRoute = ApiRoute::delete("/api/v1/regions/{region}", UserRole::Admin, "Delete a region");
+    type Response = WriteReceipt;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        call.write(CatalogChange::Delete { name: ResourceName { kind: self.kind, id: self.id } }).await
+    }
+}
+
+/// The write that has deleted a node, or the plan that removes one which scaling has started.
+#[derive(JsonSchema, Serialize)]
+#[serde(untagged)]
+enum NodeDeletion {
+    Written(WriteReceipt),
+    Planned(PlanResponse),
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct DeleteNode {
+    id: String,
+}
+
+impl Operation for DeleteNode {
+    const ROUTE: ApiRoute =
+        ApiRoute::delete("/api/v1/nodes/{node}", UserRole::Admin, "Delete a node").with_statuses(&[200, 202]);
+    type Response = NodeDeletion;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        if must_forget_instead_of_delete(&call.handles, &self.id)? {
+            let node = parse_node_id(&call.handles, &self.id)?;
+            return request_plan(call, OperationAction::Forget { node }).await.map(NodeDeletion::Planned);
+        }
+        DeleteResource { id: self.id, kind: ResourceKind::Node }.run(call).await.map(NodeDeletion::Written)
+    }
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct ListResources {
+    #[serde(skip, default = "region_kind")]
+    kind: ResourceKind,
+}
+
+impl Operation for ListResources {
+    const ROUTE: ApiRoute = ApiRoute::list("/api/v1/regions", "List regions");
+    type Response = ListResponse<Definition>;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let applied = call.handles.catalog.applied();
+        let written = list_resources(applied.desired(), self.kind).into_iter();
+        let mut resources: BTreeMap<&str, Cow<'_, JsonObject>> =
+            written.map(|(id, _, of)| (id, Cow::Borrowed(of))).collect();
+        for server in applied.catalog.servers().iter().filter(|_| self.kind == ResourceKind::Server) {
+            resources.entry(server.id.as_str()).or_insert_with(|| Cow::Owned(describe_discovered(server)));
+        }
+        Ok(call.paginate(resources, |(id, _)| (*id).to_owned(), |(_, resource)| Definition(resource.into_owned())))
+    }
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct GetResource {
+    id: String,
+    #[serde(skip, default = "region_kind")]
+    kind: ResourceKind,
+}
+
+impl Operation for GetResource {
+    const ROUTE: ApiRoute = ApiRoute::get("/api/v1/regions/{region}", "Get a region");
+    type Response = Definition;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let (applied, name) = (call.handles.catalog.applied(), ResourceName { kind: self.kind, id: self.id });
+        let Some((_, resource)) = find_resource(applied.desired(), &name) else {
+            let ids = list_resources(applied.desired(), name.kind).into_iter().map(|(id, ..)| id);
+            return Err(ApiError::unknown(name.kind.key(), &name.id, ids));
+        };
+        call.set_etag(Some(Etag::of(resource)));
+        Ok(Definition(resource.clone()))
+    }
 }
 
 /// Returns true if a node can only be removed from the catalog, because scaling started it, and the peer that runs it
@@ -82,14 +297,14 @@ pub(crate) async fn delete(
 /// have to be stopped.
 fn must_forget_instead_of_delete(handles: &Handles, id: &str) -> Result<bool, ApiError> {
     let applied = handles.catalog.applied();
-    let Some(managed) = managed(&applied) else { return Ok(false) };
+    let Some(managed) = applied.managed() else { return Ok(false) };
     let Some((node, started)) = managed.started.get_key_value(id) else { return Ok(false) };
     let (_, executor) = managed.locate_started_node(node, started);
     if !handles.view.load().members().contains(executor) {
         return Ok(true);
     }
     let (pool, region) = (&started.pool, &started.region);
-    Err(ApiError::rejected(
+    Err(ApiError::new(
         StatusCode::CONFLICT,
         "refused",
         format!("Node \"{id}\" cannot be deleted, because the scaling of pool \"{pool}\" started it"),
@@ -100,70 +315,6 @@ fn must_forget_instead_of_delete(handles: &Handles, id: &str) -> Result<bool, Ap
     ))
 }
 
-/// `POST /api/v1/pools/{pool}/nodes`: adds a node to a pool.
-pub(crate) async fn add_node(
-    State(handles): State<Handles>,
-    Path(pool): Path<String>,
-    uri: Uri,
-    headers: WriteHeaders,
-    body: Bytes,
-) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    create(ResourceKind::Node, &handles, Some(pool), headers, &body).await
-}
-
-async fn create(
-    kind: ResourceKind,
-    handles: &Handles,
-    pool: Option<String>,
-    headers: WriteHeaders,
-    body: &Bytes,
-) -> Result<Response, ApiError> {
-    let content = parse_object(body)?;
-    let Some(Value::String(id)) = content.get(kind.id_key()).cloned() else {
-        return Err(ApiError::bad_body(format!("A new {kind} needs `{}`, a string", kind.id_key())));
-    };
-    let name = ResourceName { kind, id };
-    let change = CatalogChange::Put { name: name.clone(), pool, content, mode: PutMode::Create };
-    let written = headers.write(handles, change).await?;
-    // A repeated request gets the same status as the first one.
-    Ok(put_response(&name, WriteReceipt { created: true, ..written }))
-}
-
-/// Creates the response to a successful write of a resource. Its `ETag` is that of the resource, for `If-Match` in the
-/// next request.
-fn put_response(name: &ResourceName, written: WriteReceipt) -> Response {
-    let etag = written.resource_etag;
-    let created = written.created;
-    let mut response = Json(written).into_response();
-    if created {
-        *response.status_mut() = StatusCode::CREATED;
-        if let Ok(at) = HeaderValue::from_str(&resource_path(name)) {
-            response.headers_mut().insert(header::LOCATION, at);
-        }
-    }
-    with_etag(response, etag)
-}
-
-/// Returns the API path of a resource in the catalog.
-fn resource_path(ResourceName { kind, id }: &ResourceName) -> String {
-    format!("/api/v1/{kind}s/{id}")
-}
-
-/// Lists the resources of a kind that has no state, as defined in the catalog.
-pub(crate) async fn list(kind: ResourceKind, State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
-    let params = QueryParams::from_uri(&uri, &PageRequest::PARAMS)?;
-    let page = PageRequest::from_params(&params)?;
-    let applied = handles.catalog.applied();
-    let written = list_resources(applied.desired(), kind).into_iter();
-    let mut resources: BTreeMap<&str, Cow<'_, JsonObject>> =
-        written.map(|(id, _, of)| (id, Cow::Borrowed(of))).collect();
-    for server in applied.catalog.servers().iter().filter(|_| kind == ResourceKind::Server) {
-        resources.entry(server.id.as_str()).or_insert_with(|| Cow::Owned(describe_discovered(server)));
-    }
-    Ok(page.paginate(resources.into_iter().collect(), |(id, _)| *id, |(_, resource)| json!(resource), &handles))
-}
-
 /// Describes a server from the list of a source with the keys of a written one.
 fn describe_discovered(Server { id, region, address, labels }: &Server) -> JsonObject {
     let labels: BTreeMap<&str, &str> = labels.iter().map(|(name, text)| (&**name, &**text)).collect();
@@ -172,51 +323,48 @@ fn describe_discovered(Server { id, region, address, labels }: &Server) -> JsonO
     keys.into_iter().zip(values).collect()
 }
 
-/// Returns one resource of a kind that has no state, as defined in the catalog.
-pub(crate) async fn get_resource(
-    kind: ResourceKind,
-    State(handles): State<Handles>,
-    id: String,
-    uri: Uri,
-) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let applied = handles.catalog.applied();
-    let name = ResourceName { kind, id };
-    let Some((_, resource)) = find_resource(applied.desired(), &name) else {
-        let ids = list_resources(applied.desired(), kind).into_iter().map(|(id, ..)| id);
-        return Err(ApiError::unknown(kind.key(), &name.id, ids));
-    };
-    Ok(with_etag(Json(resource).into_response(), Some(Etag::of(resource))))
+/// A region, a server or a route, as users have written it.
+#[derive(Serialize)]
+struct Definition(JsonObject);
+
+impl JsonSchema for Definition {
+    /// Generated clients have a type for the list, whose name ends with this.
+    fn schema_name() -> Cow<'static, str> {
+        "Map_of_AnyValue".into()
+    }
+
+    fn schema_id() -> Cow<'static, str> {
+        "Definition".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        let sections = descriptions().iter().filter(|section| ["region", "server", "route"].contains(&&*section.name));
+        let keys = sections.flat_map(|section| &section.keys).map(|key| (key.name.to_owned(), json!({})));
+        let description = "A region, a server or a route, with the same keys as in a settings file.";
+        json_schema!({ "type": "object", "description": description, "properties": keys.collect::<JsonObject>(), "additionalProperties": true })
+    }
 }
 
 /// The state of a resource, and its definition in the catalog. The `ETag` of the response is for `If-Match`.
-#[derive(JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "{S}AsWritten")]
-pub(crate) struct ResourceResponse<'a, S> {
+pub(crate) struct ResourceResponse<S> {
     #[serde(flatten)]
-    shown: S,
+    pub(crate) shown: S,
     /// The definition in the catalog. `null` for nodes that scaling started, and for a moment after a change of the
     /// catalog.
-    desired: Option<Cow<'a, JsonObject>>,
+    pub(crate) desired: Option<JsonObject>,
 }
 
-/// Creates the response with the state of a pool or node and its definition in the catalog.
-pub(crate) fn resource_response(
-    (applied, caller): (Option<&AppliedCatalog>, Option<&Caller>),
-    kind: ResourceKind,
-    id: &str,
-    shown: impl Serialize,
-) -> Response {
-    let name = ResourceName { kind, id: id.to_owned() };
-    let written = applied.and_then(|applied| find_resource(applied.desired(), &name)).map(|(_, resource)| resource);
-    let desired = written.map(|written| match kind {
-        ResourceKind::Pool if !Caller::can_see_secrets(caller) => {
-            let mut shown = written.clone();
-            hide_pool_secrets(&mut shown);
-            Cow::Owned(shown)
-        }
-        _ => Cow::Borrowed(written),
-    });
-    let etag = desired.as_deref().map(Etag::of);
-    with_etag(Json(ResourceResponse { shown, desired }).into_response(), etag)
+impl<S> ResourceResponse<S> {
+    /// Adds the definition to the state of a pool or node, and sets the `ETag` of the response.
+    pub(crate) fn new(call: &mut Call, applied: Option<&AppliedCatalog>, name: &ResourceName, shown: S) -> Self {
+        let mut desired = applied.and_then(|applied| Some(find_resource(applied.desired(), name)?.1.clone()));
+        desired
+            .iter_mut()
+            .filter(|_| name.kind == ResourceKind::Pool && !call.sees_secrets())
+            .for_each(hide_pool_secrets);
+        call.set_etag(desired.as_ref().map(Etag::of));
+        Self { shown, desired }
+    }
 }

@@ -4,29 +4,42 @@
 pub(crate) mod command;
 pub(crate) mod page;
 
-use axum::Json;
-use axum::body::Bytes;
-use axum::extract::{Path, State};
-use axum::http::{StatusCode, Uri};
-use axum::response::Response;
+use axum::http::StatusCode;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use clap::Args;
+use evenkeel_cluster::catalog::{JsonObject, WriteReceipt};
 use evenkeel_control::certificates::{AccountBinding, CheckFinding, NextStep, OrderedCertificate, check_name};
 use evenkeel_core::model::SiteName;
 use evenkeel_core::sys;
+use evenkeel_core::telemetry::metrics;
 use evenkeel_core::tls::CertificateUse;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::metrics::writer::{EncodeResult, MetricsWriter};
+use super::operation::endpoint::Endpoint;
 use super::operation::error::ApiError;
-use super::operation::list::{PageRequest, QueryParams};
+use super::operation::list::ListResponse;
 use super::operation::values::rfc3339_from_ms;
-use super::operation::write::{WriteHeaders, parse_body, parse_optional_body, write_response};
+use super::operation::{ApiRoute, Call, Operation};
+use crate::config::api_users::UserRole;
 use crate::peer::Handles;
 
+pub(crate) fn endpoints() -> Vec<Endpoint> {
+    vec![
+        Endpoint::of::<ListCertificates>(),
+        Endpoint::of::<PutCertificate>(),
+        Endpoint::of::<DeleteCertificate>(),
+        Endpoint::of::<RenewCertificate>(),
+        Endpoint::of::<CheckCertificate>(),
+        Endpoint::of::<BindAccount>(),
+    ]
+}
+
 /// A certificate that the cluster orders, or one in a file of the peer that responds.
-#[derive(Debug, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "Certificate")]
 pub(crate) struct CertificateResponse {
     /// Empty for the certificate of a CA or of a client.
@@ -36,10 +49,10 @@ pub(crate) struct CertificateResponse {
     /// Common name of the authority that has issued it.
     pub(crate) authority: Option<String>,
     /// `valid`, `expiring` (a file that has to be replaced soon), `expired`, or `missing` (not issued yet).
-    pub(crate) state: &'static str,
+    pub(crate) state: String,
     pub(crate) expires: Option<String>,
     /// `order`, `renew` or `retry`; `null` for a file.
-    pub(crate) next_step: Option<&'static str>,
+    pub(crate) next_step: Option<String>,
     /// `null` if it is due.
     pub(crate) next_step_at: Option<String>,
     /// The error of the last order, with its likely cause.
@@ -59,13 +72,17 @@ impl CertificateResponse {
                 None => "missing",
                 Some(_) if status.is_valid(now_ms) => "valid",
                 Some(_) => "expired",
-            },
+            }
+            .to_owned(),
             expires: status.issued.as_ref().map(|issued| rfc3339_from_ms(issued.expires_ms)),
-            next_step: Some(match step {
-                NextStep::Order => "order",
-                NextStep::Ask | NextStep::Renew => "renew",
-                NextStep::Retry => "retry",
-            }),
+            next_step: Some(
+                match step {
+                    NextStep::Order => "order",
+                    NextStep::Ask | NextStep::Renew => "renew",
+                    NextStep::Retry => "retry",
+                }
+                .to_owned(),
+            ),
             next_step_at: (at_ms > now_ms).then(|| rfc3339_from_ms(at_ms)),
             error: certificate.failure().map(|failure| format!("{}. {}", failure.error, failure.advice)),
             dns_records: handles
@@ -87,7 +104,8 @@ impl CertificateResponse {
                 None => "valid",
                 Some(_) if now_ms < period.end_ms() => "expiring",
                 Some(_) => "expired",
-            },
+            }
+            .to_owned(),
             expires: Some(rfc3339_from_ms(period.end_ms())),
             next_step: None,
             next_step_at: None,
@@ -105,63 +123,83 @@ pub(crate) fn all_certificates(handles: &Handles) -> Vec<CertificateResponse> {
     ordered.chain(files.iter().map(|file| CertificateResponse::from_file(file, now_ms))).collect()
 }
 
-/// `GET /api/v1/certificates`: lists the certificates.
-pub(crate) async fn list(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
-    let page = PageRequest::from_params(&QueryParams::from_uri(&uri, &PageRequest::PARAMS)?)?;
-    let numbered = all_certificates(&handles).into_iter().enumerate().map(|(at, of)| (format!("{at:05}"), of));
-    Ok(page.paginate(numbered.collect(), |(key, _)| key, |(_, certificate)| json!(certificate), &handles))
+#[derive(Deserialize, JsonSchema, Serialize)]
+struct ListCertificates {}
+
+impl Operation for ListCertificates {
+    const ROUTE: ApiRoute =
+        ApiRoute::list("/api/v1/certificates", "List ordered certificates, and those in the files of this peer");
+    type Response = ListResponse<CertificateResponse>;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let numbered = all_certificates(&call.handles).into_iter().enumerate();
+        Ok(call.paginate(numbered, |(at, _)| format!("{at:05}"), |(_, certificate)| certificate))
+    }
 }
 
 /// The further names of a certificate.
-#[derive(Default, Deserialize, JsonSchema)]
+#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct CertificateRequest {
-    /// Names beside the one in the path. Without this field, an existing certificate keeps its names.
-    #[serde(default)]
+#[schemars(rename = "CertificateRequest")]
+struct PutCertificate {
+    /// A host name, or a wildcard such as '*.example.com'.
+    name: String,
+    /// Further names of the same certificate; default: an existing certificate keeps its names.
+    #[arg(value_name = "OTHER_NAME")]
     other_names: Option<Vec<String>>,
 }
 
-/// `PUT /api/v1/certificates/{certificate}`: adds a certificate to the catalog, or replaces the names of the one that
-/// has this name.
-pub(crate) async fn put(
-    State(handles): State<Handles>,
-    Path(name): Path<String>,
-    uri: Uri,
-    headers: WriteHeaders,
-    body: Bytes,
-) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let (name, CertificateRequest { other_names }) = (parse_name(&name)?, parse_optional_body(&body)?);
-    let names: Value = [name.to_string()].into_iter().chain(other_names.iter().flatten().cloned()).collect();
-    let change = |desired: &mut serde_json::Map<String, Value>| {
-        let list = desired.entry("certificate").or_insert_with(|| json!([]));
-        let list =
-            list.as_array_mut().ok_or_else(|| ApiError::bad_body("`certificate` in the catalog is not a list"))?;
-        match list.iter_mut().find(|certificate| has_name(certificate, &name)) {
-            Some(_) if other_names.is_none() => {}
-            Some(certificate) => certificate["names"] = names.clone(),
-            None => list.push(json!({ "names": names })),
-        }
-        Ok(())
-    };
-    Ok(write_response(headers.edit_catalog(&handles, change).await?.0))
+impl Operation for PutCertificate {
+    const ROUTE: ApiRoute = ApiRoute::put(
+        "/api/v1/certificates/{certificate}",
+        UserRole::Admin,
+        "Add a certificate to the catalog, or replace its names",
+    );
+    type Response = WriteReceipt;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let (name, other_names) = (parse_name(&self.name)?, self.other_names);
+        let names: Value = [name.to_string()].into_iter().chain(other_names.iter().flatten().cloned()).collect();
+        let change = |desired: &mut JsonObject| {
+            let list = desired.entry("certificate").or_insert_with(|| json!([]));
+            let list =
+                list.as_array_mut().ok_or_else(|| ApiError::bad_body("`certificate` in the catalog is not a list"))?;
+            match list.iter_mut().find(|certificate| has_name(certificate, &name)) {
+                Some(_) if other_names.is_none() => {}
+                Some(certificate) => certificate["names"] = names.clone(),
+                None => list.push(json!({ "names": names })),
+            }
+            Ok(())
+        };
+        let (written, ()) = call.write_headers()?.edit_catalog(&call.handles, change).await?;
+        Ok(call.with_catalog_etag(written))
+    }
 }
 
-/// `DELETE /api/v1/certificates/{certificate}`: removes the certificate with this name from the catalog.
-pub(crate) async fn delete(
-    State(handles): State<Handles>,
-    Path(name): Path<String>,
-    uri: Uri,
-    headers: WriteHeaders,
-) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let (name, _) = find(&handles, &name)?;
-    let change = |desired: &mut serde_json::Map<String, Value>| {
-        let lists = desired.get_mut("certificate").and_then(Value::as_array_mut);
-        lists.into_iter().for_each(|list| list.retain(|certificate| !has_name(certificate, &name)));
-        Ok(())
-    };
-    Ok(write_response(headers.edit_catalog(&handles, change).await?.0))
+#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+struct DeleteCertificate {
+    /// A host name, or a wildcard such as '*.example.com'.
+    name: String,
+}
+
+impl Operation for DeleteCertificate {
+    const ROUTE: ApiRoute = ApiRoute::delete(
+        "/api/v1/certificates/{certificate}",
+        UserRole::Admin,
+        "Remove a certificate from the catalog",
+    );
+    type Response = WriteReceipt;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let (name, _) = find(&call.handles, &self.name)?;
+        let change = |desired: &mut JsonObject| {
+            let lists = desired.get_mut("certificate").and_then(Value::as_array_mut);
+            lists.into_iter().for_each(|list| list.retain(|certificate| !has_name(certificate, &name)));
+            Ok(())
+        };
+        let (written, ()) = call.write_headers()?.edit_catalog(&call.handles, change).await?;
+        Ok(call.with_catalog_etag(written))
+    }
 }
 
 fn has_name(certificate: &Value, name: &SiteName) -> bool {
@@ -169,80 +207,91 @@ fn has_name(certificate: &Value, name: &SiteName) -> bool {
     names.filter_map(|text| text.parse::<SiteName>().ok()).any(|other| other == *name)
 }
 
-/// `POST /api/v1/certificates/{certificate}/renew`: orders a certificate as soon as the authority allows it.
-pub(crate) async fn renew(
-    State(handles): State<Handles>,
-    Path(name): Path<String>,
-    uri: Uri,
-) -> Result<Json<CertificateResponse>, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let (_, mut certificate) = find(&handles, &name)?;
-    handles.certificates.hurry(&mut certificate).await;
-    Ok(Json(CertificateResponse::from_ordered(&certificate, &handles, sys::wall_now_ms())))
+#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+struct RenewCertificate {
+    /// A host name, or a wildcard such as '*.example.com'.
+    name: String,
+}
+
+impl Operation for RenewCertificate {
+    const ROUTE: ApiRoute =
+        ApiRoute::post("/api/v1/certificates/{certificate}/renew", UserRole::Operator, "Order a certificate now");
+    type Response = CertificateResponse;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let (_, mut certificate) = find(&call.handles, &self.name)?;
+        call.handles.certificates.hurry(&mut certificate).await;
+        Ok(CertificateResponse::from_ordered(&certificate, &call.handles, sys::wall_now_ms()))
+    }
 }
 
 /// The result of the check of a name.
-#[derive(JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "CertificateCheck")]
 pub(crate) struct CheckResponse {
     /// True if nothing was found that would make an order fail.
-    ok: bool,
-    findings: Vec<CheckFinding>,
+    pub(crate) ok: bool,
+    pub(crate) findings: Vec<CheckFinding>,
 }
 
-/// `POST /api/v1/certificates/{certificate}/check`: checks whether an authority could prove a name.
-pub(crate) async fn check(
-    State(handles): State<Handles>,
-    Path(name): Path<String>,
-    uri: Uri,
-) -> Result<Json<CheckResponse>, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let findings = check_name(&handles.certificates, &parse_name(&name)?).await;
-    Ok(Json(CheckResponse { ok: findings.iter().all(|finding| finding.ok), findings }))
+#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+struct CheckCertificate {
+    /// A host name, or a wildcard such as '*.example.com'.
+    name: String,
+}
+
+impl Operation for CheckCertificate {
+    const ROUTE: ApiRoute = ApiRoute::post(
+        "/api/v1/certificates/{certificate}/check",
+        UserRole::Operator,
+        "Check whether a certificate can be ordered for a name",
+    );
+    type Response = CheckResponse;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let findings = check_name(&call.handles.certificates, &parse_name(&self.name)?).await;
+        Ok(CheckResponse { ok: findings.iter().all(|finding| finding.ok), findings })
+    }
+}
+
+/// The id of the key that the peers have now.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[schemars(rename = "AccountBinding")]
+pub(crate) struct BindingResponse {
+    pub(crate) key_id: String,
 }
 
 /// The key with which the authority binds a new account to its customer.
-#[derive(Deserialize, JsonSchema)]
+#[derive(Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct BindingRequest {
+#[schemars(rename = "BindingRequest")]
+struct BindAccount {
     key_id: String,
     /// The key in base64url, as the authority shows it. No response contains it.
     key: String,
 }
 
-/// The id of the key that the peers have now.
-#[derive(JsonSchema, Serialize)]
-#[schemars(rename = "AccountBinding")]
-pub(crate) struct BindingResponse {
-    key_id: String,
-}
+impl Operation for BindAccount {
+    const ROUTE: ApiRoute =
+        ApiRoute::put("/api/v1/acme/binding", UserRole::Admin, "Set the key of an external account binding");
+    type Response = BindingResponse;
 
-/// `PUT /api/v1/acme/binding`: shares the key of an external account binding.
-pub(crate) async fn bind(
-    State(handles): State<Handles>,
-    uri: Uri,
-    body: Bytes,
-) -> Result<Json<BindingResponse>, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let BindingRequest { key_id, key } = parse_body(&body)?;
-    let key = URL_SAFE_NO_PAD.decode(key.trim().trim_end_matches('=').replace('+', "-").replace('/', "_"));
-    let key = key.ok().filter(|key| (1..=1_024).contains(&key.len()) && (1..=1_024).contains(&key_id.len()));
-    let key =
-        key.ok_or_else(|| ApiError::bad_body("The key must be base64url, and key and id have 1 to 1,024 bytes."))?;
-    let binding = AccountBinding { key_id: key_id.clone(), key: key.into() };
-    ApiError::unless_saved(&handles.certificates.bind_account(&binding).await.unsaved)?;
-    Ok(Json(BindingResponse { key_id }))
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let Self { key_id, key } = self;
+        let key = URL_SAFE_NO_PAD.decode(key.trim().trim_end_matches('=').replace('+', "-").replace('/', "_"));
+        let key = key.ok().filter(|key| (1..=1_024).contains(&key.len()) && (1..=1_024).contains(&key_id.len()));
+        let key =
+            key.ok_or_else(|| ApiError::bad_body("The key must be base64url, and key and id have 1 to 1,024 bytes."))?;
+        let binding = AccountBinding { key_id: key_id.clone(), key: key.into() };
+        ApiError::unless_saved(&call.handles.certificates.bind_account(&binding).await.unsaved)?;
+        Ok(BindingResponse { key_id })
+    }
 }
 
 fn parse_name(text: &str) -> Result<SiteName, ApiError> {
     text.parse().map_err(|error| {
         let message = format!("Invalid name of a certificate: {error}");
-        ApiError::rejected(
-            StatusCode::NOT_FOUND,
-            "unknown_certificate",
-            message,
-            "Write a name such as shop.example.com.",
-        )
+        ApiError::new(StatusCode::NOT_FOUND, "unknown_certificate", message, "Write a name such as shop.example.com.")
     })
 }
 
@@ -252,4 +301,20 @@ fn find(handles: &Handles, text: &str) -> Result<(SiteName, OrderedCertificate),
     let found = all.iter().find(|certificate| certificate.wanted.names.contains(&name)).cloned();
     let names = all.iter().flat_map(|certificate| &certificate.wanted.names).map(SiteName::as_str);
     found.map(|found| (name, found)).ok_or_else(|| ApiError::unknown("certificate", text, names))
+}
+
+pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
+    let certificates = handles.alerts.certificates.first_to_end();
+    let ends = certificates.iter().map(|(purpose, period)| ([purpose.as_str()], period.end_ms() / 1_000));
+    let ordered = handles.certificates.list();
+    let of_ordered = |read: fn(&OrderedCertificate) -> Option<u64>| {
+        ordered.iter().filter_map(move |of| Some(([of.wanted.name()], read(of)?)))
+    };
+    let ordered_ends = of_ordered(|of| Some(of.status.issued.as_ref()?.expires_ms / 1_000));
+    page.write_metric(metrics::CERTIFICATE_EXPIRY, ends.chain(ordered_ends))?;
+    page.write_metric(metrics::CERTIFICATE_NEXT_ORDER, of_ordered(|of| Some(of.next_order().1 / 1_000)))?;
+    page.write_metric(
+        metrics::CERTIFICATE_FAILURES,
+        of_ordered(|of| Some(of.failure().map_or(0, |of| of.count.into()))),
+    )
 }

@@ -3,11 +3,12 @@
 use axum::response::Response;
 use maud::{Markup, html};
 
-use super::{CertificateResponse, all_certificates};
-use crate::api::dashboard::action_buttons::certificate_action_buttons;
-use crate::api::dashboard::actions::Action;
+use super::{CertificateResponse, PutCertificate, RenewCertificate, all_certificates};
+use crate::api::dashboard::actions::{Action, SubjectKind};
 use crate::api::dashboard::format::{TimeStyle, capitalized, table_head, time_element, with_code};
 use crate::api::dashboard::page_context::PageContext;
+use crate::api::dashboard::runs::ActionOutcome;
+use crate::api::operation::Operation;
 use crate::api::operation::values::parse_time;
 
 /// `GET /ui/certificates`: the certificates.
@@ -15,8 +16,7 @@ pub(crate) async fn show(page: PageContext) -> Response {
     let all = all_certificates(&page.dashboard.handles);
     let (files, ordered): (Vec<_>, Vec<_>) = all.iter().partition(|certificate| certificate.file_of.is_some());
     let has_authority = page.dashboard.handles.catalog.applied().catalog.acme().is_some();
-    let add =
-        Action::find("add-certificate").filter(|add| has_authority && page.can_change() && page.visitor.may(add.role));
+    let add = Some(&ADD).filter(|add| has_authority && page.can_change() && page.visitor.may(add.route));
     let content = html! {
         h1 { "Certificates" }
         h2 #ordered { "Ordered for all peers" }
@@ -63,18 +63,19 @@ fn table(page: &PageContext, id: &str, last_column: &'static str, certificates: 
                                 @for name in &certificate.names { div { (name) } }
                                 @if certificate.names.is_empty() { "CA or client certificate" }
                             }
-                            td.one-line { (state_mark(certificate.state)) }
+                            td.one-line { (state_mark(&certificate.state)) }
                             td.wide { (certificate.authority.as_deref().unwrap_or("\u{2013}")) }
                             td.wide { (time(&certificate.expires).unwrap_or_else(|| html! { "\u{2013}" })) }
                             td {
                                 @if let Some(user) = &certificate.file_of { (user) }
-                                @if let Some(step) = certificate.next_step {
+                                @if let Some(step) = &certificate.next_step {
                                     (step) " " (time(&certificate.next_step_at).unwrap_or_else(|| html! { "now" }))
                                     @if let Some(error) = &certificate.error {
                                         p.warning { (with_code(&capitalized(error))) }
                                     }
                                     @for record in &certificate.dns_records { p.quiet { "Needs " code { (record) } } }
-                                    (certificate_action_buttons(page, certificate))
+                                    @let name = certificate.names.first().map_or("", String::as_str);
+                                    (page.action_buttons(&[(RENEW, certificate.error.is_some())], name))
                                 }
                             }
                         }
@@ -93,3 +94,31 @@ fn state_mark(state: &str) -> Markup {
     };
     html! { span.(class) { span aria-hidden="true" { (symbol) } " " (state) } }
 }
+
+pub(crate) const ACTIONS: [Action; 2] = [ADD, RENEW];
+
+const ADD: Action = Action {
+    name: "add-certificate",
+    title: "Add",
+    subject: SubjectKind::Certificate,
+    effect: "The cluster orders a certificate for this name, which has to lead to the peers. Add it to your \
+            catalog.toml too, or the next apply removes it.",
+    fields: &[],
+    route: &PutCertificate::ROUTE,
+    perform: |input| Box::pin(input.write(PutCertificate { name: input.subject(), other_names: None })),
+};
+
+const RENEW: Action = Action {
+    name: "renew-certificate",
+    title: "Try again",
+    subject: SubjectKind::Certificate,
+    effect: "The certificate is ordered now, unless the authority has asked to wait.",
+    fields: &[],
+    route: &RenewCertificate::ROUTE,
+    perform: |input| {
+        Box::pin(async {
+            input.call(RenewCertificate { name: input.subject() }).await?;
+            Ok(ActionOutcome::done("the page of the certificates shows the result of the order.", Vec::new()))
+        })
+    },
+};

@@ -3,14 +3,16 @@
 use std::fmt;
 use std::io::{self, Read, Write};
 
+use axum::body::Bytes;
 use clap::Args;
 use evenkeel_core::sys::decode_text;
 use hyper::Method;
 use serde_json::Value;
 
+use super::call::ApiCallError;
 use super::connection::ApiConnection;
 use super::error::CliError;
-use super::transport::{RequestContent, api_error, block_on, send_raw};
+use super::transport::{ApiRequest, send};
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
@@ -34,15 +36,15 @@ pub(crate) struct ApiArgs {
 }
 
 /// Runs `evenkeel api`.
-pub(crate) fn api(args: &ApiArgs) -> Result<(), CliError> {
+pub(crate) async fn api(args: &ApiArgs) -> Result<(), CliError> {
     if !args.path.starts_with('/') {
         return Err(CliError::new(
             format_args!("The path {:?} does not begin with /", args.path),
             "Example: evenkeel api /api/v1/nodes",
         ));
     }
-    let sent = match args.body.as_deref() {
-        None => RequestContent::default(),
+    let body = match args.body.as_deref() {
+        None => Bytes::new(),
         Some(text) => {
             let cannot = |error: &dyn fmt::Display| {
                 CliError::new(format_args!("Cannot read the request body: {error}"), "Write JSON to standard input.")
@@ -59,7 +61,7 @@ pub(crate) fn api(args: &ApiArgs) -> Result<(), CliError> {
                     "Example: --body '{\"strategy\": \"random\"}'",
                 )
             })?;
-            RequestContent::from_json(&body)
+            body.to_string().into()
         }
     };
     let method = match (&args.method, &args.body) {
@@ -70,10 +72,13 @@ pub(crate) fn api(args: &ApiArgs) -> Result<(), CliError> {
         (None, Some(_)) => Method::POST,
         (None, None) => Method::GET,
     };
-    let (status, bytes) = block_on(send_raw(&args.api, method, &args.path, &sent))?;
+    let request = ApiRequest { method, target: args.path.clone(), headers: Vec::new(), body };
+    let (status, bytes) = send(&args.api, &request).await.map_err(|error| error.into_cli_error(&args.api))?;
     let mut out = io::stdout().lock();
     match serde_json::from_slice::<Value>(&bytes) {
-        Ok(body) if !status.is_success() && body["error"].is_object() => return Err(api_error(&body)),
+        Ok(body) if !status.is_success() && body["error"].is_object() => {
+            return Err(ApiCallError::Rejected(status, body).into_cli_error(&args.api, ""));
+        }
         Ok(body) => writeln!(out, "{body:#}")?,
         // The metrics are not JSON.
         Err(_) => out.write_all(&bytes)?,

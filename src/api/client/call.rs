@@ -1,111 +1,284 @@
-//! Changes through the API. Each write to the catalog takes effect only once.
+//! Calls operations at the API of a peer: reads all pages of a list, and repeats a write whose outcome is unknown.
 
+use std::marker::PhantomData;
+
+use axum::http::StatusCode;
+use evenkeel_cluster::catalog::{Etag, InvalidSetting};
 use evenkeel_cluster::election::IdempotencyId;
+use evenkeel_core::http_client::percent_encode;
+use evenkeel_core::model::bounds::API_BODY_BYTES_MAX;
 use evenkeel_core::sys::Rng;
-use hyper::Method;
-use serde_json::Value;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
-use super::RequestArgs;
 use super::connection::ApiConnection;
 use super::error::CliError;
-use super::format::{as_rows, format_value};
-use super::transport::{ApiResponse, RequestContent, api_error, block_on, faults_text, send, try_send};
+use super::transport::{ApiRequest, ApiRequestError, read_lines, send};
+use crate::api::operation::error::ErrorResponse;
+use crate::api::operation::input::InputLayout;
+use crate::api::operation::list::ListResponse;
+use crate::api::operation::{ApiRoute, Operation};
 use crate::config;
 
-/// Sends a write with an idempotency key, so that it takes effect only once. If the outcome is unknown, the write is
-/// sent again, and only a success can settle it: an error of a later attempt says nothing about the first one.
-pub(crate) async fn send_write(
-    api: &ApiConnection,
-    method: Method,
-    path: &str,
-    mut content: RequestContent,
-) -> Result<Value, CliError> {
-    /// Maximum number of attempts. During each, the API waits for a leader.
-    const TRIES_MAX: usize = 3;
-    let id = IdempotencyId::random(&mut Rng::new()).to_string();
-    content.fields.push(("idempotency-key", id));
-    content.fields.extend(user_header());
-    let mut why = String::new();
-    for _ in 0..TRIES_MAX {
-        match try_send(api, method.clone(), path, &content).await {
-            Ok(ApiResponse { status, body }) if status.is_success() => return Ok(body),
-            Ok(ApiResponse { body, .. }) if !why.is_empty() || may_be_made(&body["error"]) => {
-                why = format_value(&body["error"]["message"]);
+/// Maximum number of attempts of a write. During each, the API waits for a leader.
+const WRITE_ATTEMPTS_MAX: usize = 3;
+
+/// An operation that a command can call.
+pub(crate) trait Callable: Operation<Response: DeserializeOwned> + Serialize {}
+
+impl<O: Operation<Response: DeserializeOwned> + Serialize> Callable for O {}
+
+/// The response `T` as a peer has sent it, with the fields that this version does not know.
+#[derive(Clone, Debug)]
+pub(crate) struct Reply<T> {
+    pub(crate) json: Value,
+    response: PhantomData<T>,
+}
+
+impl<T: DeserializeOwned> Reply<T> {
+    pub(crate) fn new(json: Value) -> Self {
+        Self { json, response: PhantomData }
+    }
+
+    /// Returns the response for a terminal: spaces replace control characters, which could move the cursor.
+    pub(crate) fn read(&self) -> Result<T, CliError> {
+        Self::new(without_control_characters(&self.json)).read_verbatim()
+    }
+
+    /// Returns a part of the response for the output of `--json`.
+    pub(crate) fn json_of(&self, field: &str) -> Value {
+        self.json[field].clone()
+    }
+
+    /// Returns the response with its texts as they are.
+    pub(crate) fn read_verbatim(&self) -> Result<T, CliError> {
+        serde_path_to_error::deserialize(&self.json).map_err(|error| {
+            let hint = "Check the address of the API. If the peer has another version, use its program, or --json.";
+            CliError::new(format_args!("Cannot read the response: {error}"), hint)
+        })
+    }
+}
+
+impl<T: DeserializeOwned> Reply<ListResponse<T>> {
+    /// Removes the items for which the function `keep` returns false.
+    pub(crate) fn retain(&mut self, keep: impl Fn(&T) -> bool) {
+        retain_items(&mut self.json, "items", keep);
+    }
+}
+
+/// Removes items from a list in the output of `--json`, if the function `keep` returns false for them.
+pub(crate) fn retain_items<T: DeserializeOwned>(json: &mut Value, list: &str, keep: impl Fn(&T) -> bool) {
+    if let Some(items) = json.get_mut(list).and_then(Value::as_array_mut) {
+        items.retain(|item| T::deserialize(item).ok().is_none_or(|item| keep(&item)));
+    }
+}
+
+fn without_control_characters(json: &Value) -> Value {
+    match json {
+        Value::String(text) => text.replace(char::is_control, " ").into(),
+        Value::Array(items) => items.iter().map(without_control_characters).collect(),
+        Value::Object(fields) => {
+            fields.iter().map(|(name, value)| (name.clone(), without_control_characters(value))).collect()
+        }
+        other => other.clone(),
+    }
+}
+
+/// The reason why a call has no result.
+#[derive(Debug)]
+pub(crate) enum ApiCallError {
+    /// The response has this status and body, which may not be those of an API.
+    Rejected(StatusCode, Value),
+    NoResponse(ApiRequestError),
+}
+
+impl ApiCallError {
+    /// Returns the error that the API has sent, if it has sent one.
+    pub(crate) fn response(&self) -> Option<ErrorResponse> {
+        let Self::Rejected(_, body) = self else { return None };
+        ErrorResponse::from_json(&without_control_characters(body))
+    }
+
+    /// Returns true if the change may still be made.
+    fn may_have_succeeded(&self) -> bool {
+        let is_unknown = |error: ErrorResponse| ["write_outcome_unknown", "too_slow"].contains(&error.code.as_str());
+        matches!(self, Self::NoResponse(error) if error.may_have_succeeded()) || self.response().is_some_and(is_unknown)
+    }
+
+    /// Converts the error of a request for this path to that of a command. Some hints of the API are replaced by
+    /// those for the command line.
+    pub(crate) fn into_cli_error(self, api: &ApiConnection, path: &str) -> CliError {
+        let ErrorResponse { code, mut message, hint, faults, against } = match (self.response(), self) {
+            (_, Self::NoResponse(error)) => return error.into_cli_error(api),
+            (Some(error), _) => error,
+            (None, _) => {
+                let hint = "Check the address of the API: --api, EVENKEEL_API or the context.";
+                return CliError::new("The response is not from the API of a peer", hint);
             }
-            Ok(ApiResponse { body, .. }) => return Err(write_error(&body, path)),
-            Err(error) if error.may_have_succeeded() || !why.is_empty() => why = format!("{api}: {error}"),
-            Err(error) => return Err(error.into_cli_error(api)),
+        };
+        for InvalidSetting { key, found, wrong, allowed, hint } in faults {
+            message += &format!("\n\n{key}");
+            for (name, text) in [("found:", found), ("wrong:", Some(wrong)), ("allowed:", allowed), ("hint:", hint)] {
+                message.extend(text.map(|text| format!("\n    {name:<9}{text}")));
+            }
+        }
+        let candidates = against.iter().flat_map(|against| &against.candidates);
+        message.extend(candidates.map(|of| format!("\n  {}: {}", of.server, of.found)));
+        let hint = match (code.as_str(), against.as_ref().map(|against| against.constraint.as_str()), path) {
+            (_, Some("moves_per_hour" | "cooldown"), _) => "Wait, or use --ignore-limits.",
+            (_, Some("executor"), _) => {
+                "Start a peer that has this driver, or correct [[driver]] in its settings file."
+            }
+            (_, Some(_), _) => "Nothing was changed. `evenkeel failover` lists active plans, if there are any.",
+            ("changed", ..) => {
+                message = "Nothing was changed, because somebody else changed the catalog in the meantime".to_owned();
+                "Run the same command again, and check the difference."
+            }
+            ("not_found", ..) if path.starts_with("/api/v1/nodes/") => "`evenkeel nodes` lists all nodes.",
+            ("invalid", _, "/api/v1/catalog" | "/api/v1/catalog/diff") => {
+                "Correct the file. `evenkeel check FILE` shows the line numbers."
+            }
+            ("invalid", _, "/api/v1/catalog/rollback") => {
+                "Choose another revision. `evenkeel catalog history` lists them."
+            }
+            ("invalid", _, "") => "Correct these errors, and send the request again.",
+            ("invalid", ..) => "Correct the catalog with `evenkeel apply FILE`, then run the command again.",
+            _ => &hint,
+        };
+        CliError::new(message, hint)
+    }
+}
+
+impl ApiRequest {
+    /// Creates the request for an operation.
+    pub(crate) fn of<O: Operation + Serialize>(operation: &O) -> Self {
+        let (target, body) = InputLayout::write_operation(operation);
+        let user = config::os_user_name().map(|name| name.chars().filter(char::is_ascii_graphic).take(64).collect());
+        let headers = Vec::from_iter(user.map(|name| ("evenkeel-user", name)));
+        Self {
+            method: O::ROUTE.method,
+            target,
+            headers,
+            body: body.map(|body| body.to_string().into()).unwrap_or_default(),
         }
     }
-    Err(CliError::new(
-        format_args!("It is not known whether the change was made: {why}"),
-        "Before you run the command again, check `evenkeel catalog history`, on another peer with --api if needed.",
-    ))
 }
 
-/// Returns true if the change may still be made after this error of the API.
-fn may_be_made(error: &Value) -> bool {
-    matches!(error["code"].as_str(), Some("write_outcome_unknown" | "too_slow"))
-}
+impl ApiConnection {
+    /// Calls an operation. A list comes with all of its pages, and a write takes effect only once.
+    pub(crate) async fn call<O: Callable>(&self, operation: &O) -> Result<Reply<O::Response>, CliError> {
+        self.call_if_match(operation, None).await
+    }
 
-/// Returns the request header with the name of the user who runs this command.
-pub(crate) fn user_header() -> Option<(&'static str, String)> {
-    let name = config::os_user_name()?;
-    Some(("evenkeel-user", name.chars().filter(char::is_ascii_graphic).take(64).collect()))
-}
+    /// Calls an operation, which fails if the catalog has another ETag than this one.
+    pub(crate) async fn call_if_match<O: Callable>(
+        &self,
+        operation: &O,
+        etag: Option<Etag>,
+    ) -> Result<Reply<O::Response>, CliError> {
+        let mut request = ApiRequest::of(operation);
+        request.headers.extend(etag.map(|etag| ("if-match", format!("\"{etag}\""))));
+        self.send_to_route(request, &O::ROUTE).await.map(Reply::new)
+    }
 
-/// Returns the hint for a write to this API path that would cause errors in the catalog.
-fn hint_for_invalid_catalog(path: &str) -> &'static str {
-    match path {
-        "/api/v1/catalog" => "Correct the file. `evenkeel check FILE` shows the line numbers.",
-        "/api/v1/catalog/rollback" => "Choose another revision. `evenkeel catalog history` lists them.",
-        _ => "Correct the catalog with `evenkeel apply FILE`, then run the command again.",
+    /// Returns the items of a list that only adds to the output of a command; none if that fails.
+    pub(crate) async fn list_if_supported<T: DeserializeOwned>(
+        &self,
+        operation: &impl Callable<Response = ListResponse<T>>,
+    ) -> Vec<T> {
+        self.call(operation).await.and_then(|reply| reply.read()).map(|list| list.items).unwrap_or_default()
+    }
+
+    /// Sends one request for an operation, for commands that handle its errors themselves.
+    pub(crate) async fn try_call<O: Callable>(&self, operation: &O) -> Result<Reply<O::Response>, ApiCallError> {
+        self.send_once(&ApiRequest::of(operation), &O::ROUTE).await.map(Reply::new)
+    }
+
+    /// Sends a request whose response is a stream, and passes each line to the function `on_line`, until that fails.
+    pub(crate) async fn follow(
+        &self,
+        request: &ApiRequest,
+        mut on_line: impl FnMut(&str) -> Result<(), CliError>,
+    ) -> Result<Result<(), ApiCallError>, CliError> {
+        let mut handled = Ok(());
+        let ended = read_lines(self, request, |line| {
+            handled = on_line(String::from_utf8_lossy(line).trim_end());
+            handled.is_ok()
+        });
+        let ended = match ended.await {
+            Ok(None) => Ok(()),
+            Ok(Some((status, body))) => {
+                parse_json(status, &body).and_then(|body| Err(ApiCallError::Rejected(status, body)))
+            }
+            Err(error) => Err(ApiCallError::NoResponse(error)),
+        };
+        handled.map(|()| ended)
+    }
+
+    async fn send_to_route(&self, mut request: ApiRequest, route: &ApiRoute) -> Result<Value, CliError> {
+        // The peer would close the connection during the upload, and the error message would not tell why.
+        if request.body.len() > API_BODY_BYTES_MAX {
+            let message = format!("The request has {} bytes; the maximum is {API_BODY_BYTES_MAX}", request.body.len());
+            return Err(CliError::new(message, "Nothing was changed. Make the catalog or the file smaller."));
+        }
+        let convert = |error: ApiCallError| error.into_cli_error(self, route.path);
+        if route.is_paged {
+            return self.get_all_pages(&request, route).await.map_err(convert);
+        }
+        if !route.is_idempotent {
+            return self.send_once(&request, route).await.map_err(convert);
+        }
+        // Only a success settles an unknown outcome: an error of a later attempt says nothing about the first one.
+        request.headers.push(("idempotency-key", IdempotencyId::random(&mut Rng::new()).to_string()));
+        let mut why = String::new();
+        for _ in 0..WRITE_ATTEMPTS_MAX {
+            match self.send_once(&request, route).await {
+                Err(error) if error.may_have_succeeded() || !why.is_empty() => {
+                    why = error.response().map_or_else(|| convert(error).to_string(), |error| error.message);
+                }
+                result => return result.map_err(convert),
+            }
+        }
+        Err(CliError::new(
+            format_args!("It is not known whether the change was made: {why}"),
+            "Before you run the command again, check `evenkeel catalog history`, on another peer with --api if needed.",
+        ))
+    }
+
+    /// Joins all pages of a list. The result names the missing peers of every page, and its other fields are those of
+    /// the last page.
+    async fn get_all_pages(&self, first: &ApiRequest, route: &ApiRoute) -> Result<Value, ApiCallError> {
+        let (mut items, mut missing, mut request) = (Vec::new(), Vec::new(), first.clone());
+        loop {
+            let mut body = self.send_once(&request, route).await?;
+            let Ok(mut page) = ListResponse::<Value>::deserialize(&body) else {
+                return Err(ApiCallError::Rejected(StatusCode::OK, body));
+            };
+            items.append(&mut page.items);
+            // A peer can be missing in one page, and respond again for the next one.
+            page.missing_peers.retain(|peer| !missing.contains(peer));
+            missing.append(&mut page.missing_peers);
+            let Some(next) = page.next else {
+                (body["items"], body["missing_peers"]) = (items.into(), json!(missing));
+                return Ok(body);
+            };
+            let separator = if first.target.contains('?') { '&' } else { '?' };
+            request.target = format!("{}{separator}after={}", first.target, percent_encode(&next));
+        }
+    }
+
+    async fn send_once(&self, request: &ApiRequest, route: &ApiRoute) -> Result<Value, ApiCallError> {
+        let (status, bytes) = send(self, request).await.map_err(ApiCallError::NoResponse)?;
+        let body = parse_json(status, &bytes)?;
+        // Health reports also come with status 503.
+        let is_result = route.statuses.contains(&status.as_u16()) && ErrorResponse::from_json(&body).is_none();
+        if status.is_success() || is_result { Ok(body) } else { Err(ApiCallError::Rejected(status, body)) }
     }
 }
 
-/// Converts the API's error response for a write to `path` to the error of a command, with all errors in the catalog.
-pub(crate) fn write_error(body: &Value, path: &str) -> CliError {
-    let error = &body["error"];
-    // The hints of the API are for users of the API, not of the command line.
-    let hint = match error["code"].as_str() {
-        Some("changed") => "Run the same command again, and check the difference.",
-        Some("not_found") if path.starts_with("/api/v1/nodes/") => "`evenkeel nodes` lists all nodes.",
-        Some("invalid") => hint_for_invalid_catalog(path),
-        _ => return api_error(body),
-    };
-    let message = match error["code"] == "changed" {
-        true => "Nothing was changed, because somebody else changed the catalog in the meantime".to_owned(),
-        false => format_value(&error["message"]),
-    };
-    CliError::new(message + &faults_text(error), hint)
-}
-
-/// Describes the catalog revision that a write has created, and whether the peer has applied it.
-pub(crate) fn describe_revision(written: &Value) -> String {
-    let not_applied = if written["applied"] == false { ", which the contacted peer has not applied yet" } else { "" };
-    format!("revision {}{not_applied}", format_value(&written["revision"]))
-}
-
-/// Formats the result of a write, with a line for each warning.
-pub(crate) fn with_warnings(written: &Value, line: &str) -> String {
-    format!("{line}\n{}", format_warnings(as_rows(&written["warnings"])))
-}
-
-/// Formats warnings, one in each line.
-pub(crate) fn format_warnings(warnings: &[Value]) -> String {
-    warnings.iter().map(|warning| format!("warning: {}\n", format_value(warning))).collect()
-}
-
-/// Sends a change that is no write to the catalog, and returns the response.
-pub(crate) fn send_change(
-    request: &RequestArgs,
-    method: Method,
-    path: &str,
-    mut content: RequestContent,
-) -> Result<Value, CliError> {
-    content.fields.extend(user_header());
-    let response = block_on(send(&request.api, method, path, &content))?;
-    if response.status.is_success() { Ok(response.body) } else { Err(api_error(&response.body)) }
+fn parse_json(status: StatusCode, bytes: &[u8]) -> Result<Value, ApiCallError> {
+    serde_json::from_slice(bytes).map_err(|_| ApiCallError::NoResponse(ApiRequestError::NotJson(status)))
 }
 
 #[cfg(test)]
@@ -116,14 +289,19 @@ mod tests {
 
     use super::*;
     use crate::api::client::address::ApiAddress;
+    use crate::api::nodes::drain::UndrainNode;
+    use crate::api::nodes::{ListNodes, NodeResponse};
+    use crate::api::tests::complete;
+    use serde_json::Value;
 
     #[tokio::test]
     async fn after_an_unclear_attempt_only_a_success_settles_a_write() {
         const OK: &str = "200 {\"revision\":7}";
-        const NO_LEADER: &str = "503 {\"error\":{\"code\":\"no_leader\",\"message\":\"no leader\"}}";
-        const CHANGED: &str = "412 {\"error\":{\"code\":\"changed\",\"message\":\"changed\"}}";
-        const UNKNOWN: &str = "503 {\"error\":{\"code\":\"write_outcome_unknown\",\"message\":\"unclear\"}}";
-        const TOO_SLOW: &str = "503 {\"error\":{\"code\":\"too_slow\",\"message\":\"slow\"}}";
+        const NO_LEADER: &str = "503 {\"error\":{\"hint\":\"\",\"code\":\"no_leader\",\"message\":\"no leader\"}}";
+        const CHANGED: &str = "412 {\"error\":{\"hint\":\"\",\"code\":\"changed\",\"message\":\"changed\"}}";
+        const UNKNOWN: &str =
+            "503 {\"error\":{\"hint\":\"\",\"code\":\"write_outcome_unknown\",\"message\":\"unclear\"}}";
+        const TOO_SLOW: &str = "503 {\"error\":{\"hint\":\"\",\"code\":\"too_slow\",\"message\":\"slow\"}}";
         const FROM_A_PROXY: &str = "502 <html>";
         for (responses, expected) in [
             (&[OK][..], "revision 7"),
@@ -135,7 +313,8 @@ mod tests {
             (&[FROM_A_PROXY, UNKNOWN, NO_LEADER], "It is not known whether the change was made: no leader"),
         ] {
             let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let api = server.local_addr().unwrap().to_string().parse::<ApiAddress>().unwrap().into();
+            let api: ApiConnection = server.local_addr().unwrap().to_string().parse::<ApiAddress>().unwrap().into();
+            let change: UndrainNode = complete(&json!({}));
             let respond = async {
                 for response in responses {
                     let (mut stream, _) = server.accept().await.unwrap();
@@ -145,9 +324,9 @@ mod tests {
                     stream.write_all(response.as_bytes()).await.unwrap();
                 }
             };
-            let write = send_write(&api, Method::PUT, "/api/v1/catalog", RequestContent::default());
+            let write = api.call(&change);
             let result = match tokio::join!(respond, write).1 {
-                Ok(written) => describe_revision(&written),
+                Ok(written) => format!("revision {}", written.json["revision"]),
                 Err(CliError::Failed { message, .. }) => message,
                 Err(error) => panic!("{error:?}"),
             };
@@ -162,8 +341,95 @@ mod tests {
             ("/api/v1/nodes/web-9/drain", "`evenkeel nodes` lists all nodes."),
             ("/api/v1/regions/eu/shift", "List the shifts."),
         ] {
-            let CliError::Failed { hint, .. } = write_error(&body, path) else { panic!("{path}: there is no hint") };
+            let CliError::Failed { hint, .. } = cli_error(body.clone(), path) else {
+                panic!("{path}: there is no hint")
+            };
             assert_eq!(hint, expected, "{path}");
         }
+    }
+
+    fn cli_error(body: Value, path: &str) -> CliError {
+        ApiCallError::Rejected(StatusCode::CONFLICT, body).into_cli_error(&ApiConnection::default(), path)
+    }
+
+    #[test]
+    fn an_error_of_the_api_contains_all_errors_in_the_catalog() {
+        let faults = json!([
+            {"key": "pool", "wrong": "it is missing", "hint": "add ?pool=NAME to the request path"},
+            {"key": "pool \"web\" retries", "found": "-1", "wrong": "it is less than 0"},
+        ]);
+        let error = json!({"code": "invalid", "message": "The catalog would have 2 errors.", "hint": "See `faults`.", "faults": faults});
+        let CliError::Failed { message, hint } = cli_error(json!({ "error": error }), "") else {
+            panic!("another kind of error")
+        };
+        assert_eq!(
+            message,
+            "The catalog would have 2 errors.\n\npool\n    wrong:   it is missing\n    hint:    add ?pool=NAME to the \
+                request path\n\npool \"web\" retries\n    found:   -1\n    wrong:   it is less than 0"
+        );
+        assert_eq!(hint, "Correct these errors, and send the request again.");
+    }
+
+    #[tokio::test]
+    async fn a_failed_connection_gets_a_hint_to_start_a_peer() {
+        let unused = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let api = ApiConnection::from(unused.local_addr().unwrap().to_string().parse::<ApiAddress>().unwrap());
+        drop(unused);
+        let Err(CliError::Failed { message, hint }) = api.call(&ListNodes { pool: None }).await else {
+            panic!("the request succeeded")
+        };
+        assert!(message.contains("cannot connect"), "{message}");
+        assert!(hint.contains("evenkeel run"), "{hint}");
+    }
+
+    #[tokio::test]
+    async fn all_pages_are_requested_and_errors_of_the_api_are_passed_on() {
+        let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let api = server.local_addr().unwrap().to_string();
+        let api = ApiConnection::from(api.parse::<ApiAddress>().unwrap());
+        let respond = async {
+            let mut request_lines = Vec::new();
+            for (status, body) in [
+                ("200 OK", json!({"as_of": "x", "items": [1, 2], "next": "b c", "missing_peers": ["fra-1"]})),
+                ("200 OK", json!({"as_of": "x", "items": [3], "next": null, "missing_peers": ["fra-1", "waw-1"]})),
+                (
+                    "404 Not Found",
+                    json!({"error": {"code": "unknown_pool", "message": "no such pool", "hint": "look"}}),
+                ),
+            ] {
+                let (mut stream, _) = server.accept().await.unwrap();
+                let mut head = vec![0; 4_096];
+                let length = stream.read(&mut head).await.unwrap();
+                request_lines.push(String::from_utf8_lossy(&head[..length]).lines().next().unwrap().to_owned());
+                let body = body.to_string();
+                let response = format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+                stream.write_all(response.as_bytes()).await.unwrap();
+            }
+            request_lines
+        };
+        let request = async {
+            let list = api.call(&ListNodes { pool: None }).await.unwrap().json;
+            let error = api.call(&ListNodes { pool: Some("x".to_owned()) }).await.unwrap_err();
+            (list, error)
+        };
+        let (request_lines, (list, error)) = tokio::join!(respond, request);
+        assert_eq!(list, json!({"as_of": "x", "items": [1, 2, 3], "next": null, "missing_peers": ["fra-1", "waw-1"]}));
+        assert!(matches!(error, CliError::Failed { message, hint } if message == "no such pool" && hint == "look"));
+        let request_lines: Vec<_> = request_lines.iter().map(|line| line.split(' ').nth(1).unwrap()).collect();
+        assert_eq!(request_lines, ["/api/v1/nodes", "/api/v1/nodes?after=b%20c", "/api/v1/nodes?pool=x"]);
+    }
+
+    #[test]
+    fn a_response_of_another_version_may_lack_fields_and_have_unknown_ones() {
+        let mut node = json!(complete::<NodeResponse>(&json!({ "id": "web-1" })));
+        node.as_object_mut().unwrap().retain(|name, _| !["source", "per_address", "speed"].contains(&name.as_str()));
+        (node["state"]["verdict"], node["later"]) = (json!("sleeping\u{1b}"), json!(7));
+        let reply = Reply::<NodeResponse>::new(node.clone());
+        let verdict = reply.read().unwrap().state.verdict;
+        assert_eq!((verdict.known(), verdict.as_str(), &reply.json), (None, "sleeping ", &node));
+
+        node["weight"] = json!("heavy");
+        let error = Reply::<NodeResponse>::new(node).read().unwrap_err().to_string();
+        assert!(error.starts_with("Cannot read the response: weight: invalid type"), "{error}");
     }
 }

@@ -5,9 +5,6 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use evenkeel_core::telemetry::log;
-use serde_json::Value;
-
-use super::RequestArgs;
 
 /// Exit code of a failed command.
 const FAILED: u8 = 1;
@@ -55,23 +52,6 @@ impl From<io::Error> for CliError {
     fn from(error: io::Error) -> Self {
         Self::Output(error)
     }
-}
-
-/// Prints the result of a command: with `--json` the response of the API, and else the text.
-pub(crate) fn print_result(request: &RequestArgs, body: &Value, text: impl FnOnce() -> String) -> Result<(), CliError> {
-    let mut out = io::stdout().lock();
-    if request.json {
-        writeln!(out, "{body}")?;
-    } else {
-        out.write_all(text().as_bytes())?;
-    }
-    Ok(())
-}
-
-/// Returns the exit code for an error of the command line: success for help and version, and wrong usage for everything
-/// else.
-pub(crate) fn usage_exit_code(error: &clap::Error) -> u8 {
-    if error.use_stderr() { USAGE } else { 0 }
 }
 
 /// Prints the log and the error of a command, if there is one, and returns the exit code.

@@ -1,32 +1,21 @@
-//! Values of JSON responses as text, for commands and for the dashboard.
+//! Formats values for the output of commands.
 
+use std::fmt::Display;
 use std::time::Duration;
 
-use serde_json::Value;
+use evenkeel_cluster::catalog::WriteReceipt;
+use evenkeel_core::model::PeerId;
 
-/// Returns the items of a JSON array; empty for other values.
-pub(crate) fn as_rows(list: &Value) -> &[Value] {
-    list.as_array().map_or(&[], Vec::as_slice)
-}
+use crate::api::operation::values::join_values;
 
-/// Formats a JSON value for readers; `null` becomes a dash.
-pub(crate) fn format_value(value: &Value) -> String {
-    match value {
-        Value::Null => "-".to_owned(),
-        // Control characters are removed, because they could move the cursor of the terminal.
-        Value::String(text) => text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect(),
-        other => other.to_string(),
-    }
-}
-
-/// Formats the items of a JSON array, separated by commas.
-pub(crate) fn join_values(list: &Value) -> String {
-    as_rows(list).iter().map(format_value).collect::<Vec<_>>().join(", ")
+/// Formats a value; a dash if there is none.
+pub(crate) fn or_dash(value: Option<impl Display>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
 /// Formats a number with one decimal digit and its unit.
-pub(crate) fn format_number(value: &Value, unit: &str) -> String {
-    value.as_f64().map_or_else(|| "-".to_owned(), |number| format!("{number:.1}{unit}"))
+pub(crate) fn format_number(number: impl Into<Option<f64>>, unit: &str) -> String {
+    or_dash(number.into().filter(|number| !number.is_nan()).map(|number| format!("{number:.1}{unit}")))
 }
 
 /// Formats a number with the words that follow it, such as `1 check was` and `2 checks were`.
@@ -45,29 +34,36 @@ pub(crate) fn format_duration(time: Duration) -> String {
     largest.map(|(count, unit)| format!("{count} {unit}")).collect::<Vec<_>>().join(" ")
 }
 
-/// Formats a duration that is a JSON number of whole milliseconds.
-pub(crate) fn format_ms(ms: &Value) -> String {
-    ms.as_u64().map_or_else(|| "-".to_owned(), |ms| format_duration(Duration::from_millis(ms)))
+/// Formats a duration in whole milliseconds.
+pub(crate) fn format_ms(ms: u64) -> String {
+    format_duration(Duration::from_millis(ms))
 }
 
 /// Formats the list of peers that did not respond to a request; empty if all did.
-pub(crate) fn missing_peers_text(body: &Value) -> String {
-    match join_values(&body["missing_peers"]) {
-        missing if missing.is_empty() => missing,
-        missing => format!("\nIncomplete: no response from {missing}\n"),
-    }
+pub(crate) fn missing_peers_text(peers: &[PeerId]) -> String {
+    if peers.is_empty() { String::new() } else { format!("\nIncomplete: no response from {}\n", join_values(peers)) }
+}
+
+/// Describes the catalog revision that a write has created, and whether the peer has applied it.
+pub(crate) fn describe_revision(written: &WriteReceipt) -> String {
+    let not_applied = if written.applied { "" } else { ", which the contacted peer has not applied yet" };
+    format!("revision {}{not_applied}", written.revision)
+}
+
+/// Formats the result of a write, with a line for each warning.
+pub(crate) fn with_warnings(written: &WriteReceipt, line: &str) -> String {
+    format!("{line}\n{}", format_warnings(&written.warnings))
+}
+
+/// Formats warnings, one in each line.
+pub(crate) fn format_warnings(warnings: &[String]) -> String {
+    warnings.iter().map(|warning| format!("warning: {}\n", warning.replace(char::is_control, " "))).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
 
     use super::*;
-
-    #[test]
-    fn control_characters_in_values_are_replaced() {
-        assert_eq!(format_value(&json!("a\u{1b}[2Jb\n")), "a [2Jb ");
-    }
 
     #[test]
     fn durations_have_one_style() {
@@ -81,8 +77,7 @@ mod tests {
             (3_725_000, "1 h 2 min"),
             (266_400_000, "3 d 2 h"),
         ] {
-            assert_eq!(format_ms(&json!(ms)), text);
+            assert_eq!(format_ms(ms), text);
         }
-        assert_eq!(format_ms(&Value::Null), "-");
     }
 }

@@ -1,4 +1,6 @@
-//! Options that several commands have.
+//! What the commands of all subjects share: their options, the connection to a peer, and their output.
+//!
+//! `call.rs` calls operations, `transport.rs` sends the requests, and `connection.rs` finds the address and the login.
 
 pub(crate) mod address;
 pub(crate) mod any_request;
@@ -11,10 +13,14 @@ pub(crate) mod table;
 pub(crate) mod terminal;
 pub(crate) mod transport;
 
+use std::fmt::Display;
 use std::io::{self, BufRead, IsTerminal, Write};
 
 use clap::Args;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 
+use self::call::{Callable, Reply};
 use self::connection::ApiConnection;
 use self::error::CliError;
 
@@ -26,6 +32,54 @@ pub(crate) struct RequestArgs {
     /// Print JSON, for scripts
     #[arg(long)]
     pub(crate) json: bool,
+}
+
+impl RequestArgs {
+    /// Calls an operation, and prints its response: with `--json` as the peer has sent it, and else as a text.
+    pub(crate) async fn show<O: Callable>(
+        &self,
+        operation: &O,
+        text: impl FnOnce(O::Response) -> String,
+    ) -> Result<(), CliError> {
+        self.print_reply(&self.api.call(operation).await?, text)
+    }
+
+    /// Prints a response like [`RequestArgs::show`]. With `--json`, this version need not understand it.
+    pub(crate) fn print_reply<T: DeserializeOwned>(
+        &self,
+        reply: &Reply<T>,
+        text: impl FnOnce(T) -> String,
+    ) -> Result<(), CliError> {
+        self.print(&reply.json, &if self.json { String::new() } else { text(reply.read()?) })
+    }
+
+    /// Prints the result of a command: with `--json` the JSON, and else the text.
+    pub(crate) fn print(&self, json: &Value, text: &str) -> Result<(), CliError> {
+        let mut out = io::stdout().lock();
+        Ok(if self.json { writeln!(out, "{json}") } else { out.write_all(text.as_bytes()) }?)
+    }
+}
+
+/// The arguments of a command that are the input of an operation
+#[derive(Clone, Debug, Args)]
+pub(crate) struct OperationArgs<O: Args> {
+    #[command(flatten)]
+    pub(crate) operation: O,
+    #[command(flatten)]
+    pub(crate) request: RequestArgs,
+}
+
+impl<O: Args + Callable> OperationArgs<O> {
+    /// Calls the operation, and prints its response. The function `text` also gets the input.
+    pub(crate) async fn show(&self, text: impl FnOnce(&O, O::Response) -> String) -> Result<(), CliError> {
+        self.request.show(&self.operation, |response| text(&self.operation, response)).await
+    }
+}
+
+/// Prints a line about the progress of a command to standard error.
+pub(crate) fn report_progress(line: impl Display) {
+    // There is no other place to report an error of standard error.
+    let _ = writeln!(io::stderr(), "{line}");
 }
 
 /// Options of commands that list pools or nodes

@@ -3,7 +3,9 @@
 
 use comfy_table::{Attribute, Cell, CellAlignment, Color, ColumnConstraint, ContentArrangement, presets};
 
+use super::format::missing_peers_text;
 use super::terminal;
+use crate::api::operation::list::ListResponse;
 
 /// A column of a table: its title, and the function that formats a cell. `>` before the title aligns the column to the
 /// right, for numbers. `~` before that marks an optional column: if the terminal is too narrow, these are hidden, the
@@ -27,6 +29,11 @@ pub(crate) fn format_table<'r, R: 'r>(
 /// Formats a list as a table. If the list is empty, the sentence `empty` replaces the table.
 pub(crate) fn format_list<R>(columns: &[Column<R>], rows: &[R], empty: &str, color: bool) -> String {
     if rows.is_empty() { format!("{empty}\n") } else { format_table(columns, rows, color) }
+}
+
+/// Formats a list like [`format_list`], and names the peers whose data it lacks.
+pub(crate) fn format_response<R>(columns: &[Column<R>], list: &ListResponse<R>, empty: &str, color: bool) -> String {
+    format_list(columns, &list.items, empty, color) + &missing_peers_text(&list.missing_peers)
 }
 
 /// A table for the output of a command.

@@ -2,25 +2,22 @@
 
 use std::collections::BTreeMap;
 
-use axum::Json;
-use axum::body::Bytes;
-use axum::extract::{Path, State};
-use axum::http::{StatusCode, Uri};
-use axum::response::{IntoResponse, Response};
+use axum::http::StatusCode;
 use evenkeel_cluster::catalog::{JsonObject, ResourceKind};
 use evenkeel_core::model::{NodeId, RunState, Strategy};
-use evenkeel_core::sys;
-use evenkeel_core::view::{NodeView, RebalanceScope};
+use evenkeel_core::view::NodeView;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{find_pool, find_region, group_by_region, is_healthy, pool_of_region};
+use super::{CompatObject, find_region, pool_of_region};
 use crate::api::operation::error::ApiError;
-use crate::api::operation::list::QueryParams;
-use crate::api::operation::values::rfc3339;
-use crate::api::operation::write::{WriteHeaders, find_resource_mut, parse_body};
-use crate::peer::Handles;
+use crate::api::operation::input::name_schema;
+use crate::api::operation::lookup::{find_pool, group_by_region};
+use crate::api::operation::values::{now_rfc3339, to_ms};
+use crate::api::operation::write::find_resource_mut;
+use crate::api::operation::{ApiRoute, Call, Operation};
+use crate::config::api_users::UserRole;
 
 /// Name of the node label with the address of a node in a Tailscale network.
 const TAILSCALE_IP: &str = "tailscale_ip";
@@ -43,89 +40,113 @@ struct CountryNodeResponse<'a> {
     health_score: f64,
 }
 
-/// `GET /api/load-balancer/stats?pool=`: healthy nodes and their connections on all peers.
-pub(crate) async fn stats(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
-    let params = QueryParams::from_uri(&uri, &["pool"])?;
-    let view = handles.view.load();
-    let pool = find_pool(&view, params.get("pool"))?;
-    let mut countries = BTreeMap::new();
-    let mut turns: BTreeMap<_, u64> = BTreeMap::new();
-    for (region, nodes) in group_by_region(&view, pool.as_ref()) {
-        let of_turns = nodes.iter().filter(|(pool, _)| pool.pool.strategy_in(region) == Strategy::RoundRobin);
-        let counted = of_turns.map(|(_, node)| node.live.counts.turns.load(std::sync::atomic::Ordering::Relaxed));
-        turns.insert(region, counted.sum());
-        let healthy: Vec<&NodeView> = nodes.iter().map(|(_, node)| &***node).filter(|node| is_healthy(node)).collect();
-        let total: u32 = healthy.iter().map(|node| node.live.in_flight_everywhere()).sum();
-        #[expect(clippy::cast_precision_loss, reason = "fewer than 2^52 nodes")]
-        let average = if healthy.is_empty() { 0.0 } else { f64::from(total) / healthy.len() as f64 };
-        let shown = |node: &&'_ NodeView| {
-            json!(CountryNodeResponse {
-                id: &node.node.id,
-                server: server(node),
-                connections: node.live.in_flight_everywhere(),
-                tailscale_ip: label(node, TAILSCALE_IP),
-                cpu_percent: node.usage.cpu_percent,
-                health_score: node.health_score(),
-            })
-        };
-        let nodes: Vec<Value> = healthy.iter().map(shown).collect();
-        let country = json!({
-            "node_count": healthy.len(),
-            "total_connections": total,
-            "avg_connections_per_node": average,
-            "nodes": nodes,
-        });
-        countries.insert(region, country);
-    }
-    let answer = json!({
-        "strategies": Strategy::ALL.map(|(name, _)| name),
-        "round_robin_counters": turns,
-        // Each peer has its own counter for round robin.
-        "round_robin_counters_of": handles.id,
-        "countries": countries,
-        "as_of": rfc3339(sys::wall_now()),
-        "missing_peers": crate::api::peers::dead_peers(&handles),
-    });
-    Ok(Json(answer).into_response())
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct GetStats {
+    /// Pool to use. Default: all pools, or the only one that is possible.
+    #[serde(default)]
+    #[schemars(schema_with = "name_schema")]
+    pool: Option<String>,
 }
 
-/// `GET /api/load-balancer/best-node/{country}?pool=`: the healthy node with the best health score, or of several such
-/// nodes the one with the fewest connections. Backups count only if there is no other node.
-pub(crate) async fn best_node(
-    State(handles): State<Handles>,
-    Path(country): Path<String>,
-    uri: Uri,
-) -> Result<Response, ApiError> {
-    let params = QueryParams::from_uri(&uri, &["pool"])?;
-    let view = handles.view.load();
-    let pool = find_pool(&view, params.get("pool"))?;
-    let by_region = group_by_region(&view, pool.as_ref());
-    let (region, nodes) = find_region(&by_region, &country)?;
-    let best = nodes.iter().map(|(_, node)| node).filter(|node| is_healthy(node)).max_by(|a, b| {
-        let fewer = || b.live.in_flight_everywhere().cmp(&a.live.in_flight_everywhere());
-        let backups_last = b.node.backup.cmp(&a.node.backup);
-        backups_last.then_with(|| a.health_score().total_cmp(&b.health_score())).then_with(fewer)
-    });
-    let Some(best) = best else {
-        let message = format!("No healthy node is available in {region}");
-        let hint = format!(
-            "/api/v1/nodes shows the state of all nodes. POST /api/load-balancer/scale-up/{region} starts one more."
-        );
-        return Err(ApiError::rejected(StatusCode::NOT_FOUND, "no_healthy_node", message, hint));
-    };
-    let answer = json!({
-        "selected_node": {
-            "id": best.node.id,
+impl Operation for GetStats {
+    const ROUTE: ApiRoute =
+        ApiRoute::get("/api/load-balancer/stats", "Get the healthy nodes and their connections, by country");
+    type Response = CompatObject;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let view = call.handles.view.load();
+        let pool = find_pool(&view, self.pool.as_deref())?;
+        let mut countries = BTreeMap::new();
+        let mut turns: BTreeMap<_, u64> = BTreeMap::new();
+        for (region, nodes) in group_by_region(&view, pool.as_ref()) {
+            let of_turns = nodes.iter().filter(|(pool, _)| pool.pool.strategy_in(region) == Strategy::RoundRobin);
+            let counted = of_turns.map(|(_, node)| node.live.counts.turns.load(std::sync::atomic::Ordering::Relaxed));
+            turns.insert(region, counted.sum());
+            let healthy: Vec<&NodeView> =
+                nodes.iter().map(|(_, node)| &***node).filter(|node| node.is_usable()).collect();
+            let total: u32 = healthy.iter().map(|node| node.live.in_flight_everywhere()).sum();
+            #[expect(clippy::cast_precision_loss, reason = "fewer than 2^52 nodes")]
+            let average = if healthy.is_empty() { 0.0 } else { f64::from(total) / healthy.len() as f64 };
+            let shown = |node: &&'_ NodeView| {
+                json!(CountryNodeResponse {
+                    id: &node.node.id,
+                    server: server(node),
+                    connections: node.live.in_flight_everywhere(),
+                    tailscale_ip: label(node, TAILSCALE_IP),
+                    cpu_percent: node.usage.cpu_percent,
+                    health_score: node.health_score(),
+                })
+            };
+            let nodes: Vec<Value> = healthy.iter().map(shown).collect();
+            let country = json!({
+                "node_count": healthy.len(),
+                "total_connections": total,
+                "avg_connections_per_node": average,
+                "nodes": nodes,
+            });
+            countries.insert(region, country);
+        }
+        let answer = json!({
+            "strategies": Strategy::ALL.map(|(name, _)| name),
+            "round_robin_counters": turns,
+            // Each peer has its own counter for round robin.
+            "round_robin_counters_of": call.handles.id,
+            "countries": countries,
+            "as_of": now_rfc3339(),
+            "missing_peers": call.handles.dead_peers(),
+        });
+        Ok(CompatObject(answer))
+    }
+}
+
+/// Of several nodes with the best score, the one with the fewest connections. Backups count only if there is no other.
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct GetBestNode {
+    country: String,
+    /// Pool to use. Default: all pools, or the only one that is possible.
+    #[serde(default)]
+    #[schemars(schema_with = "name_schema")]
+    pool: Option<String>,
+}
+
+impl Operation for GetBestNode {
+    const ROUTE: ApiRoute = ApiRoute::get(
+        "/api/load-balancer/best-node/{country}",
+        "Get the healthy node with the best health score in a country",
+    );
+    type Response = CompatObject;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let view = call.handles.view.load();
+        let pool = find_pool(&view, self.pool.as_deref())?;
+        let by_region = group_by_region(&view, pool.as_ref());
+        let (region, nodes) = find_region(&by_region, &self.country)?;
+        let best = nodes.iter().map(|(_, node)| node).filter(|node| node.is_usable()).max_by(|a, b| {
+            let fewer = || b.live.in_flight_everywhere().cmp(&a.live.in_flight_everywhere());
+            let backups_last = b.node.backup.cmp(&a.node.backup);
+            backups_last.then_with(|| a.health_score().total_cmp(&b.health_score())).then_with(fewer)
+        });
+        let Some(best) = best else {
+            let message = format!("No healthy node is available in {region}");
+            let hint = format!(
+                "/api/v1/nodes shows the state of all nodes. POST /api/load-balancer/scale-up/{region} starts one more."
+            );
+            return Err(ApiError::new(StatusCode::NOT_FOUND, "no_healthy_node", message, hint));
+        };
+        let answer = json!({
+            "selected_node": {
+                "id": best.node.id,
+                "country": region,
+                "server": server(best),
+                "tailscale_ip": label(best, TAILSCALE_IP),
+                "address": best.node.address,
+                "health_score": best.health_score(),
+            },
+            "strategy": Strategy::HealthScore,
             "country": region,
-            "server": server(best),
-            "tailscale_ip": label(best, TAILSCALE_IP),
-            "address": best.node.address,
-            "health_score": best.health_score(),
-        },
-        "strategy": Strategy::HealthScore,
-        "country": region,
-    });
-    Ok(Json(answer).into_response())
+        });
+        Ok(CompatObject(answer))
+    }
 }
 
 /// Describes a load-balancing strategy for users.
@@ -147,134 +168,133 @@ fn description(strategy: Strategy) -> &'static str {
     }
 }
 
-/// `GET /api/load-balancer/strategies`: lists the load-balancing strategies.
-pub(crate) async fn strategies(uri: Uri) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let shown = Strategy::ALL.map(|(name, strategy)| json!({ "name": name, "description": description(strategy) }));
-    Ok(Json(json!({ "strategies": shown })).into_response())
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct ListStrategies {}
+
+impl Operation for ListStrategies {
+    const ROUTE: ApiRoute = ApiRoute::get("/api/load-balancer/strategies", "List the load-balancing strategies");
+    type Response = CompatObject;
+
+    async fn run(self, _: &mut Call) -> Result<Self::Response, ApiError> {
+        let shown = Strategy::ALL.map(|(name, strategy)| json!({ "name": name, "description": description(strategy) }));
+        Ok(CompatObject(json!({ "strategies": shown })))
+    }
 }
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "StrategyAsked")]
-pub(crate) struct StrategyRequest {
+pub(super) struct SetStrategy {
+    country: String,
+    /// Pool to use. Default: all pools, or the only one that is possible.
+    #[serde(default)]
+    #[schemars(schema_with = "name_schema")]
+    pool: Option<String>,
     strategy: String,
 }
 
-/// `PUT /api/load-balancer/strategy/{country}?pool=`: sets the load-balancing strategy in a country.
-pub(crate) async fn set_strategy(
-    State(handles): State<Handles>,
-    Path(country): Path<String>,
-    uri: Uri,
-    headers: WriteHeaders,
-    bytes: Bytes,
-) -> Result<Response, ApiError> {
-    let params = QueryParams::from_uri(&uri, &["pool"])?;
-    let StrategyRequest { strategy: requested } = parse_body(&bytes)?;
-    let strategy: Strategy = requested.parse().map_err(|error| {
-        ApiError::bad_body(format!("{error}. Use one of {}.", Strategy::ALL.map(|(name, _)| name).join(", ")))
-    })?;
-    let pool = pool_of_region(&handles.view.load(), &country, params.get("pool"))?;
-    let change = |desired: &mut JsonObject| {
-        let of_pool = find_resource_mut(desired, ResourceKind::Pool, pool.as_str())?;
-        let of_regions = of_pool.entry("strategies").or_insert_with(|| json!({}));
-        of_regions[&country] = strategy.name().into();
-        Ok(())
-    };
-    let (written, ()) = headers.edit_catalog(&handles, change).await?;
-    let answer = json!({
-        "country": country,
-        "strategy": strategy,
-        "pool": pool,
-        "revision": written.revision,
-        "warnings": written.warnings,
-    });
-    Ok(Json(answer).into_response())
+impl Operation for SetStrategy {
+    const ROUTE: ApiRoute = ApiRoute::put(
+        "/api/load-balancer/strategy/{country}",
+        UserRole::Admin,
+        "Set the load-balancing strategy for a country",
+    )
+    .with_query(&["pool"]);
+    type Response = CompatObject;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let strategy: Strategy = self.strategy.parse().map_err(|error| {
+            ApiError::bad_body(format!("{error}. Use one of {}.", Strategy::ALL.map(|(name, _)| name).join(", ")))
+        })?;
+        let pool = pool_of_region(&call.handles.view.load(), &self.country, self.pool.as_deref())?;
+        let change = |desired: &mut JsonObject| {
+            let of_pool = find_resource_mut(desired, ResourceKind::Pool, pool.as_str())?;
+            let of_regions = of_pool.entry("strategies").or_insert_with(|| json!({}));
+            of_regions[&self.country] = strategy.name().into();
+            Ok(())
+        };
+        let (written, ()) = call.write_headers()?.edit_catalog(&call.handles, change).await?;
+        let answer = json!({
+            "country": self.country,
+            "strategy": strategy,
+            "pool": pool,
+            "revision": written.revision,
+            "warnings": written.warnings,
+        });
+        Ok(CompatObject(answer))
+    }
 }
 
-/// `POST /api/load-balancer/rebalance/{country}?pool=`: closes long-lived connections on overloaded nodes, so that
-/// clients reconnect elsewhere.
-pub(crate) async fn rebalance(
-    State(handles): State<Handles>,
-    Path(country): Path<String>,
-    uri: Uri,
-) -> Result<Response, ApiError> {
-    let params = QueryParams::from_uri(&uri, &["pool"])?;
-    let view = handles.view.load();
-    let pool = find_pool(&view, params.get("pool"))?;
-    let region = find_region(&group_by_region(&view, pool.as_ref()), &country)?.0.clone();
-    let scope = RebalanceScope { region: region.clone(), pool };
-    let in_region = view.pools().filter(|pool| pool.nodes.iter().any(|node| *view.region_of(&node.node) == region));
-    let skipped: Vec<_> = in_region
-        .filter(|pool| scope.includes(&pool.pool))
-        .filter_map(|pool| Some(json!({ "pool": pool.pool.name, "reason": scope.skip_reason(&pool.pool)? })))
-        .collect();
-    drop(view);
-    let (moved, missing) = handles.context().rebalance(&scope).await;
-    let answer = json!({
-        "country": region, "rebalanced_connections": moved, "missing_peers": missing, "skipped_pools": skipped,
-    });
-    Ok(Json(answer).into_response())
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct ListCountryNodes {}
+
+impl Operation for ListCountryNodes {
+    const ROUTE: ApiRoute = ApiRoute::get("/api/nodes/list", "List nodes");
+    type Response = Vec<CompatObject>;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let view = call.handles.view.load();
+        let mut nodes: Vec<(&NodeId, Value)> = Vec::new();
+        for (region, of_region) in group_by_region(&view, None) {
+            nodes.extend(of_region.iter().map(|(pool, node)| {
+                // Clients look for `running` to find usable nodes, so an unhealthy node must have another status.
+                let status = match node.state.run {
+                    RunState::Running if !node.is_usable() => "unhealthy",
+                    run => run.name(),
+                };
+                let shown = json!({
+                    "id": node.node.id,
+                    "country": region,
+                    "pool": pool.pool.name,
+                    "status": status,
+                    "server": server(node),
+                    "address": node.node.address,
+                    "tailscale_ip": label(node, TAILSCALE_IP),
+                    "connections": node.live.in_flight_everywhere(),
+                    "health_score": node.health_score(),
+                    "stats": { "cpu_percent": node.usage.cpu_percent, "memory_mb": node.usage.memory_mb },
+                });
+                (&node.node.id, shown)
+            }));
+        }
+        nodes.sort_by_key(|(id, _)| *id);
+        Ok(nodes.into_iter().map(|(_, shown)| CompatObject(shown)).collect())
+    }
 }
 
-/// `GET /api/nodes/list`: lists the nodes, as a JSON array without an envelope.
-pub(crate) async fn list_nodes(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let view = handles.view.load();
-    let mut nodes: Vec<(&NodeId, Value)> = Vec::new();
-    for (region, of_region) in group_by_region(&view, None) {
-        nodes.extend(of_region.iter().map(|(pool, node)| {
-            // Clients look for `running` to find usable nodes, so an unhealthy node must have another status.
-            let status = match node.state.run {
-                RunState::Running if !is_healthy(node) => "unhealthy",
-                run => run.name(),
-            };
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct GetCurrentMetrics {}
+
+impl Operation for GetCurrentMetrics {
+    const ROUTE: ApiRoute = ApiRoute::get("/api/metrics/current", "Get current metrics of all nodes");
+    type Response = CompatObject;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let view = call.handles.view.load();
+        let nodes = view.pools().flat_map(|pool| &pool.nodes).map(|node| {
+            let traffic = node.traffic();
             let shown = json!({
-                "id": node.node.id,
-                "country": region,
-                "pool": pool.pool.name,
-                "status": status,
-                "server": server(node),
-                "address": node.node.address,
-                "tailscale_ip": label(node, TAILSCALE_IP),
+                "cpu_percent": node.usage.cpu_percent,
+                "memory_mb": node.usage.memory_mb,
                 "connections": node.live.in_flight_everywhere(),
+                "latency_ms": node.latency.map(to_ms),
+                "response_ms": node.live.response_time().map(to_ms),
                 "health_score": node.health_score(),
-                "stats": { "cpu_percent": node.usage.cpu_percent, "memory_mb": node.usage.memory_mb },
+                "healthy": node.is_usable(),
+                "requests_total": traffic.tries,
+                "errors_total": traffic.errors,
             });
             (&node.node.id, shown)
-        }));
-    }
-    nodes.sort_by_key(|(id, _)| *id);
-    Ok(Json(nodes.into_iter().map(|(_, shown)| shown).collect::<Vec<_>>()).into_response())
-}
-
-/// `GET /api/metrics/current`: current metrics of all nodes. `/metrics` has them in the format of Prometheus.
-pub(crate) async fn current_metrics(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let view = handles.view.load();
-    let nodes = view.pools().flat_map(|pool| &pool.nodes).map(|node| {
-        let traffic = node.traffic();
-        let shown = json!({
-            "cpu_percent": node.usage.cpu_percent,
-            "memory_mb": node.usage.memory_mb,
-            "connections": node.live.in_flight_everywhere(),
-            "latency_ms": node.latency.map(crate::api::operation::values::to_ms),
-            "response_ms": node.live.response_time().map(crate::api::operation::values::to_ms),
-            "health_score": node.health_score(),
-            "healthy": is_healthy(node),
-            "requests_total": traffic.tries,
-            "errors_total": traffic.errors,
         });
-        (&node.node.id, shown)
-    });
-    let nodes: BTreeMap<_, Value> = nodes.collect();
-    let connections: u32 = view.pools().map(|pool| pool.live.in_flight_everywhere()).sum();
-    let answer = json!({
-        "timestamp": rfc3339(sys::wall_now()),
-        "total_connections": connections,
-        "requests_counted_by": handles.id,
-        "nodes": nodes,
-        "missing_peers": crate::api::peers::dead_peers(&handles),
-    });
-    Ok(Json(answer).into_response())
+        let nodes: BTreeMap<_, Value> = nodes.collect();
+        let connections: u32 = view.pools().map(|pool| pool.live.in_flight_everywhere()).sum();
+        let answer = json!({
+            "timestamp": now_rfc3339(),
+            "total_connections": connections,
+            "requests_counted_by": call.handles.id,
+            "nodes": nodes,
+            "missing_peers": call.handles.dead_peers(),
+        });
+        Ok(CompatObject(answer))
+    }
 }

@@ -5,66 +5,78 @@
 pub(crate) mod countries;
 pub(crate) mod region_endpoints;
 pub(crate) mod regional;
+pub(crate) mod report;
 pub(crate) mod rules;
+pub(crate) mod scaling;
+pub(crate) mod speed_tests;
 
-use std::collections::BTreeMap;
+use std::convert::identity;
 use std::sync::Arc;
 
-pub(crate) use super::nodes::endpoints::endpoints;
-pub(crate) use countries::{
-    StrategyRequest, best_node, current_metrics, list_nodes, rebalance, set_strategy, stats, strategies,
-};
-pub(crate) use regional::{
-    RegionEndpointRequest, RegionStrategyRequest, add, regions, remove, set_region_strategy, status,
-};
-pub(crate) use rules::{RoutingRule, create, delete, rules};
-
+use evenkeel_cluster::catalog::JsonObject;
 use evenkeel_core::model::{PoolName, RegionName};
-use evenkeel_core::view::{NodeView, PoolView, View};
+use evenkeel_core::view::{PoolView, View};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
+use self::scaling::ScaleCountry;
+use super::failover::plans::MoveNode;
+use super::failover::status::GetFailover;
+use super::operation::endpoint::Endpoint;
 use super::operation::error::ApiError;
+use super::operation::lookup::{NodesByRegion, PoolNode, find_pool, group_by_region, scaled_regions};
+use super::operation::values::now_rfc3339;
+use super::operation::{ApiRoute, Call, Operation};
+use super::reports::forecast::GetForecast;
 
-/// Returns true if the node is healthy by the definition of the systems that Evenkeel replaces.
-pub(crate) fn is_healthy(node: &NodeView) -> bool {
-    node.is_usable()
+pub(crate) fn endpoints() -> Vec<Endpoint> {
+    vec![
+        Endpoint::of::<GetSettings>(),
+        Endpoint::of::<countries::GetStats>(),
+        Endpoint::of::<countries::GetBestNode>(),
+        Endpoint::of::<countries::ListStrategies>(),
+        Endpoint::of::<countries::SetStrategy>(),
+        Endpoint::of::<countries::ListCountryNodes>(),
+        Endpoint::of::<countries::GetCurrentMetrics>(),
+        Endpoint::of::<regional::GetRegionStatus>(),
+        Endpoint::of::<regional::ListRegions>(),
+        Endpoint::of::<regional::SetRegionStrategy>(),
+        Endpoint::of::<regional::AddRegionEndpoint>(),
+        Endpoint::of::<regional::RemoveRegionEndpoints>(),
+        Endpoint::of::<regional::TriggerShift>(),
+        Endpoint::of::<rules::ListRules>(),
+        Endpoint::of::<rules::CreateRule>(),
+        Endpoint::of::<rules::DeleteRule>(),
+        Endpoint::of::<report::GetCountryReport>(),
+        Endpoint::of::<speed_tests::GetSpeedSummary>(),
+        Endpoint::of::<speed_tests::ListNodeSpeeds>(),
+        Endpoint::of::<speed_tests::TestAllNodes>(),
+        Endpoint::of::<speed_tests::TestOneNode>(),
+        Endpoint::of::<ScaleCountry>(),
+        Endpoint::variant(
+            "/api/load-balancer/scale-down/{country}",
+            "Stop a node in a country, if it was started by scaling",
+            |mut of: ScaleCountry| {
+                of.is_down = true;
+                of
+            },
+        ),
+        Endpoint::variant(
+            "/api/load-balancer/prediction/{region}",
+            "Forecast the load of a region",
+            identity::<GetForecast>,
+        ),
+        Endpoint::variant("/api/failover/force/{node}", "Move a node to another server", identity::<MoveNode>),
+        Endpoint::variant("/api/failover/status", "Same as /api/v1/failover", identity::<GetFailover>),
+        Endpoint::variant("/api/v1/lb/failover/status", "Same as /api/v1/failover", identity::<GetFailover>),
+    ]
 }
 
-/// Nodes with their pools, by region. Contains only one pool if a request names one.
-pub(crate) type NodesByRegion<'v> = BTreeMap<&'v RegionName, Vec<PoolNode<'v>>>;
-pub(crate) type PoolNode<'v> = (&'v Arc<PoolView>, &'v Arc<NodeView>);
-
-/// Groups the nodes by region. A region in which a pool is scaled is known before its first node has started.
-pub(crate) fn group_by_region<'v>(view: &'v View, pool: Option<&PoolName>) -> NodesByRegion<'v> {
-    let mut found = NodesByRegion::new();
-    for of in view.pools().filter(|of| pool.is_none_or(|pool| of.pool.name == *pool)) {
-        for region in scaled_regions(of) {
-            found.entry(region).or_default();
-        }
-        for node in &of.nodes {
-            let region = view.region_of(&node.node);
-            found.entry(region).or_default().push((of, node));
-        }
-    }
-    found
-}
-
-/// Returns the names of all regions that have nodes, or in which a pool is scaled.
-pub(crate) fn region_names(view: &View) -> impl Iterator<Item = &RegionName> {
-    group_by_region(view, None).into_keys()
-}
-
-/// Returns the regions that the settings for scaling a pool name.
-fn scaled_regions(pool: &PoolView) -> impl Iterator<Item = &RegionName> {
-    pool.pool.scaling.as_ref().and_then(|scaling| scaling.regions.as_ref()).into_iter().flatten()
-}
-
-/// Returns the name of an existing pool, or an error if there is no pool with this name; `None` without a name.
-pub(crate) fn find_pool(view: &View, name: Option<&str>) -> Result<Option<PoolName>, ApiError> {
-    let names = || view.pools().map(|pool| pool.pool.name.as_str());
-    let find =
-        |name: &str| view.pools().find(|pool| pool.pool.name.as_str() == name).map(|pool| pool.pool.name.clone());
-    name.map(|name| find(name).ok_or_else(|| ApiError::unknown("pool", name, names()))).transpose()
-}
+// A response in the format of another system. The OpenAPI document only says that it is an object.
+#[derive(JsonSchema, Serialize)]
+#[schemars(inline)]
+pub(crate) struct CompatObject(#[schemars(with = "JsonObject")] Value);
 
 /// Returns a region with its nodes.
 fn find_region<'v, 'm>(
@@ -105,6 +117,40 @@ fn pool_of_region(view: &View, region: &str, name: Option<&str>) -> Result<PoolN
     }
 }
 
+/// The settings of this peer. The field `load_balancer` has the key names of the systems that Evenkeel replaces.
+#[derive(Deserialize, JsonSchema)]
+struct GetSettings {}
+
+impl Operation for GetSettings {
+    const ROUTE: ApiRoute =
+        ApiRoute::get("/api/config", "Get the settings of the peer, each with its origin; secrets are hidden");
+    type Response = CompatObject;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let applied = call.handles.catalog.applied();
+        let pools = applied.catalog.pools();
+        let of_scaled = pools.iter().find_map(|pool| pool.scaling.as_ref());
+        let strategies: serde_json::Map<String, Value> =
+            pools.iter().map(|pool| (pool.name.to_string(), pool.strategy.name().into())).collect();
+        let answer = json!({
+            "load_balancer": {
+                "enabled": true,
+                "strategy": pools.first().map(|pool| pool.strategy),
+                "strategies": strategies,
+                "auto_scale_enabled": of_scaled.is_some(),
+                "max_nodes_per_country": of_scaled.map(|scaling| scaling.max_nodes),
+                "scale_up_threshold": of_scaled.and_then(|scaling| scaling.connections.as_ref()).map(|band| band.up),
+                "scale_down_threshold": of_scaled.and_then(|scaling| scaling.connections.as_ref()).map(|band| band.down),
+                "failover_enabled": pools.iter().any(|pool| pool.failover.is_some()),
+            },
+            "settings": &**call.api.settings.load(),
+            "catalog_revision": applied.last_change_number(),
+            "as_of": now_rfc3339(),
+        });
+        Ok(CompatObject(answer))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use evenkeel_core::model::{Catalog, Member, Members, Pool, Scaling};
@@ -127,6 +173,6 @@ mod tests {
         assert!(pool_of_region(&view, "uk", None).is_err());
         let by_region = group_by_region(&view, Some(&"us-exits".parse().unwrap()));
         assert!(find_region(&by_region, "us").is_ok_and(|(_, nodes)| nodes.is_empty()));
-        assert_eq!(region_names(&view).map(RegionName::as_str).collect::<Vec<_>>(), ["jp", "us"]);
+        assert_eq!(group_by_region(&view, None).into_keys().map(RegionName::as_str).collect::<Vec<_>>(), ["jp", "us"]);
     }
 }

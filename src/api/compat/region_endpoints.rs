@@ -124,7 +124,7 @@ fn missing_endpoint_error(desired: &JsonObject, region: &str, (pool, others): (&
     let names = others.iter().copied().collect::<Vec<_>>().join(", ");
     let message = format!("Pool {pool:?} has no endpoint in region {region:?}");
     let hint = format!("To remove all nodes that another pool has there, add ?pool= with one of {names}.");
-    ApiError::rejected(StatusCode::NOT_FOUND, "unknown_region", message, hint)
+    ApiError::new(StatusCode::NOT_FOUND, "unknown_region", message, hint)
 }
 
 /// Restores the weight that a region had before an endpoint with these labels was added, unless the weight was changed

@@ -2,38 +2,36 @@
 
 use std::sync::Arc;
 
-use axum::Json;
-use axum::body::Bytes;
-use axum::extract::{Path, State};
-use axum::http::{StatusCode, Uri};
-use axum::response::{IntoResponse, Response};
-use evenkeel_cluster::catalog::{JsonObject, ResourceKind};
+use evenkeel_cluster::catalog::{JsonObject, ResourceKind, WriteReceipt};
 use evenkeel_core::model::{NodeAddress, RegionName, RegionStrategy};
-use evenkeel_core::sys;
 use evenkeel_core::view::{NodeView, PoolView, View};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
+use super::CompatObject;
 use super::region_endpoints::{POOL, add_endpoint, remove_endpoints};
-use super::{find_pool, group_by_region, is_healthy};
+use crate::api::failover::regions::ShiftRegion;
 use crate::api::operation::error::ApiError;
-use crate::api::operation::list::QueryParams;
-use crate::api::operation::values::rfc3339;
-use crate::api::operation::write::{WriteHeaders, parse_body, resource_list_mut};
+use crate::api::operation::input::name_schema;
+use crate::api::operation::lookup::{find_pool, group_by_region};
+use crate::api::operation::values::{now_rfc3339, to_ms};
+use crate::api::operation::write::resource_list_mut;
+use crate::api::operation::{ApiRoute, Call, Operation};
+use crate::config::api_users::UserRole;
 use crate::peer::Handles;
 
 fn region_rows(view: &View) -> Vec<Value> {
     let row = |(region, nodes): (&RegionName, Vec<_>)| {
         let nodes: Vec<_> = nodes.into_iter().map(|(_, node): (_, &Arc<NodeView>)| node).collect();
-        let healthy = nodes.iter().filter(|node| is_healthy(node)).count();
+        let healthy = nodes.iter().filter(|node| node.is_usable()).count();
         let status = match (healthy, nodes.len()) {
             (0, _) => "unhealthy",
             (healthy, all) if healthy < all => "degraded",
             _ => "healthy",
         };
         // Old measurements of unhealthy nodes are ignored.
-        let nearest = nodes.iter().filter(|node| is_healthy(node)).filter_map(|node| node.latency).min();
+        let nearest = nodes.iter().filter(|node| node.is_usable()).filter_map(|node| node.latency).min();
         let held_away = view.regions().shifts().iter().any(|shift| shift.region == *region);
         json!({
             "region": region,
@@ -43,7 +41,7 @@ fn region_rows(view: &View) -> Vec<Value> {
             "weight": view.regions().get(region).map_or(1.0, |region| region.weight.get()),
             "nodes": nodes.len(),
             "healthy_nodes": healthy,
-            "latency_ms": nearest.map(crate::api::operation::values::to_ms),
+            "latency_ms": nearest.map(to_ms),
             "connections": nodes.iter().map(|node| node.live.in_flight_everywhere()).sum::<u32>(),
             "shifted": held_away,
         })
@@ -52,103 +50,112 @@ fn region_rows(view: &View) -> Vec<Value> {
     group_by_region(view, None).into_iter().filter(|(_, nodes)| !nodes.is_empty()).map(row).collect()
 }
 
-/// `GET /api/v1/lb/status`: returns the health of the regions, and the strategy that selects a region.
-pub(crate) async fn status(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let view = handles.view.load();
-    let regions = region_rows(&view);
-    let count = |status: &str| regions.iter().filter(|region| region["status"] == status).count();
-    let status = match (count("healthy"), count("unhealthy"), regions.len()) {
-        (healthy, _, all) if healthy == all => "healthy",
-        (_, unhealthy, all) if unhealthy == all => "unhealthy",
-        _ => "degraded",
-    };
-    let mut strategies: Vec<RegionStrategy> = view.pools().map(|pool| pool.pool.region_strategy).collect();
-    strategies.dedup();
-    let strategy_of_pool = |pool: &Arc<PoolView>| -> (String, Value) {
-        (pool.pool.name.to_string(), pool.pool.region_strategy.name().into())
-    };
-    let answer = json!({
-        "status": status,
-        // `null` if the pools have different strategies; `strategies` lists them.
-        "strategy": if let [strategy] = &strategies[..] { Some(strategy.name()) } else { None },
-        "strategies": view.pools().map(strategy_of_pool).collect::<Map<_, _>>(),
-        "regions": regions,
-        "as_of": rfc3339(sys::wall_now()),
-        "missing_peers": crate::api::peers::dead_peers(&handles),
-    });
-    Ok(Json(answer).into_response())
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct GetRegionStatus {}
+
+impl Operation for GetRegionStatus {
+    const ROUTE: ApiRoute =
+        ApiRoute::get("/api/v1/lb/status", "Get the health of the regions, and the strategy that selects one");
+    type Response = CompatObject;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let view = call.handles.view.load();
+        let regions = region_rows(&view);
+        let count = |status: &str| regions.iter().filter(|region| region["status"] == status).count();
+        let status = match (count("healthy"), count("unhealthy"), regions.len()) {
+            (healthy, _, all) if healthy == all => "healthy",
+            (_, unhealthy, all) if unhealthy == all => "unhealthy",
+            _ => "degraded",
+        };
+        let mut strategies: Vec<RegionStrategy> = view.pools().map(|pool| pool.pool.region_strategy).collect();
+        strategies.dedup();
+        let strategy_of_pool = |pool: &Arc<PoolView>| -> (String, Value) {
+            (pool.pool.name.to_string(), pool.pool.region_strategy.name().into())
+        };
+        let answer = json!({
+            "status": status,
+            // `null` if the pools have different strategies; `strategies` lists them.
+            "strategy": if let [strategy] = &strategies[..] { Some(strategy.name()) } else { None },
+            "strategies": view.pools().map(strategy_of_pool).collect::<Map<_, _>>(),
+            "regions": regions,
+            "as_of": now_rfc3339(),
+            "missing_peers": call.handles.dead_peers(),
+        });
+        Ok(CompatObject(answer))
+    }
 }
 
-/// `GET /api/v1/lb/regions`: lists the regions with their endpoints.
-pub(crate) async fn regions(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let answer = json!({
-        "regions": region_rows(&handles.view.load()),
-        "as_of": rfc3339(sys::wall_now()),
-        "missing_peers": crate::api::peers::dead_peers(&handles),
-    });
-    Ok(Json(answer).into_response())
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct ListRegions {}
+
+impl Operation for ListRegions {
+    const ROUTE: ApiRoute = ApiRoute::get("/api/v1/lb/regions", "List regions with their endpoints");
+    type Response = CompatObject;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let answer = json!({
+            "regions": region_rows(&call.handles.view.load()),
+            "as_of": now_rfc3339(),
+            "missing_peers": call.handles.dead_peers(),
+        });
+        Ok(CompatObject(answer))
+    }
 }
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "RegionStrategyAsked")]
-pub(crate) struct RegionStrategyRequest {
+pub(super) struct SetRegionStrategy {
+    /// Pool to use. Default: all pools, or the only one that is possible.
+    #[serde(default)]
+    #[schemars(schema_with = "name_schema")]
+    pool: Option<String>,
+
     strategy: String,
     /// Must be empty. To set the weight of a region, use `PUT /api/v1/regions/{region}`.
     #[serde(default)]
     parameters: Map<String, Value>,
 }
 
-/// `PUT /api/v1/lb/strategy?pool=`: sets the strategy that selects a region, for all pools or for one.
-pub(crate) async fn set_region_strategy(
-    State(handles): State<Handles>,
-    uri: Uri,
-    headers: WriteHeaders,
-    bytes: Bytes,
-) -> Result<Response, ApiError> {
-    let params = QueryParams::from_uri(&uri, &["pool"])?;
-    let RegionStrategyRequest { strategy: requested, parameters } = parse_body(&bytes)?;
-    let found = RegionStrategy::ALL.iter().find(|(name, _)| *name == requested);
-    let (name, _) = found.ok_or_else(|| {
-        let names = RegionStrategy::ALL.map(|(name, _)| name).join(", ");
-        ApiError::bad_body(format!("Unknown strategy {requested:?} for regions. Use one of {names}."))
-    })?;
-    if let Some(parameter) = parameters.keys().next() {
-        return Err(ApiError::bad_body(format!(
-            "Unknown parameter {parameter:?}; strategies have none. Set the weight of a region with PUT \
-                /api/v1/regions/{{region}}."
-        )));
-    }
-    let pool = find_pool(&handles.view.load(), params.get("pool"))?;
-    let change = |desired: &mut JsonObject| {
-        for of_pool in resource_list_mut(desired, ResourceKind::Pool)?.iter_mut().filter_map(Value::as_object_mut) {
-            if pool.as_ref().is_none_or(|pool| of_pool.get("name").and_then(Value::as_str) == Some(pool.as_str())) {
-                of_pool.insert("region_strategy".to_owned(), (*name).into());
-            }
-        }
-        Ok(())
-    };
-    let (written, ()) = headers.edit_catalog(&handles, change).await?;
-    let answer = json!({ "strategy": name, "pool": pool, "revision": written.revision, "warnings": written.warnings });
-    Ok(Json(answer).into_response())
-}
+impl Operation for SetRegionStrategy {
+    const ROUTE: ApiRoute =
+        ApiRoute::put("/api/v1/lb/strategy", UserRole::Admin, "Set the strategy that selects a region")
+            .with_query(&["pool"]);
+    type Response = CompatObject;
 
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-#[schemars(rename = "RegionAsked")]
-pub(crate) struct RegionEndpointRequest {
-    region: RegionName,
-    endpoint: NodeAddress,
-    #[serde(default)]
-    weight: Option<f64>,
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let Self { strategy: requested, parameters, .. } = self;
+        let found = RegionStrategy::ALL.iter().find(|(name, _)| *name == requested);
+        let (name, _) = found.ok_or_else(|| {
+            let names = RegionStrategy::ALL.map(|(name, _)| name).join(", ");
+            ApiError::bad_body(format!("Unknown strategy {requested:?} for regions. Use one of {names}."))
+        })?;
+        if let Some(parameter) = parameters.keys().next() {
+            return Err(ApiError::bad_body(format!(
+                "Unknown parameter {parameter:?}; strategies have none. Set the weight of a region with PUT \
+                /api/v1/regions/{{region}}."
+            )));
+        }
+        let pool = find_pool(&call.handles.view.load(), self.pool.as_deref())?;
+        let change = |desired: &mut JsonObject| {
+            for of_pool in resource_list_mut(desired, ResourceKind::Pool)?.iter_mut().filter_map(Value::as_object_mut) {
+                if pool.as_ref().is_none_or(|pool| of_pool.get("name").and_then(Value::as_str) == Some(pool.as_str())) {
+                    of_pool.insert("region_strategy".to_owned(), (*name).into());
+                }
+            }
+            Ok(())
+        };
+        let (written, ()) = call.write_headers()?.edit_catalog(&call.handles, change).await?;
+        let answer =
+            json!({ "strategy": name, "pool": pool, "revision": written.revision, "warnings": written.warnings });
+        Ok(CompatObject(answer))
+    }
 }
 
 /// Returns the name of the pool for endpoints: the one in the query, or else the default.
-fn endpoint_pool(handles: &Handles, params: &QueryParams) -> Result<String, ApiError> {
+fn endpoint_pool(handles: &Handles, name: Option<&str>) -> Result<String, ApiError> {
     // The default pool is created with its first endpoint.
-    let pool = find_pool(&handles.view.load(), params.get("pool").filter(|pool| *pool != POOL))?;
+    let pool = find_pool(&handles.view.load(), name.filter(|pool| *pool != POOL))?;
     Ok(pool.map_or_else(|| POOL.to_owned(), |pool| pool.to_string()))
 }
 
@@ -165,58 +172,106 @@ fn uses_pool(route: &Value, pool: &str) -> bool {
     then["pool"] == pool || ["fallback", "check", "mirror"].into_iter().any(|key| then[key]["pool"] == pool)
 }
 
-/// `POST /api/v1/lb/regions?pool=`: adds an endpoint of a region to a pool. An endpoint that is already there is not
-/// added again.
-pub(crate) async fn add(
-    State(handles): State<Handles>,
-    uri: Uri,
-    headers: WriteHeaders,
-    bytes: Bytes,
-) -> Result<Response, ApiError> {
-    let pool = endpoint_pool(&handles, &QueryParams::from_uri(&uri, &["pool"])?)?;
-    let RegionEndpointRequest { region, endpoint, weight } = parse_body(&bytes)?;
-    let change = |desired: &mut JsonObject| {
-        let id = add_endpoint(desired, &pool, region.as_str(), &endpoint.to_string(), weight)?;
-        let regions = desired.get(ResourceKind::Region.key()).and_then(Value::as_array).into_iter().flatten();
-        let weight = regions.into_iter().find(|existing| existing["name"] == region.as_str());
-        let weight = weight.and_then(|region| region["weight"].as_f64()).unwrap_or(1.0);
-        Ok((id, weight, is_pool_used(&pool, &handles, desired)))
-    };
-    let (mut written, (id, weight, has_traffic)) = headers.edit_catalog(&handles, change).await?;
-    if !has_traffic {
-        written.warnings.push(format!(
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(rename = "RegionAsked")]
+pub(super) struct AddRegionEndpoint {
+    /// Pool with the endpoints. Default: `regions`.
+    #[serde(default)]
+    #[schemars(schema_with = "name_schema")]
+    pool: Option<String>,
+
+    region: RegionName,
+    endpoint: NodeAddress,
+    #[serde(default)]
+    weight: Option<f64>,
+}
+
+impl Operation for AddRegionEndpoint {
+    const ROUTE: ApiRoute = ApiRoute::post("/api/v1/lb/regions", UserRole::Admin, "Add an endpoint to a region")
+        .with_query(&["pool"])
+        .with_statuses(&[201]);
+    type Response = CompatObject;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let pool = endpoint_pool(&call.handles, self.pool.as_deref())?;
+        let Self { region, endpoint, weight, .. } = self;
+        let change = |desired: &mut JsonObject| {
+            let id = add_endpoint(desired, &pool, region.as_str(), &endpoint.to_string(), weight)?;
+            let regions = desired.get(ResourceKind::Region.key()).and_then(Value::as_array).into_iter().flatten();
+            let weight = regions.into_iter().find(|existing| existing["name"] == region.as_str());
+            let weight = weight.and_then(|region| region["weight"].as_f64()).unwrap_or(1.0);
+            Ok((id, weight, is_pool_used(&pool, &call.handles, desired)))
+        };
+        let (mut written, (id, weight, has_traffic)) =
+            call.write_headers()?.edit_catalog(&call.handles, change).await?;
+        if !has_traffic {
+            written.warnings.push(format!(
             "The endpoint gets no requests, because no listener of this peer and no route uses pool \"{pool}\". Set \
                 this pool in one of them. Or remove the endpoint, and add it to a pool with traffic: POST \
                 /api/v1/lb/regions?pool=POOL"
         ));
+        }
+        let answer = json!({
+            "region": region,
+            "endpoint": endpoint,
+            "weight": weight,
+            "node": id,
+            "revision": written.revision,
+            "warnings": written.warnings,
+        });
+        Ok(CompatObject(answer))
     }
-    let answer = json!({
-        "region": region,
-        "endpoint": endpoint,
-        "weight": weight,
-        "node": id,
-        "revision": written.revision,
-        "warnings": written.warnings,
-    });
-    Ok((StatusCode::CREATED, Json(answer)).into_response())
 }
 
-/// `DELETE /api/v1/lb/regions/{region}?pool=`: removes the endpoints of the region from a pool, together with what was
-/// added for them.
-pub(crate) async fn remove(
-    State(handles): State<Handles>,
-    Path(region): Path<String>,
-    uri: Uri,
-    headers: WriteHeaders,
-) -> Result<Response, ApiError> {
-    let pool = endpoint_pool(&handles, &QueryParams::from_uri(&uri, &["pool"])?)?;
-    let change = |desired: &mut JsonObject| {
-        let is_pool_used = is_pool_used(&pool, &handles, desired);
-        remove_endpoints(desired, &pool, &region, is_pool_used)
-    };
-    let (written, removed) = headers.edit_catalog(&handles, change).await?;
-    let answer = json!({ "region": region, "removed_endpoints": removed, "revision": written.revision });
-    Ok(Json(answer).into_response())
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct RemoveRegionEndpoints {
+    region: String,
+    /// Pool with the endpoints. Default: `regions`.
+    #[serde(default)]
+    #[schemars(schema_with = "name_schema")]
+    pool: Option<String>,
+}
+
+impl Operation for RemoveRegionEndpoints {
+    const ROUTE: ApiRoute = ApiRoute::delete(
+        "/api/v1/lb/regions/{region}",
+        UserRole::Admin,
+        "Remove the endpoints of a region from a pool",
+    );
+    type Response = CompatObject;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let pool = endpoint_pool(&call.handles, self.pool.as_deref())?;
+        let change = |desired: &mut JsonObject| {
+            let is_pool_used = is_pool_used(&pool, &call.handles, desired);
+            remove_endpoints(desired, &pool, &self.region, is_pool_used)
+        };
+        let (written, removed) = call.write_headers()?.edit_catalog(&call.handles, change).await?;
+        let answer = json!({ "region": self.region, "removed_endpoints": removed, "revision": written.revision });
+        Ok(CompatObject(answer))
+    }
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(rename = "Trigger")]
+pub(super) struct TriggerShift {
+    from_region: String,
+    to_region: Option<String>,
+    duration: Option<String>,
+    reason: Option<String>,
+}
+
+impl Operation for TriggerShift {
+    const ROUTE: ApiRoute =
+        ApiRoute::post("/api/v1/lb/failover/trigger", UserRole::Operator, "Shift traffic away from a region");
+    type Response = WriteReceipt;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let Self { from_region: region, to_region: to, duration, reason } = self;
+        ShiftRegion { region, to, percent: None, duration, reason }.run(call).await
+    }
 }
 
 #[cfg(test)]

@@ -2,22 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use axum::Json;
-use axum::body::Bytes;
-use axum::extract::{Path, State};
-use axum::http::{StatusCode, Uri};
-use axum::response::{IntoResponse, Response};
 use evenkeel_cluster::catalog::{CatalogChange, Etag, JsonObject, PutMode, ResourceKind, ResourceName, list_resources};
 use evenkeel_core::model::bounds::ID_BYTES_MAX;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::pool_of_region;
+use super::{CompatObject, pool_of_region};
 use crate::api::operation::error::ApiError;
-use crate::api::operation::list::QueryParams;
-use crate::api::operation::write::{WriteHeaders, parse_body};
-use crate::peer::{BoundListener, Handles};
+use crate::api::operation::{ApiRoute, Call, Operation};
+use crate::config::api_users::UserRole;
+use crate::peer::BoundListener;
 
 /// Name of each condition in a rule, and its names in `when` of a route: for proxy listeners, and for all others.
 const CONDITIONS: [(&str, [&str; 2]); 4] = [
@@ -145,81 +140,85 @@ struct RuleAction {
     pool: Option<String>,
 }
 
-/// `POST /api/load-balancer/rules`: creates a routing rule.
-pub(crate) async fn create(
-    State(handles): State<Handles>,
-    uri: Uri,
-    headers: WriteHeaders,
-    bytes: Bytes,
-) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let mut rule: RoutingRule = parse_body(&bytes)?;
-    let view = handles.view.load();
-    let then = match &rule.action {
-        RuleAction { node: Some(node), country: None, pool: None } => json!({ "node": node }),
-        RuleAction { node: None, country: Some(country), pool } => {
-            json!({ "pool": pool_of_region(&view, country, pool.as_deref())?, "region": country })
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct CreateRule {
+    body: RoutingRule,
+}
+
+impl Operation for CreateRule {
+    const ROUTE: ApiRoute =
+        ApiRoute::post("/api/load-balancer/rules", UserRole::Admin, "Create a rule").with_statuses(&[201]);
+    type Response = CompatObject;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let mut rule = self.body;
+        let view = call.handles.view.load();
+        let then = match &rule.action {
+            RuleAction { node: Some(node), country: None, pool: None } => json!({ "node": node }),
+            RuleAction { node: None, country: Some(country), pool } => {
+                json!({ "pool": pool_of_region(&view, country, pool.as_deref())?, "region": country })
+            }
+            RuleAction { node: None, country: None, pool: Some(pool) } => json!({ "pool": pool }),
+            _ => return Err(ApiError::bad_body("Invalid \"action\". Set a country, a node or a pool.")),
+        };
+        let node = rule.action.node.as_ref().and_then(|id| view.node(&id.parse().ok()?));
+        let listeners = call.handles.listeners.now();
+        rule.condition
+            .name_proxy_listeners(&listeners, node.map(|(of, _)| of.pool.name.as_str()).or(then["pool"].as_str()));
+        drop(view);
+        let mut when = match serde_json::to_value(&rule.condition) {
+            Ok(Value::Object(condition)) => condition,
+            _ => Map::new(),
+        };
+        let is_for_proxies = rule.condition.is_for_proxies(&listeners);
+        for (had, [of_proxies, of_others]) in CONDITIONS {
+            if let Some(value) = when.remove(had) {
+                when.insert(if is_for_proxies { of_proxies } else { of_others }.to_owned(), value);
+            }
         }
-        RuleAction { node: None, country: None, pool: Some(pool) } => json!({ "pool": pool }),
-        _ => return Err(ApiError::bad_body("Invalid \"action\". Set a country, a node or a pool.")),
-    };
-    let node = rule.action.node.as_ref().and_then(|id| view.node(&id.parse().ok()?));
-    let listeners = handles.listeners.now();
-    rule.condition
-        .name_proxy_listeners(&listeners, node.map(|(of, _)| of.pool.name.as_str()).or(then["pool"].as_str()));
-    drop(view);
-    let mut when = match serde_json::to_value(&rule.condition) {
-        Ok(Value::Object(condition)) => condition,
-        _ => Map::new(),
-    };
-    let is_for_proxies = rule.condition.is_for_proxies(&listeners);
-    for (had, [of_proxies, of_others]) in CONDITIONS {
-        if let Some(value) = when.remove(had) {
-            when.insert(if is_for_proxies { of_proxies } else { of_others }.to_owned(), value);
+        if let Some(Value::String(range)) = when.remove("time_range") {
+            let (from, to) = range.split_once('-').ok_or_else(|| {
+                ApiError::bad_body(format!(
+                    "Invalid value {range:?} for \"condition.time_range\". Use a range such as \"09:00-17:00\"."
+                ))
+            })?;
+            when.insert("time".to_owned(), json!({ "from": from.trim(), "to": to.trim() }));
         }
-    }
-    if let Some(Value::String(range)) = when.remove("time_range") {
-        let (from, to) = range.split_once('-').ok_or_else(|| {
-            ApiError::bad_body(format!(
-                "Invalid value {range:?} for \"condition.time_range\". Use a range such as \"09:00-17:00\"."
-            ))
+        let mut content = Map::new();
+        for (key, value) in [
+            ("priority", json!(rule.priority)),
+            ("enabled", json!(rule.enabled)),
+            ("when", Value::Object(when)),
+            ("then", then),
+        ] {
+            content.insert(key.to_owned(), value);
+        }
+        let applied = call.handles.catalog.applied();
+        let routes =
+            list_resources(applied.desired(), ResourceKind::Route).into_iter().map(|(id, _, route)| (id, route));
+        let routes: BTreeMap<&str, &JsonObject> = routes.collect();
+        let id = choose_route_name(&rule.name, &content, &routes).ok_or_else(|| {
+            ApiError::bad_body(format!("Invalid value {:?} for \"name\": it has no letter or digit", rule.name))
         })?;
-        when.insert("time".to_owned(), json!({ "from": from.trim(), "to": to.trim() }));
+        // The name depends on the existing routes, so the write cannot be made idempotent.
+        let mut headers = call.write_headers()?.reject_conditions_and_key()?;
+        let existing = routes.get(id.as_str());
+        if let Some(route) = existing {
+            headers = headers.with_if_match(Etag::of(route));
+        }
+        let change = CatalogChange::Put {
+            name: ResourceName { kind: ResourceKind::Route, id: id.clone() },
+            pool: None,
+            content,
+            mode: if existing.is_some() { PutMode::Replace } else { PutMode::Create },
+        };
+        let mut written = headers.write(&call.handles, change).await.map_err(ApiError::without_idempotency_key)?;
+        written.warnings.extend(rule.condition.describe_missing_requests(&listeners));
+        let mut shown = serde_json::to_value(&rule).unwrap_or_default();
+        shown["id"] = id.into();
+        let answer = json!({ "status": "rule_created", "rule": shown, "revision": written.revision, "warnings": written.warnings });
+        Ok(CompatObject(answer))
     }
-    let mut content = Map::new();
-    for (key, value) in [
-        ("priority", json!(rule.priority)),
-        ("enabled", json!(rule.enabled)),
-        ("when", Value::Object(when)),
-        ("then", then),
-    ] {
-        content.insert(key.to_owned(), value);
-    }
-    let applied = handles.catalog.applied();
-    let routes = list_resources(applied.desired(), ResourceKind::Route).into_iter().map(|(id, _, route)| (id, route));
-    let routes: BTreeMap<&str, &JsonObject> = routes.collect();
-    let id = choose_route_name(&rule.name, &content, &routes).ok_or_else(|| {
-        ApiError::bad_body(format!("Invalid value {:?} for \"name\": it has no letter or digit", rule.name))
-    })?;
-    // The name depends on the existing routes, so the write cannot be made idempotent.
-    let mut headers = headers.reject_conditions_and_key()?;
-    let existing = routes.get(id.as_str());
-    if let Some(route) = existing {
-        headers = headers.with_if_match(Etag::of(route));
-    }
-    let change = CatalogChange::Put {
-        name: ResourceName { kind: ResourceKind::Route, id: id.clone() },
-        pool: None,
-        content,
-        mode: if existing.is_some() { PutMode::Replace } else { PutMode::Create },
-    };
-    let mut written = headers.write(&handles, change).await.map_err(ApiError::without_idempotency_key)?;
-    written.warnings.extend(rule.condition.describe_missing_requests(&listeners));
-    let mut shown = serde_json::to_value(&rule).unwrap_or_default();
-    shown["id"] = id.into();
-    let answer =
-        json!({ "status": "rule_created", "rule": shown, "revision": written.revision, "warnings": written.warnings });
-    Ok((StatusCode::CREATED, Json(answer)).into_response())
 }
 
 /// Derives the name of a route from the name of a rule; `None` if that has no letter or digit. A rule that is created
@@ -244,17 +243,23 @@ fn possible_route_names(name: &str) -> Option<impl Iterator<Item = String>> {
     is_valid.then(|| std::iter::once(id.clone()).chain((2..).map(move |number| format!("{id}-{number}"))))
 }
 
-/// `GET /api/load-balancer/rules`: lists the routing rules, as a JSON array without an envelope, in the order in which
-/// they are evaluated.
-pub(crate) async fn rules(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let applied = handles.catalog.applied();
-    let mut rules: Vec<Value> = list_resources(applied.desired(), ResourceKind::Route)
-        .into_iter()
-        .map(|(id, _, route)| rule_from_route(id, route))
-        .collect();
-    rules.sort_by_key(|rule| rule["priority"].as_u64());
-    Ok(Json(rules).into_response())
+/// The rules are in the order in which they are evaluated.
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct ListRules {}
+
+impl Operation for ListRules {
+    const ROUTE: ApiRoute = ApiRoute::get("/api/load-balancer/rules", "List routes as rules");
+    type Response = Vec<CompatObject>;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let applied = call.handles.catalog.applied();
+        let mut rules: Vec<Value> = list_resources(applied.desired(), ResourceKind::Route)
+            .into_iter()
+            .map(|(id, _, route)| rule_from_route(id, route))
+            .collect();
+        rules.sort_by_key(|rule| rule["priority"].as_u64());
+        Ok(rules.into_iter().map(CompatObject).collect())
+    }
 }
 
 /// Converts a route to a rule. Conditions that rules do not have keep their names in the route.
@@ -288,17 +293,20 @@ fn rule_from_route(id: &str, route: &Map<String, Value>) -> Value {
     })
 }
 
-/// `DELETE /api/load-balancer/rules/{id}`: deletes a routing rule.
-pub(crate) async fn delete(
-    State(handles): State<Handles>,
-    Path(id): Path<String>,
-    uri: Uri,
-    headers: WriteHeaders,
-) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let name = ResourceName { kind: ResourceKind::Route, id };
-    let written = headers.write(&handles, CatalogChange::Delete { name: name.clone() }).await?;
-    Ok(Json(json!({ "status": "rule_deleted", "id": name.id, "revision": written.revision })).into_response())
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct DeleteRule {
+    id: String,
+}
+
+impl Operation for DeleteRule {
+    const ROUTE: ApiRoute = ApiRoute::delete("/api/load-balancer/rules/{id}", UserRole::Admin, "Delete a rule");
+    type Response = CompatObject;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let name = ResourceName { kind: ResourceKind::Route, id: self.id };
+        let written = call.write(CatalogChange::Delete { name: name.clone() }).await?;
+        Ok(CompatObject(json!({ "status": "rule_deleted", "id": name.id, "revision": written.revision })))
+    }
 }
 
 #[cfg(test)]

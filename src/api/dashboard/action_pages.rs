@@ -6,23 +6,19 @@ use axum::Extension;
 use axum::extract::{Path, State};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
+use evenkeel_cluster::catalog::Etag;
 use evenkeel_cluster::election::IdempotencyId;
-use evenkeel_core::model::{Event, EventKind};
 use evenkeel_core::sys::{self, Rng};
 use maud::{Markup, html};
-use serde_json::json;
 use tokio::time::timeout;
 
 use super::Dashboard;
-use super::action_results::describe_reply;
-use super::actions::{Action, ActionField, FieldKind};
-use super::api_request::ApiRequest;
+use super::actions::{Action, ActionField, ActionInput, FieldKind};
 use super::format::{TimeStyle, time_element};
 use super::layout::PageError;
 use super::page_context::PageContext;
 use super::runs::{ActionOutcome, ActionRun};
 use super::visitor::{ConfirmedForm, TOKEN_FIELD, Visitor};
-use crate::api::operation::error::ApiError;
 
 /// Time that a browser waits for the result of an action. After that, the result appears on the page that it gets.
 const RESULT_WAIT: Duration = Duration::from_millis(1_500);
@@ -32,20 +28,16 @@ const SUBJECT_BYTES_MAX: usize = 253;
 const ID_FIELD: &str = "id";
 
 /// Returns the action with this name, if the visitor may do it.
-fn find_allowed_action(name: &str, visitor: &Visitor) -> Result<&'static Action, PageError> {
-    let Some(action) = Action::find(name) else {
+fn find_allowed_action(dashboard: &Dashboard, name: &str, visitor: &Visitor) -> Result<&'static Action, PageError> {
+    let Some(action) = dashboard.actions.iter().copied().flatten().find(|action| action.name == name) else {
         return Err(PageError {
             status: StatusCode::NOT_FOUND,
             message: "There is no such action".to_owned(),
             hint: "Choose an action on the page of a node, a region or a pool.".to_owned(),
         });
     };
-    match &visitor.caller.user {
-        Some(user) if !visitor.may(action.role) => {
-            Err(ApiError::forbidden(user, visitor.caller.role, action.role).into())
-        }
-        _ => Ok(action),
-    }
+    visitor.caller.require(action.route.access)?;
+    Ok(action)
 }
 
 fn missing_subject_error(action: &Action) -> PageError {
@@ -55,7 +47,7 @@ fn missing_subject_error(action: &Action) -> PageError {
 
 /// `GET /ui/actions/{action}?node=|region=|pool=`: the form that asks for confirmation.
 pub(crate) async fn show_form(page: PageContext, Path(name): Path<String>) -> Result<Response, PageError> {
-    let action = find_allowed_action(&name, &page.visitor)?;
+    let action = find_allowed_action(&page.dashboard, &name, &page.visitor)?;
     let subject = page.query.get(action.subject.name()).ok_or_else(|| missing_subject_error(action))?;
     let view = page.dashboard.handles.view.load();
     let regions = action.subject.selectable_regions(subject, &view);
@@ -81,7 +73,7 @@ pub(crate) async fn show_form(page: PageContext, Path(name): Path<String>) -> Re
 }
 
 /// Returns the hidden fields of the form of an action. `etag`: version of the catalog that the reader has seen.
-pub(crate) fn hidden_fields(visitor: &Visitor, action: &Action, subject: &str, etag: Option<&str>) -> Markup {
+pub(crate) fn hidden_fields(visitor: &Visitor, action: &Action, subject: &str, etag: Option<Etag>) -> Markup {
     let id = IdempotencyId::random(&mut Rng::new()).to_string();
     let fields = [(TOKEN_FIELD, &*visitor.token), (ID_FIELD, &id), (action.subject.name(), subject)];
     html! {
@@ -131,7 +123,7 @@ pub(crate) async fn start(
     Path(name): Path<String>,
     form: ConfirmedForm,
 ) -> Result<Response, PageError> {
-    let action = find_allowed_action(&name, &visitor)?;
+    let action = find_allowed_action(&dashboard, &name, &visitor)?;
     let subject = form.get(action.subject.name()).filter(|subject| subject.len() <= SUBJECT_BYTES_MAX);
     let subject = subject.ok_or_else(|| missing_subject_error(action))?.to_owned();
     let id = form
@@ -149,66 +141,17 @@ pub(crate) async fn start(
         outcome: None,
     };
     if dashboard.runs.add_if_new(run) {
-        dashboard.record_if_node_test(&visitor, action, &subject, &id);
-        let request = action.build_request(&subject, |name| form.get(name));
-        let (shared, run_id) = (dashboard.clone(), id.clone());
+        let input = ActionInput { dashboard, visitor, id: id.clone(), subject, form };
         let running = tokio::spawn(async move {
-            let outcome = shared.perform(&visitor, action, request).await;
-            shared.runs.set_outcome(&run_id, outcome);
+            let failed =
+                |PageError { message, hint, .. }| ActionOutcome { is_done: false, message, details: vec![hint] };
+            let outcome = (action.perform)(&input).await.unwrap_or_else(failed);
+            input.dashboard.runs.set_outcome(&input.id, outcome);
         });
         // The action continues if it takes longer.
         let _ = timeout(RESULT_WAIT, running).await;
     }
     Ok(Redirect::to(&format!("/ui/runs/{id}")).into_response())
-}
-
-impl Dashboard {
-    /// Records the action as an event if it tests a node, so that every peer shows it. The history of the catalog has
-    /// the other actions.
-    fn record_if_node_test(&self, visitor: &Visitor, action: &Action, node: &str, run: &str) {
-        let test = match action.name {
-            "check" => "health check",
-            "speed-test" => "speed test",
-            _ => return,
-        };
-        // The page shows an error for an invalid id.
-        let Ok(node) = node.parse() else { return };
-        self.handles.context().events.push(Event {
-            id: format!("test-{run}"),
-            at_ms: sys::wall_now_ms(),
-            peer: self.handles.id.clone(),
-            happened: EventKind::NodeTested { node, test: test.to_owned(), by: visitor.name() },
-        });
-    }
-
-    async fn perform(&self, visitor: &Visitor, action: &Action, request: ApiRequest) -> ActionOutcome {
-        let request = match action.name {
-            "weight" => self.add_other_node_settings(visitor, request).await,
-            _ => Ok(request),
-        };
-        let reply = match request {
-            Ok(request) => self.send_request(visitor, request).await,
-            Err(error) => Err(error),
-        };
-        match reply {
-            Ok(reply) => describe_reply(action.name, &reply.body),
-            Err(PageError { message, hint, .. }) => ActionOutcome { is_done: false, message, details: vec![hint] },
-        }
-    }
-
-    /// Adds the other settings of a node to a request with its new weight, because the API replaces the whole node.
-    async fn add_other_node_settings(&self, visitor: &Visitor, change: ApiRequest) -> Result<ApiRequest, PageError> {
-        let current = self.send_request(visitor, ApiRequest::get(change.path.clone())).await?;
-        let mut node = current.body["desired"].clone();
-        if !node.is_object() {
-            return Err(PageError::bad_request(
-                "The node has no settings in the catalog, because it was started by scaling",
-                "Nothing was changed.",
-            ));
-        }
-        node["weight"] = change.body.as_ref().map_or(json!(null), |body| body["weight"].clone());
-        Ok(ApiRequest { body: Some(node), if_match: current.etag, ..change })
-    }
 }
 
 /// `GET /ui/runs/{id}`: the result of an action.

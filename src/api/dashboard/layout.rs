@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::format::{TimeStyle, capitalized, time_element};
 use super::visitor::TOKEN_FIELD;
-use crate::api::operation::error::ApiError;
+use crate::api::operation::error::{ApiError, ErrorResponse};
 
 /// Directives for browsers: a page loads only the files of its own peer, and no other site can show it in a frame.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self' data:; \
@@ -179,9 +179,9 @@ impl PageError {
 
     /// Creates the error from an error response of the API.
     pub(crate) fn from_json(status: StatusCode, body: &Value) -> Self {
-        let text = |key: &str| body["error"][key].as_str();
-        let message = text("message").or(status.canonical_reason()).unwrap_or("The request failed");
-        Self { status, message: capitalized(message), hint: text("hint").unwrap_or_default().to_owned() }
+        let unknown = || (status.canonical_reason().unwrap_or("The request failed").to_owned(), String::new());
+        let (message, hint) = ErrorResponse::from_json(body).map_or_else(unknown, |error| (error.message, error.hint));
+        Self { status, message: capitalized(&message), hint }
     }
 }
 

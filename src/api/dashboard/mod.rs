@@ -1,35 +1,26 @@
-//! The dashboard: pages for browsers that show the whole cluster, and let users act on it. Every peer serves it at the
-//! address of its API, under `/ui/`.
+//! What the pages of the dashboard share. The pages and actions themselves are in the folders of their subjects. Every
+//! peer serves them at the address of its API, under `/ui/`.
 //!
-//! Pages are rendered here, with the same functions as the responses of the API, and work without JavaScript. The
-//! script only replaces parts of an open page by newer ones. Actions are requests to the API within the process
-//! (`api_request.rs`), so they have the same checks, log lines and authors as those of programs.
+//! Pages are rendered here, and work without JavaScript. The script only replaces parts of an open page by newer ones.
+//! Actions run operations of the API, so they have the same checks, log lines and authors as those of programs.
 //!
 //! | files | job |
 //! | --- | --- |
 //! | `visitor.rs`, `login.rs` | who sees a page: sessions, page tokens |
-//! | `page_context.rs` | what every page needs from its request |
-//! | `layout.rs`, `assets.rs`, `format.rs`, `plot.rs`, `table_head.rs` | the look of all pages |
-//! | `problems.rs` | what is wrong, with a link to the cause |
-//! | `query.rs`, `time_range.rs`, `node_list.rs`, `filter_problems.rs` | filters and periods in URLs |
-//! | `cache.rs`, `traffic.rs`, `event_list.rs` | data that all peers must be asked for |
-//! | `actions.rs`, `action_pages.rs`, `runs.rs` | what users can do, and the results |
-//! | `overview.rs`, `node_page.rs`, `pool_page.rs`, `peer_list.rs`, `changes.rs`, `explain_page.rs` | the pages |
-//! | `route_table.rs`, `listener_table.rs`, `certificate_table.rs` | the pages about settings |
-//! | `first_steps.rs` | the overview while there are no nodes |
+//! | `routes.rs`, `page_context.rs` | the layers around pages, and what each needs from its request |
+//! | `layout.rs`, `assets.rs`, `format.rs`, `plot.rs` | the look of all pages |
+//! | `query.rs`, `time_range.rs` | filters and periods in URLs |
+//! | `cache.rs` | data that all peers must be asked for |
+//! | `actions.rs`, `action_pages.rs`, `runs.rs` | the forms of actions, and their results |
 
-pub(crate) mod action_buttons;
 pub(crate) mod action_pages;
-pub(crate) mod action_results;
 pub(crate) mod actions;
-pub(crate) mod api_request;
 pub(crate) mod assets;
 pub(crate) mod cache;
 pub(crate) mod format;
 pub(crate) mod layout;
 pub(crate) mod login;
 pub(crate) mod page_context;
-pub(crate) mod peers;
 pub(crate) mod plot;
 pub(crate) mod query;
 pub(crate) mod routes;
@@ -39,30 +30,36 @@ mod tests;
 pub(crate) mod time_range;
 pub(crate) mod visitor;
 
-use axum::Router;
+use std::time::Duration;
+
+use axum::http::{HeaderValue, StatusCode, header};
+use evenkeel_cluster::catalog::Etag;
+use evenkeel_core::model::SpeedTestResult;
+use serde::Serialize;
+use tokio::time::timeout;
+
+use self::actions::Action;
+use self::cache::{EventList, QueryCache};
+use self::layout::PageError;
+use self::runs::ActionRuns;
+use self::visitor::Visitor;
+use super::access::Authenticator;
+use super::access::gate::ChangeRecord;
+use super::history::traffic::{NodeTrafficList, TrafficHistory};
+use super::operation::error::ApiError;
+use super::operation::input::InputLayout;
+use super::operation::{ApiState, Call, Operation};
+use crate::peer::Handles;
 
 pub(crate) use self::routes::{add_pages, redirect_browser_to_dashboard, show_error_if_page};
-
-use evenkeel_core::model::SpeedTestResult;
-
-use self::cache::{EventList, QueryCache};
-use self::peers::{LeaderInfo, PeerInfo, convert_response};
-use self::runs::ActionRuns;
-use super::access::Authenticator;
-use super::election::LeaderResponse;
-use super::history::traffic::{NodeTrafficList, TrafficHistory};
-use super::peers::all_peers;
-use super::problems::Problems;
-use crate::peer::Handles;
 
 /// State that all pages share.
 #[derive(Clone)]
 pub(crate) struct Dashboard {
     pub(crate) handles: Handles,
     pub(crate) gate: Authenticator,
-    /// The API, for requests within the process.
-    pub(crate) api: Router,
-    pub(crate) problems: Problems,
+    pub(crate) api: ApiState,
+    actions: &'static [&'static [Action]],
     pub(crate) traffic: QueryCache<TrafficHistory>,
     pub(crate) node_traffic: QueryCache<NodeTrafficList>,
     pub(crate) events: QueryCache<EventList>,
@@ -70,14 +67,16 @@ pub(crate) struct Dashboard {
     pub(crate) runs: ActionRuns,
 }
 
+/// Time limit for an operation. Speed tests and checks of slow nodes take the longest.
+const OPERATION_TIMEOUT: Duration = Duration::from_secs(300);
+
 impl Dashboard {
-    /// Creates the state of the pages. `api`: the router of the API.
-    pub(crate) fn new(handles: Handles, gate: Authenticator, api: Router, problems: Problems) -> Self {
+    pub(crate) fn new(api: ApiState, gate: Authenticator, actions: &'static [&'static [Action]]) -> Self {
         Self {
-            handles,
+            handles: api.problems.handles().clone(),
             gate,
             api,
-            problems,
+            actions,
             traffic: QueryCache::default(),
             node_traffic: QueryCache::default(),
             events: QueryCache::default(),
@@ -86,13 +85,27 @@ impl Dashboard {
         }
     }
 
-    /// Returns the leader and the electors, as the API shows them.
-    pub(crate) fn leader(&self) -> LeaderInfo {
-        convert_response(&LeaderResponse::from_handles(&self.handles))
-    }
-
-    /// Returns all peers, as the API lists them.
-    pub(crate) fn peers(&self) -> Vec<PeerInfo> {
-        convert_response(&all_peers(&self.handles))
+    /// Runs an operation with the rights of the visitor. With an ETag, a write fails unless the target still has it.
+    pub(crate) async fn call<O: Operation + Serialize>(
+        &self,
+        visitor: &Visitor,
+        operation: O,
+        etag: Option<Etag>,
+    ) -> Result<O::Response, PageError> {
+        let (Visitor { caller, client, .. }, (target, _)) = (visitor, InputLayout::write_operation(&operation));
+        let path = target.split('?').next().unwrap_or_default();
+        let mut record = ChangeRecord::begin(&O::ROUTE.method, path, caller, *client);
+        let etag = etag.and_then(|etag| HeaderValue::from_str(&format!("\"{etag}\"")).ok());
+        let headers = etag.map(|etag| (header::IF_MATCH, etag)).into_iter().collect();
+        let mut call = Call::new(self.api.clone(), Some(caller.clone()), *client, headers);
+        let running = async {
+            caller.require(O::ROUTE.access)?;
+            let late = |_| ApiError::from_status(&O::ROUTE.method, StatusCode::SERVICE_UNAVAILABLE);
+            timeout(OPERATION_TIMEOUT, operation.run(&mut call)).await.map_err(late)?
+        };
+        let result = running.await.map_err(PageError::from);
+        let status = result.as_ref().map_or_else(|error| error.status, |_| call.status);
+        record.iter_mut().for_each(|record| record.status = Some(status.as_u16()));
+        result
     }
 }

@@ -1,6 +1,8 @@
 //! Everything that a page needs from its request: the shared state, the visitor and the parameters in the URL. Also
 //! puts the content of the page into its frame.
 
+use std::net::SocketAddr;
+
 use axum::Extension;
 use axum::extract::FromRequestParts;
 use axum::extract::rejection::ExtensionRejection;
@@ -12,13 +14,14 @@ use evenkeel_core::sys;
 use maud::{Markup, html};
 
 use super::Dashboard;
+use super::actions::Action;
 use super::layout::{PageFrame, html_response, wrap_in_frame};
-use super::peers::dashboard_address;
 use super::query::PageQuery;
 use super::time_range::TimeRange;
 use super::visitor::Visitor;
 use crate::api::health::report::health_status;
 use crate::api::overview::first_steps::is_empty;
+use crate::api::peers::{PeerResponse, all_peers};
 
 /// The request for a page.
 #[derive(Clone)]
@@ -73,6 +76,19 @@ impl PageContext {
         handles.cluster.is_none() || state.leader().or(leader_known_elsewhere(&state.peers)).is_some()
     }
 
+    /// Shows a button for each action that can work now, and that the visitor may perform.
+    pub(crate) fn action_buttons(&self, candidates: &[(Action, bool)], subject: &str) -> Markup {
+        let actions =
+            Vec::from_iter(candidates.iter().filter(|(action, works)| *works && self.visitor.may(action.route)));
+        html! {
+            @if !actions.is_empty() {
+                ul.actions aria-label="Actions" {
+                    @for (action, _) in actions { li { a.button href=(action.form_path(subject)) { (action.title) } } }
+                }
+            }
+        }
+    }
+
     /// Says that a page shows the settings of one peer, and links to the same page at the others.
     pub(crate) fn own_settings_notice(&self) -> Markup {
         html! {
@@ -87,12 +103,11 @@ impl PageContext {
 
     /// Returns the other peers whose dashboard may be reachable, each with the address of this page there.
     fn at_other_peers(&self) -> Vec<(String, String)> {
-        let peers = self.dashboard.peers();
-        let own = peers.iter().find(|peer| peer.this).cloned().unwrap_or_default();
+        let peers = all_peers(&self.dashboard.handles);
         let page = self.uri.path_and_query().map_or("/ui/", |page| page.as_str());
-        let others = peers.iter().filter(|peer| !peer.this).filter_map(|peer| {
-            let address = dashboard_address(peer, &own)?;
-            Some((peer.id.clone()?, format!("{address}{page}")))
+        let others = peers[1..].iter().filter_map(|peer| {
+            let address = dashboard_address(peer, &peers[0])?;
+            Some((peer.id.as_ref()?.to_string(), format!("{address}{page}")))
         });
         others.collect()
     }
@@ -105,11 +120,51 @@ impl PageContext {
             peer: dashboard.handles.id.to_string(),
             user: visitor.caller.user.as_ref().map(|user| (user.to_string(), visitor.caller.role.name())),
             logout_token: visitor.has_session.then(|| visitor.token.to_string()),
-            health: has_nodes.then(|| health_status(&dashboard.problems.current())),
+            health: has_nodes.then(|| health_status(&dashboard.api.problems.current())),
             other_peers: self.at_other_peers(),
             path: uri.path().to_owned(),
             now_ms: *now_ms,
             is_live,
+        }
+    }
+}
+
+/// Returns the address of a peer's dashboard; `None` if browsers that reach the dashboard of `own` may not reach it.
+pub(crate) fn dashboard_address(peer: &PeerResponse, own: &PeerResponse) -> Option<String> {
+    let address: Uri = peer.api.as_deref()?.parse().ok()?;
+    let scheme = address.scheme_str().filter(|scheme| matches!(*scheme, "http" | "https"))?;
+    let authority: SocketAddr = address.authority()?.as_str().parse().ok()?;
+    let machine = |peer: &PeerResponse| peer.addresses.first().map(|address| address.ip().to_canonical());
+    let is_same_machine = machine(peer).is_some() && machine(peer) == machine(own);
+    let ip = match authority.ip().to_canonical() {
+        ip if ip.is_loopback() => Some(ip).filter(|_| is_same_machine),
+        ip => Some(ip),
+    }?;
+    Some(format!("{scheme}://{}", SocketAddr::new(ip, authority.port())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::tests::complete;
+    use serde_json::json;
+
+    fn peer(address: &str, api: &str) -> PeerResponse {
+        complete(&json!({ "addresses": [address], "api": api }))
+    }
+
+    #[test]
+    fn only_dashboards_that_a_browser_can_reach_are_linked() {
+        let own = peer("10.0.0.1:7940", "https://10.0.0.1:8080");
+        for (address, api, expected) in [
+            ("10.0.0.2:7940", "https://10.0.0.2:8080", Some("https://10.0.0.2:8080")),
+            ("10.0.0.2:7940", "http://127.0.0.1:8080", None),
+            ("10.0.0.1:7941", "http://127.0.0.1:8081", Some("http://127.0.0.1:8081")),
+            ("10.0.0.2:7940", "unix:/run/evenkeel/api.sock", None),
+            ("10.0.0.2:7940", "javascript://127.0.0.1:8080", None),
+            ("10.0.0.2:7940", "", None),
+        ] {
+            assert_eq!(dashboard_address(&peer(address, api), &own).as_deref(), expected, "{api}");
         }
     }
 }

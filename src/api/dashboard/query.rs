@@ -1,8 +1,8 @@
 //! Query parameters of pages, and links to pages.
 //!
 //! Unlike the API, pages ignore unknown and empty parameters: a browser sends the empty fields of a form, and a shared
-//! link must work after an update. A filter with an invalid value matches nothing, and the page says so
-//! (`filter_problems.rs`). Other invalid parameters count as missing.
+//! link must work after an update. A filter with an invalid value matches nothing, and the page says so.
+//! Other invalid parameters count as missing.
 
 use axum::extract::Query;
 use axum::http::Uri;

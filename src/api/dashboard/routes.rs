@@ -14,16 +14,6 @@ use tower_http::timeout::TimeoutLayer;
 use super::layout::PageError;
 use super::visitor::require_login;
 use super::{Dashboard, action_pages, assets, login};
-use crate::api::catalog::page as changes;
-use crate::api::certificates::page as certificate_table;
-use crate::api::events::page as event_list;
-use crate::api::explain::page as explain_page;
-use crate::api::listeners::page as listener_table;
-use crate::api::nodes::{list_page as node_table, page as node_page};
-use crate::api::overview;
-use crate::api::peers::page as peer_list;
-use crate::api::pools::page as pool_page;
-use crate::api::routes::page as route_table;
 use crate::api::server::request_body::read_body;
 use crate::api::server::router::REQUEST_TIMEOUT;
 
@@ -32,22 +22,9 @@ const FORM_BYTES_MAX: usize = 64 * 1024;
 /// Maximum size of an error response.
 const ERROR_BYTES_MAX: usize = 1024 * 1024;
 
-/// Adds the paths of the dashboard to a router.
-pub(crate) fn add_pages(router: Router, dashboard: Dashboard) -> Router {
-    let pages = Router::new()
-        .route("/ui/", get(overview::show))
-        .route("/ui/nodes", get(node_table::show))
-        .route("/ui/nodes/{node}", get(node_page::show))
-        .route("/ui/pools/{pool}", get(pool_page::show_pool))
-        .route("/ui/regions/{region}", get(pool_page::show_region))
-        .route("/ui/routes", get(route_table::show))
-        .route("/ui/listeners", get(listener_table::show))
-        .route("/ui/certificates", get(certificate_table::show))
-        .route("/ui/peers", get(peer_list::show))
-        .route("/ui/events", get(event_list::show))
-        .route("/ui/changes", get(changes::show))
-        .route("/ui/changes/{revision}", get(changes::show_revision))
-        .route("/ui/explain", get(explain_page::show))
+/// Adds the pages of the subjects to a router, with those for logins and actions.
+pub(crate) fn add_pages(router: Router, pages: Router<Dashboard>, dashboard: Dashboard) -> Router {
+    let pages = pages
         .route("/ui/actions/{action}", get(action_pages::show_form).post(action_pages::start))
         .route("/ui/runs/{id}", get(action_pages::show_run))
         .route("/ui/logout", post(login::log_out))

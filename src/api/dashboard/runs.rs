@@ -3,6 +3,8 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use evenkeel_cluster::catalog::WriteReceipt;
+
 /// Number of actions that are kept.
 const RUNS_MAX: usize = 200;
 
@@ -62,6 +64,19 @@ impl ActionRuns {
     pub(crate) fn get(&self, id: &str) -> Option<ActionRun> {
         let runs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         runs.iter().find(|run| run.id == id).cloned()
+    }
+}
+
+impl ActionOutcome {
+    pub(crate) fn done(message: impl Into<String>, details: impl IntoIterator<Item = String>) -> Self {
+        Self { is_done: true, message: message.into(), details: details.into_iter().collect() }
+    }
+}
+
+impl From<WriteReceipt> for ActionOutcome {
+    fn from(WriteReceipt { changed, revision, warnings, .. }: WriteReceipt) -> Self {
+        let saved = format!("this is revision {revision} of the catalog.");
+        Self::done(if changed { &saved } else { "nothing had to be changed." }, warnings)
     }
 }
 

@@ -58,7 +58,7 @@ impl Page {
 
 impl Browser {
     fn new(users: UserList) -> Self {
-        Self { router: router(handles(), gate(users), std::sync::Arc::default()), cookie: None }
+        Self { router: router(handles(), gate(users)), cookie: None }
     }
 
     async fn send(&mut self, request: Builder, body: &str) -> Page {

@@ -11,6 +11,7 @@ use axum::response::{IntoResponse, Response};
 use super::layout::PageError;
 use super::{Dashboard, login};
 use crate::api::access::{ApiClient, Caller, SessionUse, UserRole, session_id};
+use crate::api::operation::ApiRoute;
 use crate::api::operation::error::ApiError;
 
 /// Header of requests with which an open page updates itself. They do not keep a session alive.
@@ -30,9 +31,9 @@ pub(crate) struct Visitor {
 }
 
 impl Visitor {
-    /// Returns true if the user may do what needs this role.
-    pub(crate) fn may(&self, role: UserRole) -> bool {
-        self.caller.role.includes(role)
+    /// Returns true if the user may use the operation with this route.
+    pub(crate) fn may(&self, route: &ApiRoute) -> bool {
+        self.caller.may(route.access)
     }
 
     /// Returns the name of the user, or the address of the client if the API has no users. The history of the catalog

@@ -1,72 +1,45 @@
 //! `evenkeel explain --dns`: which addresses a client gets for a name, and why.
 
-use serde_json::Value;
-
+use super::{DnsCandidateResponse, DnsExplanationResponse, ExplainDns, RegionResult};
 use crate::api::client::RequestArgs;
-use crate::api::client::error::{CliError, print_result};
-use crate::api::client::format::{as_rows, format_number, format_value, join_values};
+use crate::api::client::error::CliError;
+use crate::api::client::format::{format_number, or_dash};
 use crate::api::client::table::{Column, format_table};
-use crate::api::client::transport::{api_error, block_on, get, percent_encode};
-use crate::api::explain::text::describe_issue;
+use crate::api::explain::response::describe_issues;
+use crate::api::operation::values::join_values;
 
 /// Runs `evenkeel explain --dns`.
-pub(crate) fn explain_dns(
-    request: &RequestArgs,
-    name: &str,
-    from: Option<&str>,
-    record_type: Option<&str>,
-    color: bool,
-) -> Result<(), CliError> {
-    let parameters = [("name", Some(name)), ("from", from), ("type", record_type)];
-    let query = parameters.into_iter().filter_map(|(key, value)| Some(format!("{key}={}", percent_encode(value?))));
-    let path = format!("/api/v1/explain/dns?{}", query.collect::<Vec<_>>().join("&"));
-    let explanation = block_on(get(&request.api, &path))?.body;
-    if explanation["addresses"].is_null() {
-        return Err(api_error(&explanation));
-    }
-    print_result(request, &explanation, || explanation_text(&explanation, color))
+pub(crate) async fn explain_dns(request: &RequestArgs, operation: &ExplainDns, color: bool) -> Result<(), CliError> {
+    request.show(operation, |explanation| explanation_text(&explanation, color)).await
 }
 
-const COLUMNS: [Column<Value>; 6] = [
-    ("CANDIDATE", |it| format!("{}{}", format_value(&it["id"]), if it["picked"] == true { " *" } else { "" })),
-    ("REGION", |it| format_value(&it["region"])),
-    ("RANK", |it| format_value(&it["rank"]).replace('_', " ")),
-    (">WEIGHT", |it| format_number(&it["weight"], "")),
-    ("ADDRESSES", |it| join_values(&it["addresses"])),
-    ("ISSUES", |it| match as_rows(&it["excluded"]) {
-        [] => "-".to_owned(),
-        issues => issues.iter().map(describe_issue).collect::<Vec<_>>().join("; "),
-    }),
+const COLUMNS: [Column<DnsCandidateResponse>; 6] = [
+    ("CANDIDATE", |it| format!("{}{}", it.id, if it.picked { " *" } else { "" })),
+    ("REGION", |it| it.region.to_string()),
+    ("RANK", |it| it.rank.words()),
+    (">WEIGHT", |it| format_number(it.weight, "")),
+    ("ADDRESSES", |it| join_values(&it.addresses)),
+    ("ISSUES", |it| or_dash(describe_issues(&it.excluded))),
 ];
 
-fn explanation_text(explanation: &Value, color: bool) -> String {
-    let subject = match explanation["pool"].as_str() {
+fn explanation_text(explanation: &DnsExplanationResponse, color: bool) -> String {
+    let subject = match &explanation.pool {
         Some(pool) => format!("nodes of pool {pool}"),
         None => "peers".to_owned(),
     };
-    let regions: Vec<String> = as_rows(&explanation["regions"])
-        .iter()
-        .map(|region| {
-            let result = format_value(&region["result"]).replace('_', " ");
-            format!("{} ({result})", format_value(&region["region"]))
-        })
-        .collect();
-    let answer = match join_values(&explanation["addresses"]) {
+    let describe = |of: &RegionResult| format!("{} ({})", of.region, of.result.replace('_', " "));
+    let regions: Vec<String> = explanation.regions.iter().map(describe).collect();
+    let answer = match join_values(&explanation.addresses) {
         addresses if addresses.is_empty() => "no address of this type".to_owned(),
-        addresses => format!("{addresses} this time, for {} s", format_value(&explanation["ttl_s"])),
+        addresses => format!("{addresses} this time, for {} s", explanation.ttl_s),
     };
     let lines = [
-        format!(
-            "Peer {}, client {} in region {}",
-            format_value(&explanation["peer"]),
-            format_value(&explanation["client"]),
-            format_value(&explanation["client_region"]),
-        ),
+        format!("Peer {}, client {} in region {}", explanation.peer, explanation.client, explanation.client_region,),
         format!("Regions: {}", if regions.is_empty() { "-".to_owned() } else { regions.join(", ") }),
-        format!("{} resolves to {subject}: {answer}", format_value(&explanation["name"])),
+        format!("{} resolves to {subject}: {answer}", explanation.name),
     ];
     let text = lines.join("\n") + "\n";
-    match as_rows(&explanation["candidates"]) {
+    match &explanation.candidates[..] {
         [] => text,
         candidates => format!("{text}\n{}", format_table(&COLUMNS, candidates, color)),
     }
@@ -77,6 +50,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::api::tests::complete;
 
     #[test]
     fn an_explanation_shows_regions_addresses_and_candidates() {
@@ -91,7 +65,7 @@ mod tests {
                  "weight": 1.0, "excluded": [{"reason": "silent", "by": []}]},
             ],
         });
-        let text = explanation_text(&explanation, false);
+        let text = explanation_text(&complete(&explanation), false);
         for part in [
             "Peer ams-1, client 203.0.113.7 in region us\n",
             "Regions: us (lost), eu (chosen)\n",
@@ -103,7 +77,7 @@ mod tests {
             assert!(text.contains(part), "{part} in\n{text}");
         }
         (explanation["pool"], explanation["addresses"]) = (json!("web"), json!([]));
-        let text = explanation_text(&explanation, false);
+        let text = explanation_text(&complete(&explanation), false);
         assert!(text.contains("resolves to nodes of pool web: no address of this type\n"), "{text}");
     }
 }

@@ -4,82 +4,100 @@ pub(crate) mod command;
 
 use std::time::Duration;
 
-use axum::Json;
-use axum::body::Bytes;
-use axum::extract::{Path, State};
-use axum::http::{StatusCode, Uri};
-use axum::response::{IntoResponse, Response};
+use axum::http::StatusCode;
+use clap::Args;
 use evenkeel_cluster::catalog::{ChangeElectorsError, reason_to_keep_elector};
-use evenkeel_cluster::election::ElectionStatus;
+use evenkeel_cluster::election::{ElectionStatus, Leadership};
 use evenkeel_cluster::wire::ElectorsChange;
 use evenkeel_control::problems::{disk_failing, missing_leader_reason};
 use evenkeel_core::model::{ClusterId, Electors, PeerId, PeerState, RegionName, Revision, Term};
 use evenkeel_core::sys;
+use evenkeel_core::telemetry::metrics;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use tokio::time::sleep;
 
+use super::metrics::writer::{EncodeResult, MetricsWriter};
+use super::operation::endpoint::Endpoint;
 use super::operation::error::{ApiError, ServerErrorCode};
-use super::operation::list::QueryParams;
-use super::operation::values::rfc3339;
-use super::operation::write::{WriteHeaders, parse_body};
-use super::peers;
+use super::operation::list::ListResponse;
+use super::operation::values::{Open, rfc3339};
+use super::operation::{ApiRoute, Call, Operation};
+use super::peers::all_peers;
+use crate::config::api_users::UserRole;
 use crate::peer::Handles;
+
+pub(crate) fn endpoints() -> Vec<Endpoint> {
+    vec![
+        Endpoint::of::<GetLeader>(),
+        Endpoint::of::<ListElectors>(),
+        Endpoint::of::<AddElector>(),
+        Endpoint::of::<RemoveElector>(),
+    ]
+}
 
 /// Interval at which a request to forget an elector checks whether there is a leader.
 const SETTLED_INTERVAL: Duration = Duration::from_millis(100);
 
-/// `GET /api/v1/leader`: returns the leader and the electors, or the reason why there is no leader.
-pub(crate) async fn leader(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    Ok(Json(LeaderResponse::from_handles(&handles)).into_response())
+#[derive(Deserialize, JsonSchema, Serialize)]
+pub(crate) struct GetLeader {}
+
+impl Operation for GetLeader {
+    const ROUTE: ApiRoute =
+        ApiRoute::get("/api/v1/leader", "Get the leader and the electors, or why there is no leader");
+    type Response = LeaderResponse;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        Ok(LeaderResponse::from_handles(&call.handles))
+    }
 }
 
 /// The leader and the electors, as known to the peer that responds.
-#[derive(JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "Leader")]
 pub(crate) struct LeaderResponse {
     /// `null` if this peer knows no leader.
-    leader: Option<LeadingPeerResponse>,
-    term: Term,
+    pub(crate) leader: Option<LeadingPeerResponse>,
+    pub(crate) term: Term,
     /// The time when this peer learned of the leader, or that there is none.
-    since: String,
-    electors: Vec<ElectorResponse>,
+    pub(crate) since: String,
+    pub(crate) electors: Vec<ElectorResponse>,
     /// The number of electors that must agree; `null` while the electors are not known.
-    quorum: Option<usize>,
+    pub(crate) quorum: Option<usize>,
     /// The latest committed revision that this peer knows.
-    committed_revision: Option<Revision>,
+    pub(crate) committed_revision: Option<Revision>,
     /// The id of the cluster; `null` until it has committed its first catalog.
-    cluster_id: Option<String>,
+    pub(crate) cluster_id: Option<String>,
     /// Condition that a cluster without a leader is waiting for.
-    waits_for: Option<String>,
+    pub(crate) waits_for: Option<String>,
     /// Problems of this peer and its cluster, such as a single elector or a failing disk.
-    warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
 }
 
-#[derive(JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "LeadingPeer")]
-struct LeadingPeerResponse {
-    id: PeerId,
-    region: Option<RegionName>,
+pub(crate) struct LeadingPeerResponse {
+    pub(crate) id: PeerId,
+    pub(crate) region: Option<RegionName>,
 }
 
-#[derive(JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "ElectorKnown")]
-struct ElectorResponse {
-    id: PeerId,
+pub(crate) struct ElectorResponse {
+    pub(crate) id: PeerId,
     /// The state as seen by this peer; `null` if it has had no contact with the elector since its start, or for ten
     /// minutes.
-    state: Option<PeerState>,
+    pub(crate) state: Option<Open<PeerState>>,
 }
 
 impl LeaderResponse {
     pub(crate) fn from_handles(handles: &Handles) -> Self {
         let status = handles.election_status();
-        let states = peers::peer_states(handles);
-        let region = |id: &PeerId| states.iter().find(|peer| peer.id == *id).and_then(|peer| peer.region.clone());
-        let state = |id: &PeerId| states.iter().find(|peer| peer.id == *id).map(|peer| peer.state);
+        let states = all_peers(handles);
+        let region =
+            |id: &PeerId| states.iter().find(|peer| peer.id.as_ref() == Some(id)).and_then(|peer| peer.region.clone());
+        let state =
+            |id: &PeerId| states.iter().find(|peer| peer.id.as_ref() == Some(id)).map(|peer| peer.state.clone());
         let electors: Vec<ElectorResponse> = (status.electors.iter().flat_map(Electors::iter))
             .map(|id| ElectorResponse { id: id.clone(), state: state(id) })
             .collect();
@@ -119,66 +137,87 @@ fn warnings(handles: &Handles, status: &ElectionStatus) -> Vec<String> {
     warnings
 }
 
-/// `GET /api/v1/electors`: lists the electors.
-pub(crate) async fn list(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let shown = LeaderResponse::from_handles(&handles);
-    Ok(Json(json!({
-        "items": shown.electors,
-        "next": null,
-        "quorum": shown.quorum,
-        "warnings": shown.warnings,
-        "as_of": rfc3339(sys::wall_now()),
-        "missing_peers": peers::dead_peers(&handles),
-    }))
-    .into_response())
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[schemars(rename = "Electors")]
+struct ElectorsResponse {
+    #[serde(flatten)]
+    list: ListResponse<ElectorResponse>,
+    /// The number of electors that must agree; `null` while the electors are not known.
+    quorum: Option<usize>,
+    warnings: Vec<String>,
 }
 
-#[derive(Deserialize, JsonSchema)]
+#[derive(Deserialize, JsonSchema, Serialize)]
+struct ListElectors {}
+
+impl Operation for ListElectors {
+    const ROUTE: ApiRoute = ApiRoute::get("/api/v1/electors", "List the electors, the peers that elect the leader");
+    type Response = ElectorsResponse;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let LeaderResponse { electors, quorum, warnings, .. } = LeaderResponse::from_handles(&call.handles);
+        Ok(ElectorsResponse { list: ListResponse::new(electors, None, call.handles.dead_peers()), quorum, warnings })
+    }
+}
+
+/// The electors after a change.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+struct ElectorsChanged {
+    electors: Vec<PeerId>,
+    warning: Option<String>,
+    /// True if only the peer that responds has made the change.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    here_alone: bool,
+}
+
+#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Elector")]
-pub(crate) struct ElectorRequest {
-    id: PeerId,
+struct AddElector {
+    /// The peer's id.
+    #[arg(value_name = "PEER")]
+    #[schemars(with = "PeerId")]
+    id: String,
 }
 
-/// `POST /api/v1/electors`: adds an elector.
-pub(crate) async fn add(
-    State(handles): State<Handles>,
-    uri: Uri,
-    headers: WriteHeaders,
-    bytes: Bytes,
-) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let (by, ElectorRequest { id }) = (headers.into_unconditional_author()?, parse_body(&bytes)?);
-    electors_response(handles.catalog.change_electors(ElectorsChange::Add(id), by).await, StatusCode::CREATED)
+impl Operation for AddElector {
+    const ROUTE: ApiRoute = ApiRoute::post("/api/v1/electors", UserRole::Admin, "Add an elector").with_statuses(&[201]);
+    type Response = ElectorsChanged;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let by = call.write_headers()?.into_unconditional_author()?;
+        let peer = self.id.parse().map_err(|why| ApiError::bad_field("id", why))?;
+        describe_electors(call.handles.catalog.change_electors(ElectorsChange::Add(peer), by).await)
+    }
 }
 
-/// `DELETE /api/v1/electors/{id}?forget=`: removes an elector by a majority vote, or with `forget=true` only on this
-/// peer, to recover from a permanent loss of quorum.
-pub(crate) async fn remove(
-    State(handles): State<Handles>,
-    Path(id): Path<String>,
-    uri: Uri,
-    headers: WriteHeaders,
-) -> Result<Response, ApiError> {
-    let params = QueryParams::from_uri(&uri, &["forget"])?;
-    let by = headers.into_unconditional_author()?;
-    let peer: PeerId = id.parse().map_err(|_| ApiError::unknown("peer", &id, std::iter::empty()))?;
-    match params.get("forget") {
-        None | Some("false") => {
-            electors_response(handles.catalog.change_electors(ElectorsChange::Remove(peer), by).await, StatusCode::OK)
+#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+struct RemoveElector {
+    /// The peer's id.
+    peer: String,
+    /// Remove the elector on this peer only, to recover from a permanent loss of quorum.
+    #[arg(skip)]
+    #[serde(default)]
+    forget: bool,
+}
+
+impl Operation for RemoveElector {
+    const ROUTE: ApiRoute = ApiRoute::delete("/api/v1/electors/{id}", UserRole::Admin, "Remove an elector");
+    type Response = ElectorsChanged;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let (handles, by) = (&call.handles, call.write_headers()?.into_unconditional_author()?);
+        let peer: PeerId = self.peer.parse().map_err(|_| ApiError::unknown("peer", &self.peer, std::iter::empty()))?;
+        if !self.forget {
+            return describe_electors(handles.catalog.change_electors(ElectorsChange::Remove(peer), by).await);
         }
-        Some("true") => {
-            wait_without_leader(&handles).await;
-            if let Some(reason) = reason_to_keep_elector(&peer, &handles.state().peers) {
-                return Err(electors_error(&ChangeElectorsError::Declined(reason)));
-            }
-            handles.catalog.forget_elector(peer, by).await.map_err(|why| electors_error(&why))?;
-            let electors = handles.election_status().electors.clone();
-            let electors: Vec<PeerId> = electors.iter().flat_map(Electors::iter).cloned().collect();
-            Ok(Json(json!({ "electors": electors, "here_alone": true })).into_response())
+        wait_without_leader(handles).await;
+        if let Some(reason) = reason_to_keep_elector(&peer, &handles.state().peers) {
+            return Err(electors_error(&ChangeElectorsError::Declined(reason)));
         }
-        Some(_) => Err(ApiError::bad_query("Invalid value for \"forget\"", "Use true or false.")),
+        handles.catalog.forget_elector(peer, by).await.map_err(|why| electors_error(&why))?;
+        let electors = handles.election_status().electors.iter().flat_map(Electors::iter).cloned().collect();
+        Ok(ElectorsChanged { electors, warning: None, here_alone: true })
     }
 }
 
@@ -194,17 +233,16 @@ async fn wait_without_leader(handles: &Handles) {
     }
 }
 
-fn electors_response(outcome: Result<Electors, ChangeElectorsError>, status: StatusCode) -> Result<Response, ApiError> {
+fn describe_electors(outcome: Result<Electors, ChangeElectorsError>) -> Result<ElectorsChanged, ApiError> {
     let electors = outcome.map_err(|why| electors_error(&why))?;
-    let ids: Vec<&PeerId> = electors.iter().collect();
     let warning = electors.warning().map(|warning| warning.to_string());
-    Ok((status, Json(json!({ "electors": ids, "warning": warning }))).into_response())
+    Ok(ElectorsChanged { electors: electors.iter().cloned().collect(), warning, here_alone: false })
 }
 
 fn electors_error(refused: &ChangeElectorsError) -> ApiError {
     let message = refused.to_string();
     match refused {
-        ChangeElectorsError::Declined(_) => ApiError::rejected(
+        ChangeElectorsError::Declined(_) => ApiError::new(
             StatusCode::CONFLICT,
             "declined",
             message,
@@ -217,4 +255,12 @@ fn electors_error(refused: &ChangeElectorsError) -> ApiError {
             "Check with GET /api/v1/electors whether the change was made.",
         ),
     }
+}
+
+pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
+    let status = handles.election_status();
+    page.write_single(metrics::ELECTION_TERM, [status.term.get()])?;
+    page.write_single(metrics::ELECTION_LEADING, [matches!(status.leadership, Leadership::Own { .. })])?;
+    page.write_single(metrics::ELECTION_LEADER_KNOWN, [status.leader(&handles.id).is_some()])?;
+    page.write_single(metrics::ELECTORS, [status.electors.as_ref().map_or(0, Electors::len)])
 }

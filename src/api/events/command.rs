@@ -1,19 +1,21 @@
 //! `evenkeel events`: past events, or new ones as they happen.
 
-use std::io::{self, Write};
 use std::time::Duration;
 
 use clap::Args;
-use serde_json::Value;
 use tokio::time::sleep;
 
-use crate::api::SERVER_ERROR_CODES;
-use crate::api::client::RequestArgs;
+use super::response::EventResponse;
+use super::{FollowEvents, LAST_EVENT_ID, ListEvents, STREAM};
+use crate::api::client::call::{ApiCallError, Reply};
 use crate::api::client::error::CliError;
-use crate::api::client::format::{as_rows, format_value, join_values, missing_peers_text};
-use crate::api::client::table::{Column, format_table};
-use crate::api::client::transport::{api_error, block_on, follow_events, get_all_pages};
-use crate::api::history::filter::{FilterArgs, PeriodArgs, build_query, given_filters, print_matches};
+use crate::api::client::table::Column;
+use crate::api::client::transport::ApiRequest;
+use crate::api::client::{OperationArgs, RequestArgs};
+use crate::api::history::filter::show_matches;
+use crate::api::operation::Operation;
+use crate::api::operation::error::{ErrorResponse, SERVER_ERROR_CODES};
+use crate::api::operation::values::join_values;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct EventsArgs {
@@ -21,68 +23,66 @@ pub(crate) struct EventsArgs {
     #[arg(long, conflicts_with_all = ["since", "until"])]
     follow: bool,
     #[command(flatten)]
-    period: PeriodArgs,
-    /// Only this kind, such as verdict_changed or plan_ended. If the value is invalid, the error lists all kinds
-    #[arg(long)]
-    kind: Option<String>,
-    #[command(flatten)]
-    filter: FilterArgs,
-    #[command(flatten)]
-    request: RequestArgs,
+    list: OperationArgs<ListEvents>,
 }
 
-const COLUMNS: [Column<Value>; 4] = [
-    ("TIME", |event| format_value(&event["at"])),
-    ("KIND", |event| format_value(&event["kind"])),
-    ("~REPORTED BY", |event| join_values(&event["told_by"])),
-    ("MESSAGE", |event| format_value(&event["summary"])),
+const COLUMNS: [Column<EventResponse>; 4] = [
+    ("TIME", |event| event.at.to_string()),
+    ("KIND", |event| event.happened.kind.clone()),
+    ("~REPORTED BY", |event| join_values(&event.told_by)),
+    ("MESSAGE", |event| event.summary.to_string()),
 ];
 
 /// Runs `evenkeel events` and `evenkeel history events`.
-pub(crate) fn events(args: &EventsArgs, color: bool) -> Result<(), CliError> {
-    let EventsArgs { follow, period, kind, filter, request } = args;
-    let filters = given_filters(period, filter, [("kind", kind)]);
-    let query = build_query(&filters);
-    if *follow {
-        return print_new_events(request, &query);
+pub(crate) async fn events(args: &EventsArgs, color: bool) -> Result<(), CliError> {
+    let OperationArgs { operation, request } = &args.list;
+    if args.follow {
+        return print_new_events(request, FollowEvents { events: operation.clone() }).await;
     }
-    let body = block_on(get_all_pages(&request.api, "/api/v1/history/events", &query))?;
-    print_matches(request, &body, ("events", "24 hours"), &filters, || {
-        format_table(&COLUMNS, as_rows(&body["items"]), color) + &missing_peers_text(&body)
-    })
+    let no_match =
+        operation.scope.no_match_text("events", "24 hours", operation.kind.as_ref().map(|kind| ("kind", kind)));
+    show_matches(request, operation, &COLUMNS, &no_match, color).await
 }
 
 /// Prints events as they arrive, one per line. If the connection is lost, the next one resumes after the last event.
-fn print_new_events(request: &RequestArgs, query: &str) -> Result<(), CliError> {
+async fn print_new_events(request: &RequestArgs, operation: FollowEvents) -> Result<(), CliError> {
     /// Pause before a lost connection is opened again.
     const PAUSE: Duration = Duration::from_secs(1);
-    let print = |event: &Value| {
-        let mut out = io::stdout().lock();
-        if request.json {
-            return writeln!(out, "{event}");
-        }
-        let [at, kind, summary] = ["at", "kind", "summary"].map(|key| format_value(&event[key]));
-        writeln!(out, "{at}  {kind}  {summary}")
-    };
-    let (path, mut last) = (format!("/api/v1/events?{query}"), String::new());
-    block_on(async {
-        loop {
-            match follow_events(&request.api, &path, &mut last, print).await {
-                Ok(Some(refusal)) if last.is_empty() || !is_temporary(&refusal) => return Err(api_error(&refusal)),
-                Err(failure @ CliError::Output(_)) => return Err(failure),
-                // The first connection failed.
-                Err(failure) if last.is_empty() => return Err(failure),
-                Ok(_) | Err(_) => {}
+    let mut last_id = String::new();
+    loop {
+        let (mut stream, mut id) = (ApiRequest::of(&operation), last_id.clone());
+        stream.headers.push(("accept", STREAM.to_owned()));
+        stream.headers.extend((!id.is_empty()).then(|| (LAST_EVENT_ID, id.clone())));
+        let on_line = |line: &str| {
+            match line.split_once(": ") {
+                Some(("id", value)) => value.clone_into(&mut id),
+                Some(("data", data)) => {
+                    let text = |of: EventResponse| format!("{}  {}  {}\n", of.at, of.happened.kind, of.summary);
+                    // A line is incomplete if the connection breaks.
+                    let Ok(event) = serde_json::from_str(data) else { return Ok(()) };
+                    request.print_reply(&Reply::new(event), text)?;
+                }
+                // An empty line ends an event, which then counts as received.
+                _ if line.is_empty() => last_id.clone_from(&id),
+                _ => {}
             }
-            sleep(PAUSE).await;
+            Ok(())
+        };
+        if let Err(error) = request.api.follow(&stream, on_line).await?
+            && (last_id.is_empty() || !is_temporary(&error))
+        {
+            return Err(error.into_cli_error(&request.api, FollowEvents::ROUTE.path));
         }
-    })
+        sleep(PAUSE).await;
+    }
 }
 
 /// Returns true if the same request may succeed later, for example because the peer has too many event streams or
 /// logins at the moment.
-fn is_temporary(refusal: &Value) -> bool {
-    let code = refusal["error"]["code"].as_str().unwrap_or_default();
+fn is_temporary(error: &ApiCallError) -> bool {
+    let Some(ErrorResponse { code, .. }) = error.response() else {
+        return matches!(error, ApiCallError::NoResponse(_));
+    };
     code == "too_many_attempts" || SERVER_ERROR_CODES.iter().any(|(name, _)| *name == code)
 }
 
@@ -94,6 +94,7 @@ mod tests {
 
     #[test]
     fn a_busy_peer_does_not_end_the_stream() {
+        let rejected = |body| ApiCallError::Rejected(http::StatusCode::SERVICE_UNAVAILABLE, body);
         for (code, expected) in [
             ("too_many_streams", true),
             ("busy", true),
@@ -101,8 +102,12 @@ mod tests {
             ("unknown_caller", false),
             ("bad_query", false),
         ] {
-            assert_eq!(is_temporary(&json!({ "error": { "code": code } })), expected, "{code}");
+            assert_eq!(
+                is_temporary(&rejected(json!({ "error": { "code": code, "message": "", "hint": "" } }))),
+                expected,
+                "{code}"
+            );
         }
-        assert!(!is_temporary(&json!({ "message": "another program" })));
+        assert!(!is_temporary(&rejected(json!({ "message": "another program" }))));
     }
 }

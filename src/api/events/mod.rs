@@ -3,29 +3,34 @@
 pub(crate) mod command;
 pub(crate) mod cursor;
 pub(crate) mod page;
+pub(crate) mod response;
 pub(crate) mod stream;
 
 use std::sync::Arc;
 
-use axum::Extension;
-use axum::extract::State;
-use axum::http::{HeaderMap, Uri, header};
-use axum::response::Response;
-use evenkeel_control::history::{HistoryKind, HistoryQuery, TimelineEvent};
+use axum::Json;
+use axum::http::header;
+use axum::response::{IntoResponse, Response};
+use clap::Args;
+use evenkeel_control::history::{HistoryKind, HistoryQuery};
+use evenkeel_core::model::EventKind;
 use evenkeel_core::model::bounds::API_STREAMS_MAX;
-use evenkeel_core::model::{EventKind, PeerId};
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
+use self::response::EventResponse;
 use super::access::Caller;
 use super::catalog::visible::{visible_events, visible_position};
-use super::history::{FILTERS, RANGE, page_response, parse_history_query};
+use super::history::filter::{HistoryScope, page_response};
+use super::operation::endpoint::Endpoint;
 use super::operation::error::{ApiError, ServerErrorCode};
-use super::operation::list::{PageRequest, QueryParams};
-use super::operation::state::ApiState;
-use super::operation::streaming::streaming_response;
-use super::operation::values::rfc3339_from_ms;
-use crate::peer::Handles;
+use super::operation::list::{ListResponse, PageRequest};
+use super::operation::streaming::{stream_channel, streaming_response};
+use super::operation::{ApiRoute, Call, Operation};
+
+pub(crate) fn endpoints() -> Vec<Endpoint> {
+    vec![Endpoint::of::<ListEvents>(), Endpoint::of::<FollowEvents>()]
+}
 
 /// Media type of a response with server-sent events.
 const STREAM: &str = "text/event-stream";
@@ -34,90 +39,92 @@ const LAST_EVENT_ID: &str = "last-event-id";
 /// Default period of a list of events, if the request has no `since`: a day.
 const SINCE_MS: u64 = 24 * 3_600_000;
 
-/// `GET /api/v1/events`: a list of past events. For clients that accept `text/event-stream`, a stream of new events,
-/// which begins after the event in `Last-Event-ID` if that header is sent.
-pub(crate) async fn stream_or_list(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
-    uri: Uri,
-    fields: HeaderMap,
-) -> Result<Response, ApiError> {
-    let takes = fields.get_all(header::ACCEPT).iter().filter_map(|field| field.to_str().ok());
-    if !takes.flat_map(|field| field.split(',')).any(|kind| kind.trim().starts_with(STREAM)) {
-        return list(State(state.handles), Extension(caller), uri).await;
-    }
-    let params = QueryParams::from_uri(&uri, &[&["kind"], &FILTERS[..]].concat())?;
-    let only = parse_query(&params)?.only;
-    let last_event_id = fields.get(LAST_EVENT_ID).map(|id| id.to_str().ok().and_then(|id| id.parse().ok()));
-    if last_event_id.as_ref().is_some_and(Option::is_none) {
-        return Err(ApiError::bad_header(
-            LAST_EVENT_ID,
-            "it is not the id of an event",
-            "Send the `id` of the last event that you received, or omit the header.",
-        ));
-    }
-    let Ok(place) = Arc::clone(&state.streams).try_acquire_owned() else {
-        let message = format!("This peer already serves {API_STREAMS_MAX} event streams, the maximum");
-        return Err(ApiError::unavailable(ServerErrorCode::TooManyStreams, message, "Use another peer."));
-    };
-    let ApiState { handles, live, .. } = state;
-    Ok(streaming_response(STREAM, |out| async move {
-        let _place = place;
-        live.stream_to_client(handles, (only, last_event_id.flatten()), caller, out).await;
-    }))
-}
-
-/// `GET /api/v1/history/events?since=&until=&kind=&node=&pool=&region=`: lists past events.
-pub(crate) async fn list(
-    State(handles): State<Handles>,
-    Extension(caller): Extension<Caller>,
-    uri: Uri,
-) -> Result<Response, ApiError> {
-    let params = QueryParams::from_uri(&uri, &[&["kind"], &FILTERS[..], &RANGE, &PageRequest::PARAMS].concat())?;
-    let mut query = parse_query(&params)?;
-    query.after = query.after.map(|after| visible_position(&caller, after));
-    let (page, missing) = handles.timeline(query).await;
-    Ok(page_response(visible_events(&caller, page), EventResponse::from_timeline, missing))
-}
-
-/// Reads the filters and the page for events from a query.
-fn parse_query(params: &QueryParams) -> Result<HistoryQuery, ApiError> {
-    if let Some(kind) = params.get("kind").filter(|kind| !EventKind::KINDS.contains(kind)) {
-        return Err(ApiError::bad_query(
-            format!("Unknown event kind {kind:?}"),
-            format!("Use one of {}.", EventKind::KINDS.join(", ")),
-        ));
-    }
-    let mut query = parse_history_query(params, HistoryKind::Events, SINCE_MS)?;
-    query.only.kind = params.get("kind").map(str::to_owned);
-    Ok(query)
-}
-
-#[derive(JsonSchema, Serialize)]
-#[schemars(rename = "Event")]
-pub(crate) struct EventResponse {
-    id: String,
-    at: String,
-    /// The first peer that reported the event.
-    peer: PeerId,
-    /// All peers that reported the event.
-    told_by: Vec<PeerId>,
-    /// The event in words.
-    summary: String,
+/// For clients that accept `text/event-stream`, the response is a stream of new events. It begins after the event in
+/// `Last-Event-ID` if that header is sent.
+#[derive(Deserialize, JsonSchema, Serialize)]
+struct FollowEvents {
     #[serde(flatten)]
-    happened: EventKind,
+    events: ListEvents,
 }
 
-impl EventResponse {
-    pub(crate) fn from_timeline(TimelineEvent { event, by, .. }: TimelineEvent) -> Self {
-        let summary = event.happened.to_string();
-        Self {
-            id: event.id,
-            at: rfc3339_from_ms(event.at_ms),
-            peer: event.peer,
-            told_by: by,
-            summary,
-            happened: event.happened,
+impl Operation for FollowEvents {
+    const ROUTE: ApiRoute =
+        ApiRoute::list("/api/v1/events", "List past events, or follow new ones as text/event-stream")
+            .with_media_types("application/json", Some(STREAM));
+    type Response = ListResponse<EventResponse>;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        self.events.run(call).await
+    }
+
+    async fn respond(self, mut call: Call) -> Result<Response, ApiError> {
+        let accepted = call.headers.get_all(header::ACCEPT).iter().filter_map(|field| field.to_str().ok());
+        if !accepted.flat_map(|field| field.split(',')).any(|kind| kind.trim().starts_with(STREAM)) {
+            return Ok(Json(self.run(&mut call).await?).into_response());
         }
+        let HistoryScope { since, until, .. } = &self.events.scope;
+        if since.is_some() || until.is_some() || call.page != PageRequest::default() {
+            let name = since.as_ref().map(|_| "since").or(until.as_ref().map(|_| "until"));
+            let name = name.or(call.page.after.as_ref().map(|_| "after")).unwrap_or("limit");
+            return Err(ApiError::unknown_parameter(name, &["kind", "node", "pool", "region"]));
+        }
+        let only = self.events.to_query(&call)?.only;
+        let last_event_id = call.headers.get(LAST_EVENT_ID).map(|id| id.to_str().ok().and_then(|id| id.parse().ok()));
+        if last_event_id.as_ref().is_some_and(Option::is_none) {
+            return Err(ApiError::bad_header(
+                LAST_EVENT_ID,
+                "it is not the id of an event",
+                "Send the `id` of the last event that you received, or omit the header.",
+            ));
+        }
+        let Ok(place) = Arc::clone(&call.api.streams).try_acquire_owned() else {
+            let message = format!("This peer already serves {API_STREAMS_MAX} event streams, the maximum");
+            return Err(ApiError::unavailable(ServerErrorCode::TooManyStreams, message, "Use another peer."));
+        };
+        let (caller, Call { handles, api, .. }) = (viewer(&call), call);
+        let (out, parts) = stream_channel();
+        Ok(streaming_response(STREAM, parts, async move {
+            let _place = place;
+            api.events.stream_to_client(handles, only, last_event_id.flatten(), caller, out).await;
+        }))
+    }
+}
+
+#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+struct ListEvents {
+    /// Only this kind, such as verdict_changed or plan_ended. If the value is invalid, the error lists all kinds.
+    #[arg(long)]
+    #[schemars(extend("enum" = EventKind::KINDS))]
+    kind: Option<String>,
+    #[command(flatten)]
+    #[serde(flatten)]
+    scope: HistoryScope,
+}
+
+impl ListEvents {
+    fn to_query(&self, call: &Call) -> Result<HistoryQuery, ApiError> {
+        if let Some(kind) = self.kind.as_deref().filter(|kind| !EventKind::KINDS.contains(kind)) {
+            let hint = format!("Use one of {}.", EventKind::KINDS.join(", "));
+            return Err(ApiError::bad_query(format!("Unknown event kind {kind:?}"), hint));
+        }
+        let mut query = self.scope.to_query(&call.page, HistoryKind::Events, SINCE_MS)?;
+        query.only.kind.clone_from(&self.kind);
+        Ok(query)
+    }
+}
+
+fn viewer(call: &Call) -> Caller {
+    call.caller.clone().expect("the routes of events need a role")
+}
+
+impl Operation for ListEvents {
+    const ROUTE: ApiRoute = ApiRoute::list("/api/v1/history/events", "List past events");
+    type Response = ListResponse<EventResponse>;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let (caller, mut query) = (viewer(call), self.to_query(call)?);
+        query.after = query.after.map(|after| visible_position(&caller, after));
+        let (page, missing) = call.handles.timeline(query).await;
+        Ok(page_response(visible_events(&caller, page), EventResponse::from_timeline, missing))
     }
 }

@@ -16,8 +16,8 @@ use evenkeel_core::sys;
 use tokio::sync::{broadcast, mpsc};
 use tokio::time::{sleep, timeout};
 
-use super::EventResponse;
 use super::cursor::{LATE_MAX_MS, StreamPosition};
+use super::response::EventResponse;
 use crate::api::access::Caller;
 use crate::api::catalog::visible::visible_event;
 use crate::peer::Handles;
@@ -83,7 +83,8 @@ impl EventBroadcaster {
     pub(crate) async fn stream_to_client(
         self,
         handles: Handles,
-        (only, position): (HistoryFilter, Option<StreamPosition>),
+        only: HistoryFilter,
+        position: Option<StreamPosition>,
         caller: Caller,
         out: mpsc::Sender<Bytes>,
     ) {

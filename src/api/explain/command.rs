@@ -1,14 +1,15 @@
 //! `evenkeel explain`: how a request would be routed, or a DNS query answered, and why.
 
 use clap::{ArgGroup, Args};
-use serde_json::Value;
 
-use super::text::{describe_explanation, describe_issue, is_rejected_by_limit};
+use super::Explain;
+use super::response::{CandidateResponse, ExplainResponse, describe_issues};
+use super::text::{describe_explanation, is_rejected_by_limit};
 use crate::api::client::RequestArgs;
-use crate::api::client::error::{CliError, print_result};
-use crate::api::client::format::{as_rows, format_number, format_value};
+use crate::api::client::error::CliError;
+use crate::api::client::format::{format_number, or_dash};
 use crate::api::client::table::{Column, format_table};
-use crate::api::client::transport::{api_error, block_on, get, percent_encode};
+use crate::api::dns::ExplainDns;
 use crate::api::dns::command::explain_dns;
 
 /// The request, connection or DNS query to explain
@@ -20,28 +21,8 @@ use crate::api::dns::command::explain_dns;
 pub(crate) struct ExplainArgs {
     #[command(flatten)]
     request: RequestArgs,
-    /// URL of the request; for a TCP connection, omit it and set --listener
-    #[arg(value_name = "URL")]
-    url: Option<String>,
-    /// Client address; default: 127.0.0.1
-    #[arg(long, value_name = "ADDRESS")]
-    from: Option<String>,
-    /// Request method; default: GET
-    #[arg(long, requires = "url")]
-    method: Option<String>,
-    /// Request header; can be repeated
-    #[arg(long, value_name = "NAME:VALUE", requires = "url")]
-    header: Vec<String>,
-    /// Listener that receives the request; default: the first one for the scheme of the URL, or else the first HTTP
-    /// listener
-    #[arg(long, value_name = "NAME")]
-    listener: Option<String>,
-    /// Name that the client requests in its TLS handshake (SNI); default: the host of an HTTPS URL
-    #[arg(long, value_name = "NAME")]
-    server_name: Option<String>,
-    /// Address of a proxy that opens the connection, and names the client in a PROXY header
-    #[arg(long, value_name = "ADDRESS")]
-    proxy: Option<String>,
+    #[command(flatten)]
+    operation: Explain,
     /// Name in a DNS query, instead of a URL
     #[arg(long, value_name = "NAME", conflicts_with_all = ["url", "listener", "server_name", "proxy"])]
     dns: Option<String>,
@@ -62,48 +43,28 @@ Examples:
   evenkeel explain --dns www.example.com --from 203.0.113.7";
 
 /// Runs `evenkeel explain`.
-pub(crate) fn explain(args: &ExplainArgs, color: bool) -> Result<(), CliError> {
+pub(crate) async fn explain(args: &ExplainArgs, color: bool) -> Result<(), CliError> {
     if let Some(name) = &args.dns {
-        return explain_dns(&args.request, name, args.from.as_deref(), args.record_type.as_deref(), color);
+        let (from, record_type) = (args.operation.from.clone(), args.record_type.clone());
+        return explain_dns(&args.request, &ExplainDns { name: name.clone(), from, record_type }, color).await;
     }
-    let parameters = [
-        ("url", &args.url),
-        ("method", &args.method),
-        ("from", &args.from),
-        ("listener", &args.listener),
-        ("server_name", &args.server_name),
-        ("proxy", &args.proxy),
-    ];
-    let parameters = parameters.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
-    let query: Vec<String> = parameters
-        .chain(args.header.iter().map(|header| ("header", header)))
-        .map(|(name, value)| format!("{name}={}", percent_encode(value)))
-        .collect();
-    let path = format!("/api/v1/explain?{}", query.join("&"));
-    let explanation = block_on(get(&args.request.api, &path))?.body;
-    if explanation["end"].is_null() {
-        return Err(api_error(&explanation));
-    }
-    print_result(&args.request, &explanation, || explanation_text(&explanation, color))
+    args.request.show(&args.operation, |explanation| explanation_text(&explanation, color)).await
 }
 
-const COLUMNS: [Column<Value>; 8] = [
-    ("NODE", |node| format!("{}{}", format_value(&node["id"]), if node["picked"] == true { " *" } else { "" })),
-    ("REGION", |node| format_value(&node["region"])),
-    ("RANK", |node| format_value(&node["rank"]).replace('_', " ")),
-    (">SCORE", |node| format_number(&node["health_score"], "")),
-    (">WEIGHT", |node| format_number(&node["effective_weight"], "")),
-    (">LATENCY", |node| format_number(&node["latency_ms"], " ms")),
-    (">IN FLIGHT", |node| format_value(&node["in_flight"])),
-    ("ISSUES", |node| match as_rows(&node["excluded"]) {
-        [] => "-".to_owned(),
-        issues => issues.iter().map(describe_issue).collect::<Vec<_>>().join("; "),
-    }),
+const COLUMNS: [Column<CandidateResponse>; 8] = [
+    ("NODE", |node| format!("{}{}", node.id, if node.picked { " *" } else { "" })),
+    ("REGION", |node| node.region.to_string()),
+    ("RANK", |node| node.rank.words()),
+    (">SCORE", |node| format_number(node.health_score, "")),
+    (">WEIGHT", |node| format_number(node.effective_weight, "")),
+    (">LATENCY", |node| format_number(node.latency_ms, " ms")),
+    (">IN FLIGHT", |node| node.in_flight.to_string()),
+    ("ISSUES", |node| or_dash(describe_issues(&node.excluded))),
 ];
 
-fn explanation_text(explanation: &Value, color: bool) -> String {
+fn explanation_text(explanation: &ExplainResponse, color: bool) -> String {
     let text = describe_explanation(explanation).join("\n") + "\n";
-    match as_rows(&explanation["candidates"]) {
+    match &explanation.candidates {
         nodes if nodes.is_empty() || is_rejected_by_limit(explanation) => text,
         nodes => format!("{text}\n{}", format_table(&COLUMNS, nodes, color)),
     }
@@ -114,6 +75,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::api::tests::complete;
+    use serde_json::Value;
 
     #[test]
     fn an_explanation_shows_limits_checks_mirrors_and_candidates() {
@@ -135,7 +98,7 @@ mod tests {
                  "excluded": [{"reason": "down", "by": ["ams-1", "fra-1"]}]},
             ],
         });
-        let text = explanation_text(&explanation, false);
+        let text = explanation_text(&complete(&explanation), false);
         for part in [
             "Limit of route api, per client_ip: 10/s with a burst of 20, 7 left\n",
             "Limit of route api, per route: at most 9 at the same time, 2 in flight\n",
@@ -172,8 +135,9 @@ Limit of route api, per client_ip: 10/s with a burst of 20, 0 left; limit reache
 Route api rejects the request with 429
 ";
         let of_request = explanation(json!({ "action": "refuse", "status": 429, "node": null }));
-        assert_eq!(explanation_text(&of_request, false), expected);
-        let of_connection = explanation_text(&explanation(json!({ "action": "reset", "node": null })), false);
+        assert_eq!(explanation_text(&complete(&of_request), false), expected);
+        let of_connection =
+            explanation_text(&complete(&explanation(json!({ "action": "reset", "node": null }))), false);
         assert!(of_connection.ends_with("\nRoute api resets the connection\n"), "{of_connection}");
     }
 
@@ -183,10 +147,10 @@ Route api rejects the request with 429
             "peer": "ams-1", "listener": "web", "client": "203.0.113.7", "client_region": "eu", "routes": [],
             "ended_by": null, "end": {"action": "answer", "status": 404}, "limits": [], "candidates": [],
         });
-        let text = explanation_text(&explanation, false);
+        let text = explanation_text(&complete(&explanation), false);
         assert!(text.ends_with("\nThe listener responds with 404 itself\n"), "{text}");
         explanation["candidates"] = json!([{"id": "web-1", "excluded": []}]);
-        let text = explanation_text(&explanation, false);
+        let text = explanation_text(&complete(&explanation), false);
         assert!(text.contains(" itself\n\nNODE ") && text.ends_with("-\n"), "{text}");
     }
 
@@ -196,7 +160,7 @@ Route api rejects the request with 429
             "id": "web-1", "region": "eu", "rank": "usable", "health_score": 96.8731,
             "effective_weight": 0.9974391049752527, "latency_ms": 1.25, "in_flight": 3, "excluded": [],
         });
-        let text = format_table(&COLUMNS, [&node], false);
+        let text = format_table(&COLUMNS, [&complete(&node)], false);
         let cells: Vec<&str> = text.lines().nth(1).unwrap().split_whitespace().collect();
         assert_eq!(cells, ["web-1", "eu", "usable", "96.9", "1.0", "1.2", "ms", "3", "-"]);
     }

@@ -3,12 +3,11 @@
 
 use axum::response::Response;
 use maud::{Markup, html};
-use serde_json::Value;
 
-use super::text::{describe_explanation, describe_issue, is_rejected_by_limit};
-use crate::api::client::format::{as_rows, format_value};
-use crate::api::dashboard::api_request::ApiRequest;
-use crate::api::dashboard::format::{Column, format_measurement, replace_underscores, table_head};
+use super::Explain;
+use super::response::{CandidateResponse, ExplainResponse, describe_issues};
+use super::text::{describe_explanation, is_rejected_by_limit};
+use crate::api::dashboard::format::{Column, format_measurement, table_head};
 use crate::api::dashboard::layout::PageError;
 use crate::api::dashboard::page_context::PageContext;
 use crate::api::dashboard::query::{PageQuery, percent_encode};
@@ -31,9 +30,9 @@ pub(crate) async fn show(page: PageContext) -> Response {
     let PageContext { dashboard, visitor, query, .. } = &page;
     let listeners = dashboard.handles.listeners.now();
     let listeners: Vec<&str> = listeners.iter().map(|listener| listener.name.as_str()).collect();
-    let explained = match explain_request_path(query) {
+    let explained = match read_form(query) {
         None => None,
-        Some(path) => Some(dashboard.send_request(visitor, ApiRequest::get(path)).await.map(|reply| reply.body)),
+        Some(operation) => Some(dashboard.call(visitor, operation, None).await),
     };
     let content = html! {
         h1 { "Where would this request go?" }
@@ -48,23 +47,17 @@ pub(crate) async fn show(page: PageContext) -> Response {
     page.respond_with_static_page("Test a request", &content)
 }
 
-/// Returns the request to the API for the values of the form; `None` if it is empty.
-fn explain_request_path(query: &PageQuery) -> Option<String> {
+/// Returns the operation for the values of the form; `None` if it is empty.
+fn read_form(query: &PageQuery) -> Option<Explain> {
     let url = query.get("url").map(|url| if has_scheme(url) { url.to_owned() } else { format!("http://{url}") });
     if url.is_none() && query.get("listener").is_none() {
         return None;
     }
-    let method = query.get("method").filter(|_| url.is_some());
+    let field = |name: &str| query.get(name).map(str::to_owned);
     let headers = query.get("headers").filter(|_| url.is_some()).unwrap_or_default();
-    let headers = headers.lines().map(str::trim).filter(|line| !line.is_empty());
-    let single =
-        [("url", url.as_deref()), ("method", method), ("from", query.get("from")), ("listener", query.get("listener"))];
-    let pairs = single.into_iter().filter_map(|(name, value)| Some((name, value?)));
-    let pairs: Vec<String> = pairs
-        .chain(headers.map(|line| ("header", line)))
-        .map(|(name, value)| format!("{name}={}", percent_encode(value)))
-        .collect();
-    Some(format!("/api/v1/explain?{}", pairs.join("&")))
+    let header = headers.lines().map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned).collect();
+    let method = field("method").filter(|_| url.is_some());
+    Some(Explain { url, method, header, from: field("from"), listener: field("listener"), ..Explain::default() })
 }
 
 /// Returns true if a URL begins with a scheme. There may be another URL in its query.
@@ -109,11 +102,11 @@ fn form(query: &PageQuery, listeners: &[&str]) -> Markup {
     }
 }
 
-fn result_section(explanation: &Value) -> Markup {
+fn result_section(explanation: &ExplainResponse) -> Markup {
     let mut lines = describe_explanation(explanation);
     let answer = lines.pop().unwrap_or_default();
-    let mut candidates: Vec<&Value> = as_rows(&explanation["candidates"]).iter().collect();
-    candidates.sort_by_key(|node| node["picked"] != true);
+    let mut candidates: Vec<&CandidateResponse> = explanation.candidates.iter().collect();
+    candidates.sort_by_key(|node| !node.picked);
     html! {
         section #result aria-labelledby="answer" {
             h2 #answer { (answer) }
@@ -131,20 +124,19 @@ fn result_section(explanation: &Value) -> Markup {
     }
 }
 
-fn candidate_row(node: &Value) -> Markup {
-    let id = format_value(&node["id"]);
-    let issues: Vec<String> = as_rows(&node["excluded"]).iter().map(describe_issue).collect();
+fn candidate_row(node: &CandidateResponse) -> Markup {
+    let id = node.id.to_string();
     html! {
-        tr.picked[node["picked"] == true] {
+        tr.picked[node.picked] {
             th scope="row" {
                 a href=(format!("/ui/nodes/{}", percent_encode(&id))) { (id) }
-                @if node["picked"] == true { " " strong { "\u{2190} picked" } }
+                @if node.picked { " " strong { "\u{2190} picked" } }
             }
-            td { (replace_underscores(&format_value(&node["rank"]))) }
-            td { (format_value(&node["region"])) }
-            td.number { (format_measurement(node["health_score"].as_f64(), "")) }
-            td.number { (format_measurement(node["effective_weight"].as_f64(), "")) }
-            td { (if issues.is_empty() { "\u{2013}".to_owned() } else { issues.join("; ") }) }
+            td { (node.rank.words()) }
+            td { (node.region) }
+            td.number { (format_measurement(Some(node.health_score), "")) }
+            td.number { (format_measurement(Some(node.effective_weight), "")) }
+            td { (describe_issues(&node.excluded).as_deref().unwrap_or("\u{2013}")) }
         }
     }
 }
@@ -152,6 +144,7 @@ fn candidate_row(node: &Value) -> Markup {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::operation::input::InputLayout;
 
     #[test]
     fn the_form_becomes_a_request_to_the_api() {
@@ -162,12 +155,13 @@ mod tests {
             ("url=shop.example/?to=https://a", Some("url=http%3A%2F%2Fshop.example%2F%3Fto%3Dhttps%3A%2F%2Fa")),
             (
                 "url=https://a&method=POST&from=::1&headers=Cookie:%20a%3Db%0D%0A%0D%0AX:1",
-                Some("url=https%3A%2F%2Fa&method=POST&from=%3A%3A1&header=Cookie%3A%20a%3Db&header=X%3A1"),
+                Some("url=https%3A%2F%2Fa&from=%3A%3A1&method=POST&header=Cookie%3A%20a%3Db&header=X%3A1"),
             ),
             ("listener=mqtt&method=GET&headers=a:b", Some("listener=mqtt")),
         ] {
             let query = PageQuery::from_uri(&format!("/ui/explain?{query}").parse().unwrap());
-            assert_eq!(explain_request_path(&query), path.map(|path| format!("/api/v1/explain?{path}")));
+            let target = read_form(&query).map(|operation| InputLayout::write_operation(&operation).0);
+            assert_eq!(target, path.map(|path| format!("/api/v1/explain?{path}")));
         }
     }
 }

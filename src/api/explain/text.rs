@@ -1,37 +1,32 @@
 //! The explanation of a routing decision in words, for `evenkeel explain` and for the dashboard.
 
-use serde_json::Value;
+use evenkeel_core::model::RegionName;
+use evenkeel_core::view::UnavailableError;
+use evenkeel_proxy::explain::NoRetryReason;
 
-use crate::api::client::format::{as_rows, format_value, join_values};
+use super::response::{
+    AuthorizationCheck, CandidateResponse, ExplainResponse, Forwarding, LimitResponse, MatchedRouteResponse, RateUsage,
+};
+use crate::api::client::format::or_dash;
+use crate::api::operation::values::{Open, join_values};
 
-/// Describes the response of `/api/v1/explain`: the matching routes, their limits, and the result. The candidates are
-/// not included.
-pub(crate) fn describe_explanation(explanation: &Value) -> Vec<String> {
-    let mut lines = vec![format!(
-        "Peer {}, listener {}, client {} in region {}",
-        format_value(&explanation["peer"]),
-        format_value(&explanation["listener"]),
-        format_value(&explanation["client"]),
-        format_value(&explanation["client_region"]),
-    )];
-    lines.extend(as_rows(&explanation["warnings"]).iter().map(format_value));
+/// Describes the matching routes, their limits, and the result. The candidates are not included.
+pub(crate) fn describe_explanation(explanation: &ExplainResponse) -> Vec<String> {
+    let ExplainResponse { peer, listener, client, client_region, routes, limits, end, .. } = explanation;
+    let mut lines = vec![format!("Peer {peer}, listener {listener}, client {client} in region {client_region}")];
+    lines.extend(explanation.warnings.iter().cloned());
     // Such a connection ends, or is only decrypted, before any route applies.
-    if matches!(explanation["end"]["action"].as_str(), Some("close" | "decrypt" | "banned")) {
+    if matches!(end.action.as_str(), "close" | "decrypt" | "banned") {
         lines.push(describe_result(explanation));
         return lines;
     }
-    let routes = as_rows(&explanation["routes"]);
-    let names: Vec<String> = routes.iter().map(|route| format_value(&route["name"])).collect();
-    lines.push(if names.is_empty() {
-        "No matching route".to_owned()
-    } else {
-        format!("Matching routes: {}", names.join(", "))
-    });
-    lines.extend(as_rows(&explanation["limits"]).iter().map(describe_limit));
+    let names = join_values(routes.iter().map(|route| &route.name));
+    lines.push(if names.is_empty() { "No matching route".to_owned() } else { format!("Matching routes: {names}") });
+    lines.extend(limits.iter().map(describe_limit));
     if !is_rejected_by_limit(explanation) {
         lines.extend(routes.iter().flat_map(describe_skipped_steps));
-        lines.extend(describe_retry(&explanation["end"]));
-        let version = explanation["proxy_protocol"].as_str();
+        lines.extend(end.forward.as_ref().and_then(describe_retry));
+        let version = explanation.proxy_protocol.as_ref();
         lines.extend(version.map(|version| format!("The node gets a PROXY header ({version}) that names the client")));
     }
     lines.push(describe_result(explanation));
@@ -39,136 +34,94 @@ pub(crate) fn describe_explanation(explanation: &Value) -> Vec<String> {
 }
 
 /// Returns true if a limit rejects the request, so that it reaches no other pool and no node.
-pub(crate) fn is_rejected_by_limit(explanation: &Value) -> bool {
-    as_rows(&explanation["limits"]).iter().any(|limit| !limit["refuses"].is_null())
+pub(crate) fn is_rejected_by_limit(explanation: &ExplainResponse) -> bool {
+    explanation.limits.iter().any(|limit| limit.refuses.is_some())
 }
 
 /// Describes the steps of a route that `explain` skips: a login, an authorization, or a copy.
-fn describe_skipped_steps(route: &Value) -> Vec<String> {
-    let name = format_value(&route["name"]);
-    let check = &route["check"];
-    let authorized = check.is_object().then(|| {
-        let (pool, path) = (format_value(&check["pool"]), format_value(&check["path"]));
-        format!("Route {name} sends an authorization request to pool {pool} at {path} first (`explain` does not)")
-    });
-    let mirrored = route["mirror"]
-        .as_str()
-        .map(|pool| format!("Route {name} mirrors requests to pool {pool} (`explain` does not)"));
-    let login = (route["login"] == true).then(|| format!("Route {name} requires a login first (`explain` does not)"));
-    login.into_iter().chain(authorized).chain(mirrored).collect()
+fn describe_skipped_steps(route: &MatchedRouteResponse) -> impl Iterator<Item = String> {
+    let check =
+        |of: &AuthorizationCheck| format!("sends an authorization request to pool {} at {} first", of.pool, of.path);
+    let steps = [
+        route.login.then(|| "requires a login first".to_owned()),
+        route.check.as_ref().map(check),
+        route.mirror.as_ref().map(|pool| format!("mirrors requests to pool {pool}")),
+    ];
+    steps.into_iter().flatten().map(|step| format!("Route {} {step} (`explain` does not)", route.name))
 }
 
 /// Describes a limit that applies to a request, and how much of it the client has left.
-fn describe_limit(limit: &Value) -> String {
-    let description = match limit["limit"].as_str() {
-        Some("rate") => {
-            format!(
-                "{} with a burst of {}, {} left",
-                format_value(&limit["rate"]),
-                format_value(&limit["burst"]),
-                format_value(&limit["left"])
-            )
-        }
-        _ => format!(
-            "at most {} at the same time, {} in flight",
-            format_value(&limit["max"]),
-            format_value(&limit["in_flight"])
-        ),
+fn describe_limit(LimitResponse { limit, route, per, rate, connections, refuses }: &LimitResponse) -> String {
+    let description = match (rate, connections) {
+        (Some(RateUsage { rate, burst, left, .. }), _) => format!("{rate} with a burst of {burst}, {left} left"),
+        (_, Some(of)) => format!("at most {} at the same time, {} in flight", of.max, of.in_flight),
+        (None, None) => limit.clone(),
     };
-    let refuses = if limit["refuses"].is_null() {
-        String::new()
-    } else {
-        format!("; limit reached: HTTP status {}", format_value(&limit["refuses"]))
-    };
-    format!(
-        "Limit of route {}, per {}: {description}{refuses}",
-        format_value(&limit["route"]),
-        format_value(&limit["per"])
-    )
+    let refuses = refuses.map_or_else(String::new, |status| format!("; limit reached: HTTP status {status}"));
+    format!("Limit of route {route}, per {per}: {description}{refuses}")
 }
 
 /// Describes what happens to a request if its node does not respond; `None` if no node gets it, or if it is not HTTP.
-fn describe_retry(end: &Value) -> Option<String> {
-    let node = end["node"].as_str()?;
-    let outcome = match (end["retry_node"].as_str(), end["no_retry_because"].as_str()) {
-        (Some(next), _) if next == node => "is retried on another address of this node".to_owned(),
-        (Some(next), _) => format!("is retried on another one, such as {next}"),
-        (None, Some("full")) => "is retried on another one as soon as one is not full".to_owned(),
-        (None, reason) => {
-            let cause = match reason? {
-                "disabled" => "the pool has avoid_silent_nodes = false",
-                "no_retries" => "the pool has retries = 0",
-                "method" => "its method is not idempotent",
-                "body" => "its body is longer than 64 KiB",
-                _ => "no other node is available",
-            };
-            format!("is not retried, because {cause}")
-        }
+fn describe_retry(forward: &Forwarding) -> Option<String> {
+    let node = forward.node.as_ref()?;
+    let outcome = match &forward.retry_node {
+        Some(next) if next == node => "is retried on another address of this node",
+        Some(next) => &format!("is retried on another one, such as {next}"),
+        None => match forward.no_retry_because.as_ref()?.known() {
+            Some(NoRetryReason::Full) => "is retried on another one as soon as one is not full",
+            Some(NoRetryReason::Disabled) => "is not retried, because the pool has avoid_silent_nodes = false",
+            Some(NoRetryReason::NoRetries) => "is not retried, because the pool has retries = 0",
+            Some(NoRetryReason::Method) => "is not retried, because its method is not idempotent",
+            Some(NoRetryReason::Body) => "is not retried, because its body is longer than 64 KiB",
+            Some(NoRetryReason::NoOtherNode) => "is not retried, because no other node is available",
+            None => "is not retried",
+        },
     };
     Some(format!("If node {node} does not respond, the request {outcome}"))
 }
 
 /// Describes the result of routing the request.
-fn describe_result(explanation: &Value) -> String {
-    let end = &explanation["end"];
-    let by = match explanation["ended_by"].as_str() {
-        Some(route) => format!("Route {route}"),
-        None => "The listener".to_owned(),
-    };
-    let status = format_value(&end["status"]);
-    match end["action"].as_str().unwrap_or_default() {
-        "malformed" => format!("The listener rejects the request with {status}: {}", format_value(&end["reason"])),
-        "redirect" => format!("{by} redirects the client with {status} to {}", format_value(&end["location"])),
-        "answer" => format!("{by} responds with {status} itself"),
-        "health" => "The listener responds with the health of the peer (`health_path`)".to_owned(),
-        "refuse" => format!("{by} rejects the request with {status}"),
-        "reset" => format!("{by} resets the connection"),
-        "direct" => format!("{by} connects the client directly, if the address is public or in `allow`"),
-        "close" => format!("The listener closes the connection: {}", format_value(&end["reason"])),
-        "banned" => "The client is banned; `evenkeel bans` shows why, and until when".to_owned(),
-        "decrypt" => "The listener decrypts the connection; explain a URL to see where its requests go".to_owned(),
-        "file" => format!("{by} serves a file from folder {}", end["folder"].as_str().unwrap_or_default()),
-        _ => {
-            let regions: Vec<String> = as_rows(&end["regions"]).iter().map(format_value).collect();
-            let is_elsewhere =
-                |node: &Value| node["picked"] == true && !regions.contains(&format_value(&node["region"]));
-            let searched = if regions.is_empty() {
-                String::new()
-            } else if end["home"] != end["node"] && as_rows(&explanation["candidates"]).iter().any(is_elsewhere) {
-                format!(", trying regions {}, then all others", regions.join(", then "))
-            } else {
-                format!(", trying regions {}", regions.join(", then "))
-            };
-            let fallback =
-                end["fallback"].as_str().map_or(String::new(), |pool| format!("; on failure, fallback to pool {pool}"));
-            let picked = as_rows(&explanation["candidates"]).iter().find(|node| node["picked"] == true);
-            let through = picked.and_then(|node| node["through"].as_str());
-            let through = through.map_or(String::new(), |peer| format!(", through peer {peer}"));
-            let node = match (end["node"].as_str(), end["none_because"].as_str()) {
-                (Some(node), _) if end["home"] == end["node"] => format!("node {node}, by session affinity"),
-                (Some(node), _) => format!("node {node} this time"),
-                (None, Some("full")) => "all nodes are full, so it waits".to_owned(),
-                (None, Some("no_primary")) => "no node accepts writes, so it waits for one".to_owned(),
-                (None, Some("over_capacity")) => "no region has free capacity (503 for HTTP clients)".to_owned(),
-                (None, _) => "no node is available (503 for HTTP clients)".to_owned(),
-            };
-            let role = end["role"].as_str().map_or(String::new(), |role| format!(" (role {role})"));
-            let how = if end["passthrough"] == true { " without decrypting" } else { "" };
-            format!(
-                "{by} forwards to pool {}{role}{how}{searched}: {node}{through}{fallback}",
-                format_value(&end["pool"])
-            )
-        }
+fn describe_result(ExplainResponse { end, ended_by, candidates, .. }: &ExplainResponse) -> String {
+    let by = ended_by.as_ref().map_or_else(|| "The listener".to_owned(), |route| format!("Route {route}"));
+    let (status, reason) = (or_dash(end.status), or_dash(end.reason.as_ref()));
+    match (end.action.as_str(), &end.forward) {
+        ("malformed", _) => format!("The listener rejects the request with {status}: {reason}"),
+        ("redirect", _) => format!("{by} redirects the client with {status} to {}", or_dash(end.location.as_ref())),
+        ("answer", _) => format!("{by} responds with {status} itself"),
+        ("health", _) => "The listener responds with the health of the peer (`health_path`)".to_owned(),
+        ("refuse", _) => format!("{by} rejects the request with {status}"),
+        ("reset", _) => format!("{by} resets the connection"),
+        ("direct", _) => format!("{by} connects the client directly, if the address is public or in `allow`"),
+        ("close", _) => format!("The listener closes the connection: {reason}"),
+        ("banned", _) => "The client is banned; `evenkeel bans` shows why, and until when".to_owned(),
+        ("decrypt", _) => "The listener decrypts the connection; explain a URL to see where its requests go".to_owned(),
+        ("file", _) => format!("{by} serves a file from folder {}", or_dash(end.folder.as_ref())),
+        (_, Some(forward)) => format!("{by} {}", describe_forwarding(forward, candidates.iter().find(|of| of.picked))),
+        (action, None) => format!("{by} has the action {action}"),
     }
 }
 
-/// Describes a reason why a node is not a first choice.
-pub(crate) fn describe_issue(issue: &Value) -> String {
-    let reason = format_value(&issue["reason"]).replace('_', " ");
-    match join_values(&issue["by"]) {
-        by if by.is_empty() => reason,
-        by => format!("{reason} (reported by {by})"),
-    }
+fn describe_forwarding(forward: &Forwarding, picked: Option<&CandidateResponse>) -> String {
+    let Forwarding { pool, role, regions, node, home, fallback, .. } = forward;
+    let is_elsewhere = home != node && picked.is_some_and(|picked| !regions.contains(&picked.region));
+    let searched = match Vec::from_iter(regions.iter().map(RegionName::as_str)).join(", then ") {
+        regions if regions.is_empty() => regions,
+        regions => format!(", trying regions {regions}{}", if is_elsewhere { ", then all others" } else { "" }),
+    };
+    let fallback = fallback.as_ref().map_or(String::new(), |pool| format!("; on failure, fallback to pool {pool}"));
+    let through = picked.and_then(|node| node.through.as_ref());
+    let through = through.map_or(String::new(), |peer| format!(", through peer {peer}"));
+    let node = match (node, forward.none_because.as_ref().and_then(Open::known)) {
+        (Some(id), _) if home == node => &format!("node {id}, by session affinity"),
+        (Some(id), _) => &format!("node {id} this time"),
+        (None, Some(UnavailableError::Full)) => "all nodes are full, so it waits",
+        (None, Some(UnavailableError::NoPrimary)) => "no node accepts writes, so it waits for one",
+        (None, Some(UnavailableError::OverCapacity)) => "no region has free capacity (503 for HTTP clients)",
+        (None, _) => "no node is available (503 for HTTP clients)",
+    };
+    let role = role.as_ref().map_or(String::new(), |role| format!(" (role {role})"));
+    let how = if forward.passthrough { " without decrypting" } else { "" };
+    format!("forwards to pool {pool}{role}{how}{searched}: {node}{through}{fallback}")
 }
 
 #[cfg(test)]
@@ -176,11 +129,13 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::api::tests::complete;
+    use serde_json::Value;
 
     #[test]
     fn a_node_of_a_session_is_named_as_such() {
         let end = json!({"action": "forward", "pool": "web", "node": "web-1", "home": "web-1", "regions": []});
-        let text = describe_result(&json!({ "ended_by": null, "end": end }));
+        let text = describe_result(&complete(&json!({ "ended_by": null, "end": end })));
         assert_eq!(text, "The listener forwards to pool web: node web-1, by session affinity");
     }
 
@@ -193,7 +148,7 @@ mod tests {
         ] {
             let end = json!({"action": "forward", "pool": "web", "node": "web-1", "home": home, "regions": ["eu"]});
             let candidates = json!([{"id": "web-1", "region": region, "picked": true}]);
-            let text = describe_result(&json!({ "ended_by": null, "end": end, "candidates": candidates }));
+            let text = describe_result(&complete(&json!({ "ended_by": null, "end": end, "candidates": candidates })));
             assert_eq!(text, format!("The listener forwards to pool web, {expected}"));
         }
     }
@@ -210,10 +165,13 @@ mod tests {
             (Value::Null, json!("body"), "is not retried, because its body is longer than 64 KiB"),
             (Value::Null, json!("no_other_node"), "is not retried, because no other node is available"),
         ] {
-            let text = describe_retry(&json!({"node": "web-1", "retry_node": next, "no_retry_because": reason}));
+            let text =
+                describe_retry(&complete(&json!({"node": "web-1", "retry_node": next, "no_retry_because": reason})));
             assert_eq!(text, Some(format!("If node web-1 does not respond, the request {expected}")));
         }
-        assert_eq!(describe_retry(&json!({"node": "db-1", "retry_node": null, "no_retry_because": null})), None);
-        assert_eq!(describe_retry(&json!({"action": "reset"})), None);
+        assert_eq!(
+            describe_retry(&complete(&json!({"node": "db-1", "retry_node": null, "no_retry_because": null}))),
+            None
+        );
     }
 }

@@ -1,5 +1,6 @@
 //! Manual failover and its status: moved nodes, shifted regions, scaled pools and blacklisted servers.
 
+pub(crate) mod actions;
 pub(crate) mod command;
 pub(crate) mod plans;
 pub(crate) mod regions;
@@ -10,74 +11,48 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-pub(crate) use plans::ScaleDirection;
-pub(crate) use plans::{
-    MoveNodeRequest, ScalePoolRequest, forget_node, move_node, resolve_plan, scale, scale_down, scale_up,
-};
-pub(crate) use regions::{DrillRequest, ShiftRequest, TriggerShiftRequest, drill, shift, trigger, unshift};
-pub(crate) use servers::{BlacklistRequest, blacklist, blacklist_status, unblacklist};
-pub(crate) use status::status;
+use evenkeel_core::model::{Catalog, RegionName, ServerId};
+use evenkeel_core::telemetry::metrics;
 
-use evenkeel_cluster::catalog::{AppliedCatalog, ManagedState};
-use evenkeel_core::model::{Catalog, PoolName, RegionName, ServerId};
-
+use super::metrics::writer::{EncodeResult, MetricsWriter};
+use super::operation::endpoint::Endpoint;
 use super::operation::error::ApiError;
+use super::operation::lookup::find_name;
 use crate::peer::Handles;
+
+pub(crate) fn endpoints() -> Vec<Endpoint> {
+    vec![
+        Endpoint::of::<status::GetFailover>(),
+        Endpoint::of::<plans::MoveNode>(),
+        Endpoint::of::<plans::ScalePool>(),
+        Endpoint::of::<plans::ResolvePlan>(),
+        Endpoint::of::<regions::ShiftRegion>(),
+        Endpoint::of::<regions::RestoreRegion>(),
+        Endpoint::of::<regions::DrillRegion>(),
+        Endpoint::of::<servers::GetBlacklisting>(),
+        Endpoint::of::<servers::BlacklistServer>(),
+        Endpoint::of::<servers::AllowServer>(),
+    ]
+}
 
 /// Allowed durations of a manual traffic shift and of a blacklist entry.
 const DAYS_30: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(30 * 24 * 3_600);
-
-pub(crate) fn managed(applied: &AppliedCatalog) -> Option<&ManagedState> {
-    applied.managed()
-}
-
-/// Parses the optional field `duration` of a request body. The value must be in the range `within`.
-pub(crate) fn parse_duration(
-    duration: Option<String>,
-    within: RangeInclusive<Duration>,
-) -> Result<Option<Duration>, ApiError> {
-    let read = |text: String| {
-        evenkeel_core::settings::parse_duration(&text, *within.start(), *within.end())
-            .map_err(|why| ApiError::bad_body(format!("Invalid value for \"duration\": {why}")))
-    };
-    duration.map(read).transpose()
-}
-
-/// Checks a text that an operator wrote, such as a reason, against the limits of the catalog.
-pub(crate) fn check_reason(key: &str, words: Option<String>) -> Result<String, ApiError> {
-    let words = words.unwrap_or_default();
-    let most = evenkeel_core::model::bounds::REASON_BYTES_MAX;
-    if words.len() > most || words.chars().any(char::is_control) {
-        return Err(ApiError::bad_body(format!(
-            "Invalid value for \"{key}\". Use a single line of at most {most} bytes."
-        )));
-    }
-    Ok(words)
-}
 
 fn find_server(handles: &Handles, id: &str) -> Result<ServerId, ApiError> {
     let applied = handles.catalog.applied();
     let names = || applied.catalog.servers().iter().map(|server| server.id.as_str());
     let found = applied.catalog.servers().iter().find(|server| server.id.as_str() == id);
     // A discovered server stays on the blacklist while its source does not list it.
-    let missing = || managed(&applied)?.servers.keys().find(|server| server.as_str() == id);
+    let missing = || applied.managed()?.servers.keys().find(|server| server.as_str() == id);
     found.map(|server| &server.id).or_else(missing).cloned().ok_or_else(|| ApiError::unknown("server", id, names()))
 }
 
-fn find_pool(handles: &Handles, name: &str) -> Result<PoolName, ApiError> {
-    let applied = handles.catalog.applied();
-    let names = || applied.catalog.pools().iter().map(|pool| pool.name.as_str());
-    let found = applied.catalog.pools().iter().find(|pool| pool.name.as_str() == name);
-    found.map(|pool| pool.name.clone()).ok_or_else(|| ApiError::unknown("pool", name, names()))
-}
-
-fn find_region(handles: &Handles, name: &str) -> Result<RegionName, ApiError> {
+pub(crate) fn find_region(handles: &Handles, name: &str) -> Result<RegionName, ApiError> {
     let (applied, view) = (handles.catalog.applied(), handles.view.load());
     let mut regions = list_regions(&applied.catalog);
     // Nodes without a region of their own are in the region of the peers.
     regions.extend(view.members().iter().map(|member| &member.region));
-    let found = regions.iter().find(|region| region.as_str() == name).map(|region| RegionName::clone(region));
-    found.ok_or_else(|| ApiError::unknown("region", name, regions.iter().map(|region| region.as_str())))
+    find_name("region", name, regions)
 }
 
 /// Returns the regions that the catalog names. Those of `scaling` count before they have a node, because an operator
@@ -87,6 +62,14 @@ fn list_regions(catalog: &Catalog) -> BTreeSet<&RegionName> {
     let of_nodes = catalog.nodes().filter_map(|(_, node)| node.region.as_ref());
     let scaled = catalog.pools().iter().filter_map(|pool| pool.scaling.as_ref()?.regions.as_ref()).flatten();
     written.chain(of_nodes).chain(scaled).collect()
+}
+
+pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
+    let events = handles.context().events.counts();
+    page.write_metric(metrics::PLANS, events.plans)?;
+    page.write_metric(metrics::SHIFTS, events.shifts)?;
+    page.write_single(metrics::RECOVERIES, [events.recoveries])?;
+    page.write_single(metrics::RECOVERY_TIME, [events.recovery_time.as_secs_f64()])
 }
 
 #[cfg(test)]

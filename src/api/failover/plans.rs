@@ -1,61 +1,56 @@
 //! Manual plans: moving nodes, scaling pools, and resolving abandoned plans. The leader decides whether they are
 //! possible.
 
-use axum::Json;
-use axum::body::Bytes;
-use axum::extract::{Path, State};
-use axum::http::{StatusCode, Uri};
-use axum::response::{IntoResponse, Response};
-use evenkeel_control::failover::{Operation, OperationAction, OperationError, OperationResponse};
-use evenkeel_core::model::{FailoverMode, NodeId, Pool, RegionName};
+use std::fmt;
+
+use axum::http::StatusCode;
+use clap::Args;
+use evenkeel_control::failover::{ManualOperation, OperationAction, OperationError, OperationResponse};
+use evenkeel_core::model::{FailoverMode, NodeId, PlanId, PlanOutcome, ServerCandidate, ServerId};
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::{find_pool, find_region, find_server, managed};
-use crate::api::operation::error::{ApiError, ServerErrorCode};
-use crate::api::operation::list::QueryParams;
-use crate::api::operation::write::{IDEMPOTENCY_KEY, WriteHeaders, parse_body, parse_optional_body};
-use crate::peer::Handles;
+use super::{find_region, find_server};
+use crate::api::operation::error::{ApiError, PlanRejection, ServerErrorCode};
+use crate::api::operation::lookup::{find_catalog_pool, find_name, parse_node_id};
+use crate::api::operation::write::IDEMPOTENCY_KEY;
+use crate::api::operation::{ApiRoute, Call, Operation};
+use crate::config::api_users::UserRole;
 
-#[derive(Default, Deserialize, JsonSchema)]
+#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "MoveAsked")]
-pub(crate) struct MoveNodeRequest {
-    #[serde(default)]
+pub(crate) struct MoveNode {
+    /// The node to move.
+    node: String,
+    /// Target server; default: the best one that responds.
+    #[arg(long, value_name = "SERVER")]
     to: Option<String>,
-    #[serde(default)]
-    mode: Option<FailoverMode>,
+    /// Default: `failover.mode` of the pool.
+    #[arg(skip)]
+    pub(super) mode: Option<FailoverMode>,
+    /// Ignore the limits `moves_per_hour` and `cooldown` of the pool.
+    #[arg(long)]
     #[serde(default)]
     ignore_limits: bool,
 }
 
-/// `POST /api/v1/nodes/{node}/move`, and `/api/failover/force/{node}`: moves a node to another server.
-pub(crate) async fn move_node(
-    State(handles): State<Handles>,
-    Path(id): Path<String>,
-    uri: Uri,
-    headers: WriteHeaders,
-    bytes: Bytes,
-) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let MoveNodeRequest { to, mode, ignore_limits } = parse_optional_body(&bytes)?;
-    let view = handles.view.load();
-    let ids = || view.pools().flat_map(|pool| pool.nodes.iter().map(|node| node.node.id.as_str()));
-    let node: NodeId = id.parse().map_err(|_| ApiError::unknown("node", &id, ids()))?;
-    let to = to.map(|to| find_server(&handles, &to)).transpose()?;
-    request_plan(&handles, headers, OperationAction::Move { node, to, mode, ignores_limits: ignore_limits }).await
+impl Operation for MoveNode {
+    const ROUTE: ApiRoute =
+        ApiRoute::post("/api/v1/nodes/{node}/move", UserRole::Operator, "Move a node to another server")
+            .with_statuses(&[202]);
+    type Response = PlanResponse;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let node = parse_node_id(&call.handles, &self.node)?;
+        let to = self.to.map(|to| find_server(&call.handles, &to)).transpose()?;
+        request_plan(call, OperationAction::Move { node, to, mode: self.mode, ignores_limits: self.ignore_limits })
+            .await
+    }
 }
 
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-#[schemars(rename = "ScaleAsked")]
-pub(crate) struct ScalePoolRequest {
-    region: String,
-    direction: ScaleDirection,
-}
-
-#[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, serde::Serialize, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "Direction")]
 pub(crate) enum ScaleDirection {
@@ -63,114 +58,79 @@ pub(crate) enum ScaleDirection {
     Down,
 }
 
-/// `POST /api/v1/pools/{pool}/scale`: starts or stops a node of a pool in a region.
-pub(crate) async fn scale(
-    State(handles): State<Handles>,
-    Path(pool): Path<String>,
-    uri: Uri,
-    headers: WriteHeaders,
-    bytes: Bytes,
-) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let ScalePoolRequest { region: name, direction } = parse_body(&bytes)?;
-    let pool = find_pool(&handles, &pool)?;
-    let region = find_region(&handles, &name)?;
-    request_plan(&handles, headers, OperationAction::Scale { pool, region, up: direction == ScaleDirection::Up }).await
+#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[serde(deny_unknown_fields)]
+#[schemars(rename = "ScaleAsked")]
+pub(crate) struct ScalePool {
+    /// The pool.
+    pub(crate) pool: String,
+    /// The region in which the node is started or stopped.
+    pub(crate) region: String,
+    /// Start a node (up), or stop one that was started by scaling (down).
+    pub(crate) direction: ScaleDirection,
 }
 
-/// `POST /api/load-balancer/scale-up/{country}`: starts a node in a country.
-pub(crate) async fn scale_up(
-    State(handles): State<Handles>,
-    Path(country): Path<String>,
-    uri: Uri,
-    headers: WriteHeaders,
-) -> Result<Response, ApiError> {
-    scale_pool_in_country(&handles, &country, &uri, headers, ScaleDirection::Up).await
+impl Operation for ScalePool {
+    const ROUTE: ApiRoute = ApiRoute::post(
+        "/api/v1/pools/{pool}/scale",
+        UserRole::Operator,
+        "Start a node in a region, or stop one that was started by scaling",
+    )
+    .with_statuses(&[202]);
+    type Response = PlanResponse;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let (pool, region) = (find_catalog_pool(&call.handles, &self.pool)?, find_region(&call.handles, &self.region)?);
+        request_plan(call, OperationAction::Scale { pool, region, up: self.direction == ScaleDirection::Up }).await
+    }
 }
 
-/// `POST /api/load-balancer/scale-down/{country}`: stops a node in a country.
-pub(crate) async fn scale_down(
-    State(handles): State<Handles>,
-    Path(country): Path<String>,
-    uri: Uri,
-    headers: WriteHeaders,
-) -> Result<Response, ApiError> {
-    scale_pool_in_country(&handles, &country, &uri, headers, ScaleDirection::Down).await
+#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+pub(super) struct ResolvePlan {
+    /// Id of the plan, such as i42; `evenkeel failover` lists all plans.
+    plan: String,
 }
 
-/// Starts or stops one node of a pool in a country, which is a region here. The pool is the one in the query, or else
-/// the only one with scaling in that region, never one that is only scaled elsewhere.
-async fn scale_pool_in_country(
-    handles: &Handles,
-    country: &str,
-    uri: &Uri,
-    headers: WriteHeaders,
-    direction: ScaleDirection,
-) -> Result<Response, ApiError> {
-    let params = QueryParams::from_uri(uri, &["pool"])?;
-    let region: RegionName = find_region(handles, country)?;
-    let applied = handles.catalog.applied();
-    let pool = match params.get("pool") {
-        Some(pool) => find_pool(handles, pool)?,
-        None => {
-            let (pools, view) = (applied.catalog.pools(), handles.view.load());
-            let has_node = |pool: &&Pool| pool.nodes.iter().any(|node| *view.region_of(node) == region);
-            let is_scaled_there = |pool: &&Pool| match pool.scaling.as_ref().map(|scaling| &scaling.regions) {
-                Some(Some(named)) => named.contains(&region),
-                Some(None) => has_node(pool),
-                None => false,
-            };
-            let scaled: Vec<&Pool> = pools.iter().filter(is_scaled_there).collect();
-            match &scaled[..] {
-                [pool] => pool.name.clone(),
-                [] => {
-                    let serving: Vec<&str> = pools.iter().filter(has_node).map(|pool| pool.name.as_str()).collect();
-                    return Err(plan_error(no_scaled_pool(&region, &serving)));
-                }
-                _ => {
-                    let names: Vec<&str> = scaled.iter().map(|pool| pool.name.as_str()).collect();
-                    let hint = format!("Add ?pool= with one of {}.", names.join(", "));
-                    return Err(ApiError::bad_query("More than one pool is scaled in this region", hint));
-                }
+impl Operation for ResolvePlan {
+    const ROUTE: ApiRoute = ApiRoute::post(
+        "/api/v1/failover/plans/{intent}/resolve",
+        UserRole::Operator,
+        "Close a plan whose executing peer no longer responds",
+    );
+    type Response = PlanResponse;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let applied = call.handles.catalog.applied();
+        let plans = applied.managed().into_iter().flat_map(|managed| managed.intents.keys());
+        let intent = self.plan.parse().or_else(|_| find_name("plan", &self.plan, plans))?;
+        request_plan(call, OperationAction::Resolve { intent }).await
+    }
+}
+
+/// A plan that has begun, or one that was closed.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[serde(untagged)]
+#[schemars(rename = "PlanResult")]
+pub(crate) enum PlanResponse {
+    Begun { intent: PlanId, node: NodeId, to: Option<ServerId>, candidates: Vec<ServerCandidate> },
+    Closed { intent: PlanId, outcome: PlanOutcome },
+}
+
+impl fmt::Display for PlanResponse {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Begun { intent, node, to: Some(to), .. } => {
+                write!(f, "Plan {intent} has started: node {node}, target server {to}")
             }
+            Self::Begun { intent, node, .. } => write!(f, "Plan {intent} has started: node {node}"),
+            Self::Closed { intent, .. } => write!(f, "Plan {intent} is marked as resolved"),
         }
-    };
-    request_plan(handles, headers, OperationAction::Scale { pool, region, up: direction == ScaleDirection::Up }).await
+    }
 }
 
-fn no_scaled_pool(region: &RegionName, serving: &[&str]) -> OperationError {
-    let reason = match serving {
-        [] => format!("No pool has a node in region \"{region}\""),
-        [pool] => format!(
-            "Pool \"{pool}\", which serves region \"{region}\", has no `scaling` with a driver that can start nodes"
-        ),
-        pools => format!("The pools that serve region \"{region}\" ({}) have no `scaling` for it", pools.join(", ")),
-    };
-    OperationError::Against { constraint: "enabled".to_owned(), reason, candidates: Vec::new() }
-}
-
-/// `POST /api/v1/failover/plans/{intent}/resolve`: closes an abandoned plan.
-pub(crate) async fn resolve_plan(
-    State(handles): State<Handles>,
-    Path(intent): Path<String>,
-    uri: Uri,
-    headers: WriteHeaders,
-) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let applied = handles.catalog.applied();
-    let plans: Vec<String> =
-        managed(&applied).map(|managed| managed.intents.keys().map(ToString::to_string).collect()).unwrap_or_default();
-    let id = intent.parse().map_err(|_| ApiError::unknown("plan", &intent, plans.iter().map(String::as_str)))?;
-    request_plan(&handles, headers, OperationAction::Resolve { intent: id }).await
-}
-
-/// Removes a node that scaling started, and whose machine and peer are gone for good.
-pub(crate) async fn forget_node(handles: &Handles, headers: WriteHeaders, id: &str) -> Result<Response, ApiError> {
-    let node: NodeId = id.parse().map_err(|_| ApiError::unknown("node", id, std::iter::empty()))?;
-    request_plan(handles, headers, OperationAction::Forget { node }).await
-}
-
-async fn request_plan(handles: &Handles, headers: WriteHeaders, action: OperationAction) -> Result<Response, ApiError> {
+/// Asks the leader for a plan.
+pub(crate) async fn request_plan(call: &mut Call, action: OperationAction) -> Result<PlanResponse, ApiError> {
+    let headers = call.write_headers()?;
     if headers.is_keyed {
         let hint = "Remove the header. /api/v1/failover shows whether there already is a plan.";
         return Err(ApiError::bad_header(
@@ -180,22 +140,20 @@ async fn request_plan(handles: &Handles, headers: WriteHeaders, action: Operatio
         ));
     }
     let by = headers.into_unconditional_author()?.as_str().to_owned();
-    match handles.failover.operate(Operation { what: action, by, evidence: None }).await {
+    match call.handles.failover.operate(ManualOperation { what: action, by, evidence: None }).await {
         OperationResponse::Planned { intent, node, to, candidates } => {
-            let shown = json!({ "intent": intent, "node": node, "to": to, "candidates": candidates });
-            Ok((StatusCode::ACCEPTED, Json(shown)).into_response())
+            call.status = StatusCode::ACCEPTED;
+            Ok(PlanResponse::Begun { intent, node, to, candidates })
         }
-        OperationResponse::Resolved { intent } => {
-            Ok(Json(json!({ "intent": intent, "outcome": "resolved" })).into_response())
-        }
+        OperationResponse::Resolved { intent } => Ok(PlanResponse::Closed { intent, outcome: PlanOutcome::Resolved }),
         OperationResponse::Refused(refused) => Err(plan_error(refused)),
     }
 }
 
-fn plan_error(refused: OperationError) -> ApiError {
+pub(crate) fn plan_error(refused: OperationError) -> ApiError {
     let message = refused.to_string();
     match refused {
-        OperationError::NotFound { message } => ApiError::rejected(
+        OperationError::NotFound { message } => ApiError::new(
             StatusCode::NOT_FOUND,
             "not_found",
             message,
@@ -210,8 +168,8 @@ fn plan_error(refused: OperationError) -> ApiError {
                 "one_plan_in_a_region" => "Send the request again when the plan in /api/v1/failover is finished.",
                 _ => "See /api/v1/failover for the current state.",
             };
-            ApiError::rejected(StatusCode::CONFLICT, "refused", message, hint)
-                .with_detail("against", json!({ "constraint": constraint, "candidates": candidates }))
+            ApiError::new(StatusCode::CONFLICT, "refused", message, hint)
+                .with_detail("against", json!(PlanRejection { constraint, candidates }))
         }
         OperationError::Unavailable { message } => ApiError::no_leader(message),
         OperationError::NotLeading => ApiError::no_leader("There is no leader at the moment"),

@@ -1,114 +1,72 @@
 //! Manual shifts of traffic away from regions and back, and failover drills.
 
-use axum::Json;
-use axum::body::Bytes;
-use axum::extract::{Path, State};
-use axum::http::{StatusCode, Uri};
-use axum::response::{IntoResponse, Response};
-use evenkeel_cluster::catalog::{CatalogChange, DrillChange, ManagedState, ShiftChange};
+use axum::http::StatusCode;
+use clap::Args;
+use evenkeel_cluster::catalog::{CatalogChange, DrillChange, ManagedState, ShiftChange, WriteReceipt};
 use evenkeel_control::failover::can_shift;
 use evenkeel_core::model::{Drill, RegionName, ShiftKind};
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
-use super::{DAYS_30, check_reason, find_region, parse_duration};
+use super::{DAYS_30, find_region};
 use crate::api::operation::error::ApiError;
-use crate::api::operation::list::QueryParams;
+use crate::api::operation::input::{check_reason, parse_duration_field};
 use crate::api::operation::values::whole_ms;
-use crate::api::operation::write::{WriteHeaders, parse_body, parse_optional_body};
+use crate::api::operation::{ApiRoute, Call, Operation};
+use crate::config::api_users::UserRole;
 use crate::peer::Handles;
 
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-#[schemars(rename = "Trigger")]
-pub(crate) struct TriggerShiftRequest {
-    from_region: String,
-    #[serde(default)]
-    to_region: Option<String>,
-    #[serde(default)]
-    duration: Option<String>,
-    #[serde(default)]
-    reason: Option<String>,
-}
-
-/// `POST /api/v1/lb/failover/trigger`: shifts traffic away from a region.
-pub(crate) async fn trigger(
-    State(handles): State<Handles>,
-    uri: Uri,
-    headers: WriteHeaders,
-    bytes: Bytes,
-) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let TriggerShiftRequest { from_region, to_region, duration, reason } = parse_body(&bytes)?;
-    let request = ShiftRequest { to: to_region, percent: None, duration, reason };
-    begin_shift(&handles, &from_region, headers, request).await
-}
-
-#[derive(Default, Deserialize, JsonSchema)]
+#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "ShiftAsked")]
-pub(crate) struct ShiftRequest {
-    /// Preferred target region. Default: the regions that take over when this one is down.
-    #[serde(default)]
-    to: Option<String>,
-    /// Percentage of the traffic to shift, 1 to 100. Default: 100.
-    #[serde(default)]
-    percent: Option<u8>,
-    /// Duration, such as `30m` or `2h`. Default: `failover.manual` in the catalog.
-    #[serde(default)]
-    duration: Option<String>,
-    #[serde(default)]
-    reason: Option<String>,
+pub(crate) struct ShiftRegion {
+    /// The region to shift traffic away from.
+    #[arg(long = "from")]
+    pub(crate) region: String,
+    /// Preferred target region; default: the regions that take over when the shifted one is down.
+    #[arg(long, value_name = "REGION")]
+    pub(crate) to: Option<String>,
+    /// Percentage of the traffic to shift, 1 to 100; default: 100.
+    #[arg(long)]
+    pub(crate) percent: Option<u8>,
+    /// Duration, such as 30m or 2h; default: `failover.manual` in the catalog.
+    #[arg(long = "for", value_name = "TIME")]
+    pub(crate) duration: Option<String>,
+    /// Reason, shown to other operators.
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) reason: Option<String>,
 }
 
-/// `POST /api/v1/regions/{region}/shift`: shifts traffic away from a region.
-pub(crate) async fn shift(
-    State(handles): State<Handles>,
-    Path(name): Path<String>,
-    uri: Uri,
-    headers: WriteHeaders,
-    bytes: Bytes,
-) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    begin_shift(&handles, &name, headers, parse_optional_body(&bytes)?).await
-}
+impl Operation for ShiftRegion {
+    const ROUTE: ApiRoute =
+        ApiRoute::post("/api/v1/regions/{region}/shift", UserRole::Operator, "Shift traffic away from a region")
+            .idempotent();
+    type Response = WriteReceipt;
 
-async fn begin_shift(
-    handles: &Handles,
-    name: &str,
-    headers: WriteHeaders,
-    request: ShiftRequest,
-) -> Result<Response, ApiError> {
-    let ShiftRequest { to, percent, duration, reason } = request;
-    let percent = percent.unwrap_or(100);
-    if !(1..=100).contains(&percent) {
-        return Err(ApiError::bad_body(format!("Invalid value {percent} for \"percent\". Use 1 to 100.")));
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let (handles, percent) = (&call.handles, check_percent(self.percent.unwrap_or(100), 100)?);
+        let default = handles.catalog.applied().catalog.region_failover_policy().manual;
+        let duration = parse_duration_field("duration", self.duration.as_deref(), DAYS_30)?.unwrap_or(default);
+        let shift = ShiftChange::Begin {
+            to: self.to.map(|to| find_region(handles, &to)).transpose()?,
+            region: require_nodes_elsewhere(handles, find_region(handles, &self.region)?)?,
+            kind: ShiftKind::Operator,
+            stays_percent: 100 - percent,
+            duration_ms: Some(whole_ms(duration)),
+            why: check_reason(self.reason)?,
+        };
+        call.write(CatalogChange::Shift(shift)).await
     }
-    let default = handles.catalog.applied().catalog.region_failover_policy().manual;
-    let duration = parse_duration(duration, DAYS_30)?.unwrap_or(default);
-    let to = to.map(|to| find_region(handles, &to)).transpose()?;
-    let region = find_region(handles, name)?;
-    require_nodes_elsewhere(handles, &region)?;
-    let shifting = ShiftChange::Begin {
-        region,
-        kind: ShiftKind::Operator,
-        to,
-        stays_percent: 100 - percent,
-        duration_ms: Some(whole_ms(duration)),
-        why: check_reason("reason", reason)?,
-    };
-    let written = headers.write(handles, CatalogChange::Shift(shifting)).await?;
-    Ok(Json(written).into_response())
 }
 
-/// Returns an error if no traffic of a region could go to another one.
-fn require_nodes_elsewhere(handles: &Handles, region: &RegionName) -> Result<(), ApiError> {
+/// Returns the region, or an error if none of its traffic could go to another one.
+fn require_nodes_elsewhere(handles: &Handles, region: RegionName) -> Result<RegionName, ApiError> {
     let (applied, view) = (handles.catalog.applied(), handles.view.load());
     let peer_regions = view.members().iter().map(|member| &member.region).collect();
-    if can_shift(region, applied.catalog.pools(), &peer_regions) {
-        return Ok(());
+    if can_shift(&region, applied.catalog.pools(), &peer_regions) {
+        return Ok(region);
     }
-    Err(ApiError::rejected(
+    Err(ApiError::new(
         StatusCode::CONFLICT,
         "refused",
         format!("Traffic of region \"{region}\" cannot be shifted: no pool has nodes both there and in another region"),
@@ -116,74 +74,82 @@ fn require_nodes_elsewhere(handles: &Handles, region: &RegionName) -> Result<(),
     ))
 }
 
-#[derive(Default, Deserialize, JsonSchema)]
+#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "DrillAsked")]
-pub(crate) struct DrillRequest {
-    /// Preferred target region. Default: `drill.to` of the region, or the regions that take over when this one is down.
-    #[serde(default)]
-    to: Option<String>,
-    /// Percentage of the traffic to shift, 1 to 50. Default: `drill.percent` of the region, or 10.
-    #[serde(default)]
-    percent: Option<u8>,
-    /// Duration, `10s` to `1h`. Default: `drill.for` of the region, or `5m`.
-    #[serde(default)]
-    duration: Option<String>,
+pub(super) struct DrillRegion {
+    /// The region to shift traffic away from.
+    pub(super) region: String,
+    /// Preferred target region; default: `drill.to` of the region, or the regions that take over when it is down.
+    #[arg(long, value_name = "REGION")]
+    pub(super) to: Option<String>,
+    /// Percentage of the traffic to shift, 1 to 50; default: `drill.percent` of the region, or 10.
+    #[arg(long)]
+    pub(super) percent: Option<u8>,
+    /// Duration, 10s to 1h; default: `drill.for` of the region, or 5m.
+    #[arg(long = "for", value_name = "TIME")]
+    pub(super) duration: Option<String>,
 }
 
-/// `POST /api/v1/regions/{region}/drill`: starts a failover drill. Missing values come from the region's scheduled
-/// drill, or else from the defaults.
-pub(crate) async fn drill(
-    State(handles): State<Handles>,
-    Path(name): Path<String>,
-    uri: Uri,
-    headers: WriteHeaders,
-    bytes: Bytes,
-) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let DrillRequest { to, percent, duration } = parse_optional_body(&bytes)?;
-    let from = find_region(&handles, &name)?;
-    let applied = handles.catalog.applied();
-    let written = applied.catalog.regions().iter().find(|written| written.name == from);
-    let own = written.and_then(|written| Some(written.drill.as_ref()?.drill.clone())).unwrap_or_default();
-    let percent = percent.unwrap_or(own.percent);
-    if !(1..=Drill::PERCENT_MAX).contains(&percent) {
-        let most = Drill::PERCENT_MAX;
-        return Err(ApiError::bad_body(format!(
-            "Invalid value {percent} for \"percent\" of a drill. Use 1 to {most}."
-        )));
+impl Operation for DrillRegion {
+    const ROUTE: ApiRoute = ApiRoute::post(
+        "/api/v1/regions/{region}/drill",
+        UserRole::Operator,
+        "Test failover: shift a small part of the traffic away from a region for a short time",
+    )
+    .idempotent();
+    type Response = WriteReceipt;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let (handles, applied) = (&call.handles, call.handles.catalog.applied());
+        let region = find_region(handles, &self.region)?;
+        let written = applied.catalog.regions().iter().find(|written| written.name == region);
+        let scheduled = written.and_then(|written| Some(written.drill.as_ref()?.drill.clone())).unwrap_or_default();
+        let percent = check_percent(self.percent.unwrap_or(scheduled.percent), Drill::PERCENT_MAX)?;
+        let duration = parse_duration_field("duration", self.duration.as_deref(), Drill::LASTS_MIN..=Drill::LASTS_MAX)?;
+        let drill = DrillChange::Begin {
+            region: require_nodes_elsewhere(handles, region)?,
+            to: self.to.map(|to| find_region(handles, &to)).transpose()?.or(scheduled.to),
+            percent,
+            duration_ms: whole_ms(duration.unwrap_or(scheduled.lasts)),
+            scheduled_ms: None,
+        };
+        call.write(CatalogChange::Drill(drill)).await
     }
-    let lasts = parse_duration(duration, Drill::LASTS_MIN..=Drill::LASTS_MAX)?.unwrap_or(own.lasts);
-    require_nodes_elsewhere(&handles, &from)?;
-    let drilling = DrillChange::Begin {
-        to: to.map(|to| find_region(&handles, &to)).transpose()?.or(own.to),
-        region: from,
-        percent,
-        duration_ms: whole_ms(lasts),
-        scheduled_ms: None,
-    };
-    let written = headers.write(&handles, CatalogChange::Drill(drilling)).await?;
-    Ok(Json(written).into_response())
 }
 
-/// `DELETE /api/v1/regions/{region}/shift`: ends a traffic shift or a drill.
-pub(crate) async fn unshift(
-    State(handles): State<Handles>,
-    Path(name): Path<String>,
-    uri: Uri,
-    headers: WriteHeaders,
-) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let applied = handles.catalog.applied();
-    let shifted = applied.managed().and_then(|managed| find_shifted_region(managed, &name));
-    let region = shifted.map_or_else(|| find_region(&handles, &name), Ok)?;
-    let change = CatalogChange::Shift(ShiftChange::End { region, begun: None });
-    Ok(Json(headers.write(&handles, change).await?).into_response())
+#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+pub(super) struct RestoreRegion {
+    /// The region that gets its traffic back.
+    pub(super) region: String,
+}
+
+impl Operation for RestoreRegion {
+    const ROUTE: ApiRoute = ApiRoute::delete(
+        "/api/v1/regions/{region}/shift",
+        UserRole::Operator,
+        "End a shift or drill, and return all traffic to the region",
+    )
+    .idempotent();
+    type Response = WriteReceipt;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let applied = call.handles.catalog.applied();
+        let shifted = applied.managed().and_then(|managed| find_shifted_region(managed, &self.region));
+        let region = shifted.map_or_else(|| find_region(&call.handles, &self.region), Ok)?;
+        let change = CatalogChange::Shift(ShiftChange::End { region, begun: None });
+        call.write(change).await
+    }
 }
 
 /// Returns the region with this name if it is shifted. The region may have lost its last node since the shift began.
 fn find_shifted_region(managed: &ManagedState, name: &str) -> Option<RegionName> {
     managed.shifts.keys().find(|region| region.as_str() == name).cloned()
+}
+
+fn check_percent(percent: u8, max: u8) -> Result<u8, ApiError> {
+    let invalid = || ApiError::bad_body(format!("Invalid value {percent} for \"percent\". Use 1 to {max}."));
+    (1..=max).contains(&percent).then_some(percent).ok_or_else(invalid)
 }
 
 #[cfg(test)]

@@ -1,84 +1,109 @@
 //! Blacklist of servers to which no node is moved.
 
-use axum::Json;
-use axum::body::Bytes;
-use axum::extract::{Path, State};
-use axum::http::Uri;
-use axum::response::{IntoResponse, Response};
-use evenkeel_cluster::catalog::CatalogChange;
+use clap::Args;
+use evenkeel_cluster::catalog::{CatalogChange, ManagedServer, WriteReceipt};
+use evenkeel_core::model::ServerId;
 use evenkeel_core::sys;
 use schemars::JsonSchema;
-use serde::Deserialize;
-use serde_json::json;
+use serde::{Deserialize, Serialize};
 
-use super::{DAYS_30, check_reason, find_server, managed, parse_duration};
+use super::{DAYS_30, find_server};
 use crate::api::operation::error::ApiError;
-use crate::api::operation::list::QueryParams;
+use crate::api::operation::input::{check_reason, parse_duration_field};
 use crate::api::operation::values::{rfc3339_from_ms, whole_ms};
-use crate::api::operation::write::{WriteHeaders, parse_optional_body};
-use crate::peer::Handles;
+use crate::api::operation::{ApiRoute, Call, Operation};
+use crate::config::api_users::UserRole;
 
-#[derive(Default, Deserialize, JsonSchema)]
+#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Blacklist")]
-pub(crate) struct BlacklistRequest {
-    /// Duration, such as `24h`. Default: until the server is removed from the blacklist.
-    #[serde(default)]
+pub(super) struct BlacklistServer {
+    /// The server to exclude: the id of a `[[server]]`.
+    pub(super) server: String,
+    /// Duration, such as 24h; default: until the server is removed from the blacklist.
+    #[arg(long = "for", value_name = "TIME")]
     duration: Option<String>,
-    #[serde(default)]
+    /// Reason, shown to other operators.
+    #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
 }
 
-/// `POST /api/v1/servers/{server}/blacklist`: adds a server to the blacklist, so that no node is moved to it.
-pub(crate) async fn blacklist(
-    State(handles): State<Handles>,
-    Path(id): Path<String>,
-    uri: Uri,
-    headers: WriteHeaders,
-    bytes: Bytes,
-) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let BlacklistRequest { duration, reason } = parse_optional_body(&bytes)?;
-    let duration = parse_duration(duration, DAYS_30)?;
-    let change = CatalogChange::Blacklist {
-        server: find_server(&handles, &id)?,
-        duration_ms: duration.map(whole_ms),
-        reason: check_reason("reason", reason)?,
-    };
-    Ok(Json(headers.write(&handles, change).await?).into_response())
+impl Operation for BlacklistServer {
+    const ROUTE: ApiRoute = ApiRoute::post(
+        "/api/v1/servers/{server}/blacklist",
+        UserRole::Operator,
+        "Add a server to the blacklist: no node is moved to it",
+    )
+    .idempotent();
+    type Response = WriteReceipt;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let duration_ms = parse_duration_field("duration", self.duration.as_deref(), DAYS_30)?.map(whole_ms);
+        let (server, reason) = (find_server(&call.handles, &self.server)?, check_reason(self.reason)?);
+        call.write(CatalogChange::Blacklist { server, duration_ms, reason }).await
+    }
 }
 
-/// `DELETE /api/v1/servers/{server}/blacklist`: removes a server from the blacklist.
-pub(crate) async fn unblacklist(
-    State(handles): State<Handles>,
-    Path(id): Path<String>,
-    uri: Uri,
-    headers: WriteHeaders,
-) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let change = CatalogChange::Unblacklist { server: find_server(&handles, &id)? };
-    Ok(Json(headers.write(&handles, change).await?).into_response())
+#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+pub(super) struct AllowServer {
+    /// The server: the id of a `[[server]]`.
+    pub(super) server: String,
 }
 
-/// `GET /api/v1/servers/{server}/blacklist`: returns whether a server is on the blacklist, and why.
-pub(crate) async fn blacklist_status(
-    State(handles): State<Handles>,
-    Path(id): Path<String>,
-    uri: Uri,
-) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let server = find_server(&handles, &id)?;
-    let applied = handles.catalog.applied();
-    let now_ms = sys::wall_now_ms();
-    let entry = managed(&applied).and_then(|managed| managed.servers.get(&server));
-    let entry = entry.filter(|entry| entry.is_blacklisted(now_ms));
-    let shown = json!({
-        "server": server,
-        "blacklisted": entry.is_some(),
-        "until": entry.and_then(|entry| entry.blacklisted_until_ms).map(rfc3339_from_ms),
-        "reason": entry.map(|entry| &entry.reason),
-        "by": entry.map(|entry| &entry.by),
-        "since": entry.map(|entry| rfc3339_from_ms(entry.at_ms)),
-    });
-    Ok(Json(shown).into_response())
+impl Operation for AllowServer {
+    const ROUTE: ApiRoute = ApiRoute::delete(
+        "/api/v1/servers/{server}/blacklist",
+        UserRole::Operator,
+        "Remove a server from the blacklist",
+    )
+    .idempotent();
+    type Response = WriteReceipt;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        call.write(CatalogChange::Unblacklist { server: find_server(&call.handles, &self.server)? }).await
+    }
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct GetBlacklisting {
+    server: String,
+}
+
+impl Operation for GetBlacklisting {
+    const ROUTE: ApiRoute =
+        ApiRoute::get("/api/v1/servers/{server}/blacklist", "Get whether a server is on the blacklist");
+    type Response = BlacklistStatus;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let (server, applied) = (find_server(&call.handles, &self.server)?, call.handles.catalog.applied());
+        let entry = applied.managed().and_then(|managed| managed.servers.get(&server));
+        let entry = entry.filter(|entry| entry.is_blacklisted(sys::wall_now_ms()));
+        let since = entry.map(|entry| rfc3339_from_ms(entry.at_ms));
+        Ok(BlacklistStatus { blacklisted: entry.is_some(), since, entry: BlacklistEntry::new(server, entry) })
+    }
+}
+
+#[derive(JsonSchema, Serialize)]
+pub(super) struct BlacklistStatus {
+    #[serde(flatten)]
+    entry: BlacklistEntry,
+    blacklisted: bool,
+    since: Option<String>,
+}
+
+/// A server. The other fields are `null` if it is not on the blacklist.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+pub(super) struct BlacklistEntry {
+    pub(super) server: ServerId,
+    /// Also `null` if the entry does not end by itself.
+    pub(super) until: Option<String>,
+    pub(super) reason: Option<String>,
+    pub(super) by: Option<String>,
+}
+
+impl BlacklistEntry {
+    pub(super) fn new(server: ServerId, entry: Option<&ManagedServer>) -> Self {
+        let until = entry.and_then(|entry| entry.blacklisted_until_ms).map(rfc3339_from_ms);
+        Self { server, until, reason: entry.map(|entry| entry.reason.clone()), by: entry.map(|entry| entry.by.clone()) }
+    }
 }

@@ -3,175 +3,308 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use axum::Json;
-use axum::extract::State;
-use axum::http::Uri;
-use axum::response::{IntoResponse, Response};
-use evenkeel_cluster::catalog::{Intent, ManagedDrill, ManagedShift, ManagedState, PlanAttempt};
-use evenkeel_core::model::{Catalog, PlanId, RegionName, ScheduledDrill};
+use evenkeel_cluster::catalog::{Intent, ManagedDrill, ManagedShift, ManagedState, NodeMove, PlanAttempt};
+use evenkeel_core::model::{
+    Catalog, DrillCounts, DrillOutcome, FailoverDriver, FailoverMode, NodeId, PeerId, PlanId, PlanKind, PlanOutcome,
+    PlanStep, PlanStepRecord, Pool, PoolName, RegionName, ScheduledDrill, ServerCandidate, ServerId, ShiftKind, Term,
+};
 use evenkeel_core::sys;
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
-use super::managed;
+use super::servers::BlacklistEntry;
 use crate::api::operation::error::ApiError;
-use crate::api::operation::list::QueryParams;
-use crate::api::operation::values::rfc3339_from_ms;
-use crate::peer::Handles;
+use crate::api::operation::values::{Open, rfc3339_from_ms};
+use crate::api::operation::{ApiRoute, Call, Operation};
 
-/// `GET /api/v1/failover`, also under the paths of the systems that Evenkeel replaces: returns the status of failover.
-pub(crate) async fn status(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let applied = handles.catalog.applied();
-    let status = handles.election_status();
-    let none = ManagedState::default();
-    let managed = managed(&applied).unwrap_or(&none);
-    let now_ms = sys::wall_now_ms();
-    let policy = applied.catalog.region_failover_policy();
-    let failed = |attempt: &&PlanAttempt| attempt.outcome != evenkeel_core::model::PlanOutcome::Done;
-    let pools = applied.catalog.pools().iter().filter(|pool| pool.failover.is_some() || pool.scaling.is_some());
-    let pools: Vec<Value> = pools
-        .map(|pool| {
-            json!({
-                "pool": pool.name,
-                "failover": pool.failover.as_ref().map(|failover| json!({
-                    "enabled": failover.enabled,
-                    "driver": failover.by.name(),
-                    "mode": failover.mode,
-                    "moves_per_hour": failover.moves_per_hour,
-                    "cooldown_s": failover.cooldown.as_secs(),
-                })),
-                "scaling": pool.scaling.as_ref().map(|scaling| json!({
-                    "enabled": scaling.enabled,
-                    "driver": scaling.driver,
-                    "min_nodes": scaling.min_nodes,
-                    "max_nodes": scaling.max_nodes,
-                })),
-            })
-        })
-        .collect();
-    let blacklisted = managed.servers.iter().filter(|(_, entry)| entry.is_blacklisted(now_ms));
-    let shown = json!({
-        "leader": status.leader(&handles.id),
-        "term": status.term,
-        "plans": managed.intents.iter().map(|(id, intent)| plan_json(*id, intent)).collect::<Vec<_>>(),
-        "attempts": managed.attempts.iter().rev().map(attempt_json).collect::<Vec<_>>(),
-        "attempts_failed": managed.attempts.iter().filter(failed).count(),
-        "shifts": managed.shifts.iter().map(|(region, shift)| shift_json(region, shift)).collect::<Vec<_>>(),
-        "shifts_enabled": policy.enabled,
-        "drills": drills_json(&applied.catalog, managed, now_ms),
-        "moved": managed.nodes.iter().filter_map(|(id, node)| {
-            let moved = node.moved.as_ref()?;
-            Some(json!({ "node": id, "server": moved.server, "address": moved.address, "intent": moved.intent }))
-        }).collect::<Vec<_>>(),
-        "started": managed.started.iter().map(|(id, started)| {
+#[derive(Deserialize, JsonSchema, Serialize)]
+pub(crate) struct GetFailover {}
+
+impl Operation for GetFailover {
+    const ROUTE: ApiRoute =
+        ApiRoute::get("/api/v1/failover", "Get the failover status: plans, shifted regions and recent results");
+    type Response = FailoverStatus;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let (applied, election, none) =
+            (call.handles.catalog.applied(), call.handles.election_status(), ManagedState::default());
+        let (catalog, managed, now_ms) = (&applied.catalog, applied.managed().unwrap_or(&none), sys::wall_now_ms());
+        let ended = |attempt: &PlanAttempt| EndedPlan {
+            plan: PlanStatus::new(attempt.id, attempt.intent.clone()),
+            outcome: attempt.outcome.into(),
+            ended: rfc3339_from_ms(attempt.ended_ms),
+        };
+        let moved = managed.nodes.iter().filter_map(|(id, node)| {
+            let NodeMove { server, address, intent, .. } = node.moved.clone()?;
+            Some(MovedNodeStatus { node: id.clone(), server, address, intent })
+        });
+        let started = managed.started.iter().map(|(id, started)| {
             let (address, peer) = managed.locate_started_node(id, started);
-            json!({
-                "node": id,
-                "pool": started.pool,
-                "region": started.region,
-                "address": address,
-                "peer": peer,
-                "at": rfc3339_from_ms(started.at_ms),
-            })
-        }).collect::<Vec<_>>(),
-        "blacklisted": blacklisted.map(|(id, entry)| json!({
-            "server": id,
-            "until": entry.blacklisted_until_ms.map(rfc3339_from_ms),
-            "reason": entry.reason,
-            "by": entry.by,
-        })).collect::<Vec<_>>(),
-        "pools": pools,
-        "as_of": rfc3339_from_ms(now_ms),
-    });
-    Ok(Json(shown).into_response())
+            let (pool, region, at) = (started.pool.clone(), started.region.clone(), rfc3339_from_ms(started.at_ms));
+            StartedNodeStatus { node: id.clone(), pool, region, address: address.to_owned(), peer: peer.clone(), at }
+        });
+        let blacklisted = managed.servers.iter().filter(|(_, entry)| entry.is_blacklisted(now_ms));
+        Ok(FailoverStatus {
+            leader: election.leader(&call.handles.id).cloned(),
+            term: election.term,
+            plans: managed.intents.iter().map(|(id, intent)| PlanStatus::new(*id, intent.clone())).collect(),
+            attempts: managed.attempts.iter().rev().map(ended).collect(),
+            attempts_failed: managed.attempts.iter().filter(|attempt| attempt.outcome != PlanOutcome::Done).count(),
+            shifts: managed.shifts.iter().map(|(region, shift)| ShiftStatus::new(region, shift)).collect(),
+            shifts_enabled: catalog.region_failover_policy().enabled,
+            drills: list_drills(catalog, managed, now_ms),
+            moved: moved.collect(),
+            started: started.collect(),
+            blacklisted: blacklisted.map(|(id, entry)| BlacklistEntry::new(id.clone(), Some(entry))).collect(),
+            pools: catalog.pools().iter().filter_map(PoolAutomation::new).collect(),
+            as_of: rfc3339_from_ms(now_ms),
+        })
+    }
 }
 
-/// Returns the next and the latest drill of every region that has a schedule or has had a drill.
-fn drills_json(catalog: &Catalog, managed: &ManagedState, now_ms: u64) -> Vec<Value> {
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+pub(crate) struct FailoverStatus {
+    /// `null` if the peer that responds knows no leader.
+    pub(super) leader: Option<PeerId>,
+    pub(super) term: Term,
+    /// The active plans.
+    pub(super) plans: Vec<PlanStatus>,
+    /// The recent plans, the newest first.
+    pub(super) attempts: Vec<EndedPlan>,
+    attempts_failed: usize,
+    pub(super) shifts: Vec<ShiftStatus>,
+    /// True if the leader shifts the traffic of a lost region by itself.
+    shifts_enabled: bool,
+    pub(super) drills: Vec<DrillStatus>,
+    pub(super) moved: Vec<MovedNodeStatus>,
+    pub(super) started: Vec<StartedNodeStatus>,
+    pub(super) blacklisted: Vec<BlacklistEntry>,
+    pools: Vec<PoolAutomation>,
+    as_of: String,
+}
+
+/// One move, start or stop of a node.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+pub(super) struct PlanStatus {
+    /// The id of the plan.
+    pub(super) intent: PlanId,
+    pub(super) plan: Open<PlanKind>,
+    pub(super) node: NodeId,
+    pub(super) pool: PoolName,
+    pub(super) region: RegionName,
+    pub(super) step: Open<PlanStep>,
+    pub(super) mode: Open<FailoverMode>,
+    pub(super) driver: String,
+    /// The peer that carries out the steps.
+    pub(super) executor: Option<PeerId>,
+    pub(super) from: Option<ServerId>,
+    pub(super) from_address: Option<String>,
+    pub(super) to: Option<ServerId>,
+    pub(super) address: Option<String>,
+    pub(super) trigger: String,
+    pub(super) evidence: String,
+    pub(super) by: String,
+    pub(super) candidates: Vec<ServerCandidate>,
+    pub(super) steps: Vec<StepStatus>,
+    pub(super) failure: Option<String>,
+}
+
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+pub(super) struct StepStatus {
+    step: PlanStep,
+    at: String,
+    term: u64,
+}
+
+impl PlanStatus {
+    fn new(id: PlanId, intent: Intent) -> Self {
+        let step = |record: &PlanStepRecord| StepStatus {
+            step: record.step,
+            at: rfc3339_from_ms(record.at_ms),
+            term: record.term,
+        };
+        Self {
+            intent: id,
+            plan: intent.plan.into(),
+            node: intent.node,
+            pool: intent.pool,
+            region: intent.region,
+            step: intent.step.into(),
+            mode: intent.mode.into(),
+            driver: intent.driver.as_ref().map_or(FailoverDriver::STATIC, |driver| driver.as_str()).to_owned(),
+            executor: intent.executor,
+            from: intent.from,
+            from_address: intent.from_address,
+            to: intent.to,
+            address: intent.address,
+            trigger: intent.trigger,
+            evidence: intent.evidence,
+            by: intent.by,
+            candidates: intent.candidates,
+            steps: intent.steps.iter().map(step).collect(),
+            failure: intent.failure,
+        }
+    }
+}
+
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+pub(super) struct EndedPlan {
+    #[serde(flatten)]
+    pub(super) plan: PlanStatus,
+    pub(super) outcome: Open<PlanOutcome>,
+    pub(super) ended: String,
+}
+
+/// A region whose traffic goes elsewhere.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+pub(super) struct ShiftStatus {
+    pub(super) region: RegionName,
+    pub(super) kind: Open<ShiftKind>,
+    pub(super) to: Option<RegionName>,
+    pub(super) stays_percent: u8,
+    /// True if the traffic returns in steps.
+    pub(super) returning: bool,
+    /// How often the return was interrupted.
+    pub(super) taken_back: u32,
+    pub(super) since: String,
+    pub(super) step_since: String,
+    pub(super) until: Option<String>,
+    pub(super) by: String,
+    pub(super) why: String,
+}
+
+impl ShiftStatus {
+    fn new(region: &RegionName, shift: &ManagedShift) -> Self {
+        Self {
+            region: region.clone(),
+            kind: shift.kind.into(),
+            to: shift.to.clone(),
+            stays_percent: shift.stays_percent,
+            returning: shift.is_returning,
+            taken_back: shift.taken_back,
+            since: rfc3339_from_ms(shift.at_ms),
+            step_since: rfc3339_from_ms(shift.step_ms),
+            until: shift.until_ms.map(rfc3339_from_ms),
+            by: shift.by.clone(),
+            why: shift.why.clone(),
+        }
+    }
+}
+
+/// The next and the latest drill of a region.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+pub(super) struct DrillStatus {
+    pub(super) region: RegionName,
+    pub(super) next: Option<String>,
+    pub(super) last: Option<LastDrill>,
+}
+
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+pub(super) struct LastDrill {
+    /// `null` if it was skipped.
+    pub(super) began: Option<String>,
+    pub(super) by: String,
+    /// `null` while it runs.
+    pub(super) outcome: Option<Open<DrillOutcome>>,
+    #[serde(flatten)]
+    pub(super) end: Option<DrillResult>,
+}
+
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+pub(super) struct DrillResult {
+    pub(super) ended: String,
+    pub(super) why: String,
+    #[serde(flatten)]
+    pub(super) counts: DrillCounts,
+}
+
+/// Lists the regions that have a schedule or have had a drill.
+fn list_drills(catalog: &Catalog, managed: &ManagedState, now_ms: u64) -> Vec<DrillStatus> {
     let scheduled: BTreeMap<&RegionName, &ScheduledDrill> =
         catalog.regions().iter().filter_map(|region| Some((&region.name, region.drill.as_ref()?))).collect();
     let names: BTreeSet<&RegionName> = scheduled.keys().copied().chain(managed.drills.keys()).collect();
-    let shown = names.into_iter().map(|name| {
-        let next_ms = scheduled.get(name).and_then(|scheduled| {
-            let now = jiff::Timestamp::from_millisecond(i64::try_from(now_ms).ok()?).ok()?;
-            u64::try_from(scheduled.at.next(now)?.as_millisecond()).ok()
+    let next = |name: &RegionName| {
+        let now = jiff::Timestamp::from_millisecond(i64::try_from(now_ms).ok()?).ok()?;
+        u64::try_from(scheduled.get(name)?.at.next(now)?.as_millisecond()).ok().map(rfc3339_from_ms)
+    };
+    let last = |drill: &ManagedDrill| LastDrill {
+        began: drill.begun.map(|_| rfc3339_from_ms(drill.at_ms)),
+        by: drill.by.clone(),
+        outcome: drill.ended.as_ref().map(|end| end.outcome.into()),
+        end: drill.ended.clone().map(|end| DrillResult {
+            ended: rfc3339_from_ms(end.at_ms),
+            why: end.why,
+            counts: end.counts,
+        }),
+    };
+    let describe = |name: &RegionName| DrillStatus {
+        region: name.clone(),
+        next: next(name),
+        last: managed.drills.get(name).map(last),
+    };
+    names.into_iter().map(describe).collect()
+}
+
+/// A node that runs on another server than the catalog says.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+pub(super) struct MovedNodeStatus {
+    pub(super) node: NodeId,
+    pub(super) server: Option<ServerId>,
+    pub(super) address: String,
+    pub(super) intent: PlanId,
+}
+
+/// A node that scaling has started.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+pub(super) struct StartedNodeStatus {
+    pub(super) node: NodeId,
+    pub(super) pool: PoolName,
+    pub(super) region: RegionName,
+    pub(super) address: String,
+    pub(super) peer: PeerId,
+    pub(super) at: String,
+}
+
+/// A pool whose nodes the leader moves, starts or stops.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+struct PoolAutomation {
+    pool: PoolName,
+    failover: Option<MoveLimits>,
+    scaling: Option<ScalingLimits>,
+}
+
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+struct MoveLimits {
+    enabled: bool,
+    driver: String,
+    mode: Open<FailoverMode>,
+    moves_per_hour: u32,
+    cooldown_s: u64,
+}
+
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+struct ScalingLimits {
+    enabled: bool,
+    driver: String,
+    min_nodes: u32,
+    max_nodes: u32,
+}
+
+impl PoolAutomation {
+    fn new(pool: &Pool) -> Option<Self> {
+        let failover = pool.failover.as_ref().map(|failover| MoveLimits {
+            enabled: failover.enabled,
+            driver: failover.by.name().to_owned(),
+            mode: failover.mode.into(),
+            moves_per_hour: failover.moves_per_hour,
+            cooldown_s: failover.cooldown.as_secs(),
         });
-        json!({
-            "region": name,
-            "next": next_ms.map(rfc3339_from_ms),
-            "last": managed.drills.get(name).map(drill_json),
-        })
-    });
-    shown.collect()
-}
-
-fn drill_json(drill: &ManagedDrill) -> Value {
-    let mut shown = json!({
-        "began": drill.begun.map(|_| rfc3339_from_ms(drill.at_ms)),
-        "by": drill.by,
-        "outcome": null,
-    });
-    if let (Some(shown), Some(end)) = (shown.as_object_mut(), &drill.ended) {
-        shown.insert("ended".to_owned(), json!(rfc3339_from_ms(end.at_ms)));
-        shown.insert("outcome".to_owned(), json!(end.outcome));
-        shown.insert("why".to_owned(), json!(end.why));
-        if let Ok(Value::Object(counts)) = serde_json::to_value(end.counts) {
-            shown.extend(counts);
-        }
+        let scaling = pool.scaling.as_ref().map(|scaling| ScalingLimits {
+            enabled: scaling.enabled,
+            driver: scaling.driver.to_string(),
+            min_nodes: scaling.min_nodes,
+            max_nodes: scaling.max_nodes,
+        });
+        (failover.is_some() || scaling.is_some()).then(|| Self { pool: pool.name.clone(), failover, scaling })
     }
-    shown
-}
-
-fn plan_json(id: PlanId, intent: &Intent) -> Value {
-    let steps: Vec<Value> = intent
-        .steps
-        .iter()
-        .map(|record| json!({ "step": record.step, "at": rfc3339_from_ms(record.at_ms), "term": record.term }))
-        .collect();
-    json!({
-        "intent": id,
-        "plan": intent.plan,
-        "node": intent.node,
-        "pool": intent.pool,
-        "region": intent.region,
-        "step": intent.step,
-        "mode": intent.mode,
-        "driver": intent.driver.as_ref().map_or(evenkeel_core::model::FailoverDriver::STATIC, |driver| driver.as_str()),
-        "executor": intent.executor,
-        "from": intent.from,
-        "from_address": intent.from_address,
-        "to": intent.to,
-        "address": intent.address,
-        "trigger": intent.trigger,
-        "evidence": intent.evidence,
-        "by": intent.by,
-        "candidates": intent.candidates,
-        "steps": steps,
-        "failure": intent.failure,
-    })
-}
-
-fn attempt_json(attempt: &PlanAttempt) -> Value {
-    let mut shown = plan_json(attempt.id, &attempt.intent);
-    if let Some(shown) = shown.as_object_mut() {
-        shown.insert("outcome".to_owned(), json!(attempt.outcome));
-        shown.insert("ended".to_owned(), json!(rfc3339_from_ms(attempt.ended_ms)));
-    }
-    shown
-}
-
-fn shift_json(region: &RegionName, shift: &ManagedShift) -> Value {
-    json!({
-        "region": region,
-        "kind": shift.kind,
-        "to": shift.to,
-        "stays_percent": shift.stays_percent,
-        "returning": shift.is_returning,
-        "taken_back": shift.taken_back,
-        "since": rfc3339_from_ms(shift.at_ms),
-        "step_since": rfc3339_from_ms(shift.step_ms),
-        "until": shift.until_ms.map(rfc3339_from_ms),
-        "by": shift.by,
-        "why": shift.why,
-    })
 }

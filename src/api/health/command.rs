@@ -1,18 +1,27 @@
 //! `evenkeel health`: the health of the cluster as an exit code, for scripts and monitoring.
 
-use std::io::{self, Write};
 use std::time::Duration;
 
 use clap::Args;
-use serde_json::Value;
+use evenkeel_cluster::supervise::{ChildState, ChildStatus};
+use evenkeel_control::problems::HealthStatus;
 use tokio::time::sleep;
 
-use crate::api::client::error::{CliError, print_result};
-use crate::api::client::format::{as_rows, format_duration, format_value, join_values};
+use super::report::HealthResponse;
+use super::{CatalogStatusResponse, DetailedHealthResponse, GetDetailedHealth, GetHealth, ListenerResponse};
+use crate::api::client::call::{ApiCallError, Reply, retain_items};
+use crate::api::client::error::CliError;
+use crate::api::client::format::{format_duration, format_number, or_dash};
 use crate::api::client::table::{Column, format_list, format_table};
-use crate::api::client::transport::{api_error, block_on, get};
-use crate::api::client::{PoolArgs, RequestArgs};
-use crate::api::pools::command::{pools_table, retain_pool};
+use crate::api::client::{PoolArgs, RequestArgs, report_progress};
+use crate::api::election::LeaderResponse;
+use crate::api::election::command::warnings_text;
+use crate::api::operation::Operation;
+use crate::api::operation::values::{Open, join_values};
+use crate::api::peers::cluster::ClusterResponse;
+use crate::api::pools::PoolResponse;
+use crate::api::pools::command::{pools_table, require_pool};
+use crate::api::problems::format_problem;
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
@@ -36,126 +45,94 @@ const UNHEALTHY: u8 = 2;
 const PAUSE: Duration = Duration::from_secs(2);
 
 /// Runs `evenkeel health`.
-pub(crate) fn health(args: &HealthArgs) -> Result<(), CliError> {
-    let api = &args.request.api;
-    let result = block_on(async {
-        let mut last = None;
-        for try_number in 1..=args.retries.max(1) {
-            if try_number > 1 {
-                sleep(PAUSE).await;
-            }
-            match get(api, "/api/health").await {
-                Ok(response) if response.body["status"] == "healthy" || response.body["status"] == "degraded" => {
-                    return Ok(Ok(response.body));
-                }
-                Ok(response) => last = Some(Ok(response.body)),
-                Err(failure) => last = Some(Err(failure)),
-            }
+pub(crate) async fn health(HealthArgs { retries, request }: &HealthArgs) -> Result<(), CliError> {
+    let mut result = request.api.try_call(&GetHealth {}).await;
+    let status_of =
+        |reply: &Reply<HealthResponse>| reply.read().map_or(HealthStatus::Unhealthy, |health| health.status);
+    for _ in 1..*retries {
+        if result.as_ref().is_ok_and(|reply| status_of(reply) != HealthStatus::Unhealthy) {
+            break;
         }
-        Ok(last.unwrap_or(Ok(Value::Null)))
-    })?;
-    let mut out = io::stdout().lock();
-    let body = match result {
-        Ok(body) => body,
-        Err(CliError::Failed { message, hint }) => {
-            writeln!(io::stderr(), "evenkeel: {message}\n  {hint}")?;
-            return Err(CliError::Reported(UNHEALTHY));
-        }
-        Err(failure) => return Err(failure),
-    };
-    if args.request.json {
-        writeln!(out, "{body}")?;
-    } else if body["error"].is_object() {
-        writeln!(
-            io::stderr(),
-            "evenkeel: {}\n  {}",
-            format_value(&body["error"]["message"]),
-            format_value(&body["error"]["hint"])
-        )?;
-    } else {
-        writeln!(out, "{}", format_value(&body["status"]))?;
-        write!(out, "{}", format_problems(&body))?;
+        sleep(PAUSE).await;
+        result = request.api.try_call(&GetHealth {}).await;
     }
-    match body["status"].as_str() {
-        Some("healthy") => Ok(()),
-        Some("degraded") => Err(CliError::Reported(DEGRADED)),
-        _ => Err(CliError::Reported(UNHEALTHY)),
+    let text = |health: HealthResponse| format!("{}\n{}", Open::from(health.status), format_problems(&health));
+    let shown = match result {
+        Ok(reply) => request.print_reply(&reply, text).map(|()| status_of(&reply)),
+        Err(ApiCallError::Rejected(_, body)) if request.json => {
+            request.print(&body, "").map(|()| HealthStatus::Unhealthy)
+        }
+        Err(error) => Err(error.into_cli_error(&request.api, GetHealth::ROUTE.path)),
+    };
+    match shown {
+        Ok(HealthStatus::Healthy) => Ok(()),
+        Ok(HealthStatus::Degraded) => Err(CliError::Reported(DEGRADED)),
+        Ok(HealthStatus::Unhealthy) => Err(CliError::Reported(UNHEALTHY)),
+        Err(CliError::Failed { message, hint }) => {
+            report_progress(format_args!("evenkeel: {message}\n  {hint}"));
+            Err(CliError::Reported(UNHEALTHY))
+        }
+        Err(failure) => Err(failure),
     }
 }
 
 /// Formats all problems in a health report, one in each line.
-pub(crate) fn format_problems(report: &Value) -> String {
-    as_rows(&report["reasons"]).iter().chain(as_rows(&report["other_problems"])).map(format_problem).collect()
-}
-
-/// Formats a problem as an indented line. Peers of earlier releases report no advice, and seldom the beginning.
-pub(crate) fn format_problem(problem: &Value) -> String {
-    let advice =
-        problem["advice"].as_str().filter(|advice| !advice.is_empty()).map(|_| format_value(&problem["advice"]));
-    let since = problem["since"].as_str().map(|since| format!("This began at {since}."));
-    let sentences: Vec<String> =
-        [Some(format_value(&problem["message"])), advice, since].into_iter().flatten().collect();
-    format!("  {}\n", sentences.join(" "))
+fn format_problems(report: &HealthResponse) -> String {
+    report.reasons.iter().chain(&report.other_problems).map(format_problem).collect()
 }
 
 /// Runs `evenkeel status`. It succeeds with every valid response, even if the peer is not healthy.
-pub(crate) fn status(args: &PoolArgs, color: bool) -> Result<(), CliError> {
-    let mut report = block_on(get(&args.request.api, "/api/health/detailed"))?.body;
-    if report["status"].is_null() {
-        return Err(api_error(&report));
+pub(crate) async fn status(args: &PoolArgs, color: bool) -> Result<(), CliError> {
+    let mut report = args.request.api.call(&GetDetailedHealth {}).await?;
+    if let Some(name) = &args.pool {
+        require_pool(&report.read()?.pools, name)?;
+        retain_items(&mut report.json, "pools", |pool: &PoolResponse| pool.name.as_str() == name);
+        retain_items(&mut report.json, "listeners", |listener: &ListenerResponse| listener.pool.as_str() == name);
     }
-    if let Some(pool) = &args.pool {
-        retain_pool(&mut report["pools"], pool)?;
-        if let Some(listeners) = report["listeners"].as_array_mut() {
-            listeners.retain(|listener| listener["pool"] == *pool);
-        }
-    }
-    print_result(&args.request, &report, || status_text(&report, color))
+    args.request.print_reply(&report, |report| status_text(&report, color))
 }
 
-const PEER_COLUMNS: [Column<Value>; 6] = [
-    ("PEER", |report| format_value(&report["peer"]["id"])),
-    ("REGION", |report| format_value(&report["peer"]["region"])),
-    ("STATUS", |report| format_value(&report["status"])),
-    ("READY", |report| String::from(if report["ready"] == true { "yes" } else { "no" })),
-    ("UPTIME", |report| format_duration(Duration::from_secs(report["uptime_seconds"].as_u64().unwrap_or(0)))),
-    ("VERSION", |report| format_value(&report["peer"]["version"])),
+const PEER_COLUMNS: [Column<DetailedHealthResponse>; 6] = [
+    ("PEER", |report| report.peer.id.to_string()),
+    ("REGION", |report| report.peer.region.to_string()),
+    ("STATUS", |report| Open::from(report.health.status).to_string()),
+    ("READY", |report| String::from(if report.health.ready { "yes" } else { "no" })),
+    ("UPTIME", |report| format_duration(Duration::from_secs(report.uptime_seconds))),
+    ("VERSION", |report| report.peer.version.to_string()),
 ];
 
-const LISTENER_COLUMNS: [Column<Value>; 7] = [
-    ("LISTENER", |listener| format_value(&listener["name"])),
-    ("ADDRESS", |listener| format_value(&listener["address"])),
-    ("PROTOCOL", |listener| format_value(&listener["protocol"])),
-    ("POOL", |listener| format_value(&listener["pool"])),
-    (">CONN", |listener| format_value(&listener["counts"]["connections_open"])),
-    (">REQUESTS", |listener| format_value(&listener["counts"]["requests_total"])),
-    (">REJECTED", |listener| format_value(&listener["counts"]["requests_refused"])),
+const LISTENER_COLUMNS: [Column<ListenerResponse>; 7] = [
+    ("LISTENER", |listener| listener.name.to_string()),
+    ("ADDRESS", |listener| listener.address.to_string()),
+    ("PROTOCOL", |listener| listener.protocol.to_string()),
+    ("POOL", |listener| listener.pool.to_string()),
+    (">CONN", |listener| or_dash(listener.counts.get("connections_open"))),
+    (">REQUESTS", |listener| or_dash(listener.counts.get("requests_total"))),
+    (">REJECTED", |listener| or_dash(listener.counts.get("requests_refused"))),
 ];
 
-const COMPONENT_COLUMNS: [Column<Value>; 7] = [
-    ("COMPONENT", |component| format_value(&component["name"])),
-    ("STATE", |component| format_value(&component["state"])),
-    (">EVENTS", |component| format_value(&component["events"])),
-    (">LONGEST STEP", |component| {
-        component["longest_step_ms"].as_f64().map_or_else(|| "-".to_owned(), |ms| format!("{ms:.1} ms"))
-    }),
-    (">QUEUE", |component| format_value(&component["queue"])),
-    (">RESTARTS", |component| format_value(&component["restarts"])),
-    ("LAST FAILURE", |component| format_value(&component["last_failure"])),
+const COMPONENT_COLUMNS: [Column<ChildStatus>; 7] = [
+    ("COMPONENT", |component| component.name.to_string()),
+    ("STATE", |component| Open::from(component.state).to_string()),
+    (">EVENTS", |component| or_dash(component.events.as_ref())),
+    (">LONGEST STEP", |component| format_number(component.longest_step_ms, " ms")),
+    (">QUEUE", |component| or_dash(component.queue.as_ref())),
+    (">RESTARTS", |component| component.restarts.to_string()),
+    ("LAST FAILURE", |component| or_dash(component.last_failure.as_ref())),
 ];
 
-fn status_text(report: &Value, color: bool) -> String {
+fn status_text(report: &DetailedHealthResponse, color: bool) -> String {
     let mut text = format_table(&PEER_COLUMNS, [report], color);
-    text += &cluster_line(&report["cluster"], &report["leader"]);
-    text += &leader_and_catalog_lines(&report["leader"], &report["catalog"]);
-    text += &format_problems(report);
-    if as_rows(&report["pools"]).iter().any(|pool| pool["nodes"]["down"].as_u64() > Some(0)) {
+    text += &cluster_line(report.cluster.as_ref(), &report.leader);
+    text += &leader_and_catalog_lines(&report.leader, &report.catalog);
+    text += &format_problems(&report.health);
+    if report.pools.iter().any(|pool| pool.nodes.down > 0) {
         text += "  To find out why a node is down, run `evenkeel check-node NODE`.\n";
     }
     for table in [
-        format_list(&LISTENER_COLUMNS, as_rows(&report["listeners"]), "No listeners", color),
-        pools_table(as_rows(&report["pools"]), color),
-        components_text(as_rows(&report["children"]), color),
+        format_list(&LISTENER_COLUMNS, &report.listeners, "No listeners", color),
+        pools_table(&report.pools, color),
+        components_text(&report.children, color),
     ] {
         text.push('\n');
         text += &table;
@@ -165,9 +142,9 @@ fn status_text(report: &Value, color: bool) -> String {
 
 /// Formats the components of a peer: a table of the parts of the control plane and of all that have a problem or were
 /// restarted, and the number of the others.
-fn components_text(components: &[Value], color: bool) -> String {
-    let is_shown = |of: &&Value| of["events"].is_number() || of["state"] != "running" || of["restarts"] != 0;
-    let shown: Vec<&Value> = components.iter().filter(is_shown).collect();
+fn components_text(components: &[ChildStatus], color: bool) -> String {
+    let is_shown = |of: &&ChildStatus| of.events.is_some() || of.state != ChildState::Running || of.restarts != 0;
+    let shown: Vec<&ChildStatus> = components.iter().filter(is_shown).collect();
     let running = components.len() - shown.len();
     if shown.is_empty() {
         return format!("All components are running ({running})\n");
@@ -177,42 +154,31 @@ fn components_text(components: &[Value], color: bool) -> String {
 
 /// Formats the state of the cluster in one line; empty for a peer without a cluster. `leader` has the electors. The
 /// peer counts only those that it has met since its start and not forgotten.
-fn cluster_line(cluster: &Value, leader: &Value) -> String {
-    let Some(name) = cluster["name"].as_str() else { return String::new() };
-    let peers = &cluster["peers"];
-    let counts = ["alive", "suspect", "dead", "refused"].map(|state| (state, peers[state].as_u64().unwrap_or(0)));
-    let unknown = as_rows(&leader["electors"]).iter().filter(|elector| elector["state"].is_null()).count();
-    let counts = counts.into_iter().chain([("unreachable", unknown as u64)]);
+fn cluster_line(cluster: Option<&ClusterResponse>, leader: &LeaderResponse) -> String {
+    let Some(ClusterResponse { name: Some(name), peers, doubtful, .. }) = cluster else { return String::new() };
+    let counts = peers.by_state().map(|(state, count)| (state.name(), count));
+    let unknown = leader.electors.iter().filter(|elector| elector.state.is_none()).count();
+    let counts = counts.into_iter().chain([("unreachable", unknown)]);
     let counts: Vec<String> =
         counts.filter(|(_, count)| *count > 0).map(|(state, count)| format!("{count} {state}")).collect();
-    let doubtful = match join_values(&cluster["doubtful"]) {
+    let doubtful = match join_values(doubtful) {
         doubtful if doubtful.is_empty() => doubtful,
         doubtful => format!("; doubtful: {doubtful}"),
     };
     format!("  cluster {name}: peers {}{doubtful}\n", counts.join(", "))
 }
 
-/// Formats the leader and the catalog revision in one line, with warnings below it. Empty if the response has no leader
-/// information.
-fn leader_and_catalog_lines(leader: &Value, catalog: &Value) -> String {
-    if leader.is_null() {
-        return String::new();
-    }
-    let leader_text = leader["leader"]["id"].as_str().map_or_else(
-        || format!("no leader, term {}", format_value(&leader["term"])),
-        |id| format!("leader {id}, term {}", format_value(&leader["term"])),
-    );
-    let revision = match catalog["revision"].as_u64() {
+/// Formats the leader and the catalog revision in one line, with warnings below it.
+fn leader_and_catalog_lines(election: &LeaderResponse, catalog: &CatalogStatusResponse) -> String {
+    let leader =
+        election.leader.as_ref().map_or_else(|| "no leader".to_owned(), |leader| format!("leader {}", leader.id));
+    let revision = match catalog.revision {
         Some(revision) => format!("catalog revision {revision}"),
         None => "catalog from the settings file of this peer".to_owned(),
     };
     // The history of the catalog has other numbers than `behind`, which also counts changes that the leader makes.
-    let behind = if catalog["behind"].is_null() { "" } else { ", not the latest" };
-    let mut text = format!("  {leader_text}; {revision}{behind}\n");
-    for warning in as_rows(&leader["warnings"]) {
-        text += &format!("  warning: {}\n", format_value(warning));
-    }
-    text
+    let behind = if catalog.behind.is_none() { "" } else { ", not the latest" };
+    format!("  {leader}, term {}; {revision}{behind}\n{}", election.term, warnings_text(&election.warnings))
 }
 
 #[cfg(test)]
@@ -220,6 +186,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::api::tests::complete;
+    use serde_json::Value;
 
     #[test]
     fn status_shows_the_reasons_below_the_peer() {
@@ -233,7 +201,7 @@ mod tests {
             "children": [{"name": "view", "state": "running", "restarts": 0, "last_failure": null}],
             "listeners": [], "pools": []
         });
-        let shown = status_text(&report, false);
+        let shown = status_text(&complete(&report), false);
         assert!(shown.contains("ams-1  default  degraded  yes    1 h 2 min  0.1.0"), "{shown}");
         assert!(shown.contains("\n  no node of pool web is usable\n"), "{shown}");
         assert!(shown.contains("\n  It is frozen. This began at 2026-11-21T03:02:11.480Z.\n"), "{shown}");
@@ -244,7 +212,7 @@ mod tests {
     fn status_says_how_to_find_out_why_a_node_is_down() {
         for (down, expected) in [(0, false), (1, true)] {
             let pool = json!({"name": "web", "nodes": {"total": 2, "down": down}});
-            let shown = status_text(&json!({"reasons": [], "listeners": [], "pools": [pool]}), false);
+            let shown = status_text(&complete(&json!({"reasons": [], "listeners": [], "pools": [pool]})), false);
             assert_eq!(shown.contains("run `evenkeel check-node NODE`"), expected, "{shown}");
         }
     }
@@ -253,8 +221,14 @@ mod tests {
     fn status_counts_electors_that_the_peer_does_not_know() {
         let cluster = json!({"name": "prod", "peers": {"alive": 2, "suspect": 0, "dead": 1, "refused": 0}});
         let electors = json!({"electors": [{"id": "ams-1", "state": "alive"}, {"id": "waw-1", "state": null}]});
-        assert_eq!(cluster_line(&cluster, &electors), "  cluster prod: peers 2 alive, 1 dead, 1 unreachable\n");
-        assert_eq!(cluster_line(&cluster, &Value::Null), "  cluster prod: peers 2 alive, 1 dead\n");
+        assert_eq!(
+            cluster_line(Some(&complete(&cluster)), &complete(&electors)),
+            "  cluster prod: peers 2 alive, 1 dead, 1 unreachable\n"
+        );
+        assert_eq!(
+            cluster_line(Some(&complete(&cluster)), &complete(&json!({}))),
+            "  cluster prod: peers 2 alive, 1 dead\n"
+        );
     }
 
     #[test]
@@ -274,10 +248,12 @@ mod tests {
                 "  no leader, term 3; catalog from the settings file of this peer\n",
             ),
         ] {
-            assert_eq!(leader_and_catalog_lines(leader, &catalog), line);
+            assert_eq!(leader_and_catalog_lines(&complete(leader), &complete(&catalog)), line);
         }
         let with_warning = json!({"leader": null, "term": 0, "warnings": ["two electors"]});
-        assert!(leader_and_catalog_lines(&with_warning, &Value::Null).ends_with("\n  warning: two electors\n"));
-        assert_eq!(leader_and_catalog_lines(&Value::Null, &Value::Null), "", "a peer of an older version");
+        assert!(
+            leader_and_catalog_lines(&complete(&with_warning), &complete(&json!({})))
+                .ends_with("\n  warning: two electors\n")
+        );
     }
 }

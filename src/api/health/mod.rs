@@ -3,183 +3,242 @@
 pub(crate) mod command;
 pub(crate) mod metrics;
 pub(crate) mod report;
-pub(crate) mod settings;
 
 use std::collections::BTreeMap;
+use std::env;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 
-use axum::Json;
-use axum::extract::State;
-use axum::http::{StatusCode, Uri};
-use axum::response::{IntoResponse, Response};
+use axum::http::StatusCode;
 use evenkeel_cluster::supervise::ChildStatus;
 use evenkeel_control::problems::HealthStatus;
-use evenkeel_core::model::{ListenerName, ListenerRole, PeerId, PoolName, RegionName, Revision};
+use evenkeel_core::model::{ListenerName, PeerId, PoolName, RegionName, Revision};
 use evenkeel_core::sys;
 use evenkeel_proxy::FailureCounts;
-use serde::Serialize;
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
-use self::report::{AreaHealth, HealthArea, HealthResponse, http_status, status_by_area};
-use super::catalog;
+use self::report::{AreaHealth, HealthResponse, http_status, status_by_area};
+use super::access::gate::RequiredAccess;
+use super::catalog::{UnusableRevision, unusable_revision};
 use super::election::LeaderResponse;
+use super::operation::endpoint::Endpoint;
 use super::operation::error::ApiError;
-use super::operation::list::QueryParams;
-use super::operation::state::ApiState;
-use super::operation::values::rfc3339;
-use super::peers::cluster;
+use super::operation::values::{now_rfc3339, rfc3339, round_to_thousandths};
+use super::operation::{ApiRoute, Call, Operation};
+use super::peers::cluster::ClusterResponse;
 use super::pools::PoolResponse;
-use super::problems::Problems;
 use crate::peer::Handles;
 
-/// `GET /health`: readiness, for load balancers in front of this peer.
-pub(crate) async fn ready(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    Ok(match handles.ready() {
-        Ok(()) => (StatusCode::OK, Json(json!({ "status": "ready", "reason": null }))).into_response(),
-        Err(why) => {
-            let body = json!({ "status": "not_ready", "reason": why.name() });
-            (StatusCode::SERVICE_UNAVAILABLE, Json(body)).into_response()
-        }
-    })
+pub(crate) fn endpoints() -> Vec<Endpoint> {
+    vec![
+        Endpoint::of::<GetReadiness>(),
+        Endpoint::of::<GetHealth>(),
+        Endpoint::of::<GetDetailedHealth>(),
+        Endpoint::of::<GetWebSocketHealth>(),
+    ]
 }
 
-/// `GET /api/health`: health, for operators.
-pub(crate) async fn summary(State(problems): State<Problems>, uri: Uri) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let health = HealthResponse::new(problems.handles(), &problems.current());
-    Ok((http_status(health.status), Json(health)).into_response())
+#[derive(JsonSchema, Serialize)]
+#[schemars(rename = "Readiness")]
+struct ReadinessResponse {
+    /// `ready` or `not_ready`.
+    status: &'static str,
+    reason: Option<&'static str>,
 }
 
-/// `GET /api/health/detailed`: returns the health of the peer, with the state of its listeners, pools, components and
-/// cluster.
-pub(crate) async fn detailed(State(state): State<ApiState>, uri: Uri) -> Result<Response, ApiError> {
-    let ApiState { handles, started, problems, .. } = state;
-    QueryParams::from_uri(&uri, &[])?;
-    let (view, children) = (handles.view.load(), handles.children.children());
-    let leader = LeaderResponse::from_handles(&handles);
-    let problems = problems.current();
-    let health = HealthResponse::new(&handles, &problems);
-    let uptime = sys::now().saturating_duration_since(handles.started);
-    let mut pools: Vec<_> = view.pools().map(|pool| PoolResponse::from_view(pool, &handles)).collect();
-    pools.sort_by(|a, b| a.name().cmp(b.name()));
-    let bound = handles.listeners.now();
-    let listeners = bound.iter().map(|listener| ListenerResponse {
-        name: &listener.name,
-        address: listener.address,
-        protocol: listener.protocol,
-        pool: &listener.pool,
-        role: listener.role.map(ListenerRole::name),
-        counts: listener.counts.all().collect(),
-    });
-    let detailed = DetailedHealthResponse {
-        peer: PeerInfoResponse { id: &handles.id, region: &handles.region, version: env!("CARGO_PKG_VERSION") },
-        started_at: rfc3339(started),
-        uptime_seconds: uptime.as_secs(),
-        listeners: listeners.collect(),
-        pools,
-        cluster: handles.cluster.as_ref().map(|_| cluster::ClusterResponse::from_handles(&handles)),
-        leader,
-        catalog: CatalogStatusResponse::from_handles(&handles),
-        counts: sum_failures(&handles),
-        children: &children,
-        checks: status_by_area(&problems),
-        as_of: health.timestamp.clone(),
-        health: &health,
-    };
-    Ok((http_status(health.status), Json(detailed)).into_response())
+#[derive(Deserialize, JsonSchema)]
+struct GetReadiness {}
+
+impl Operation for GetReadiness {
+    const ROUTE: ApiRoute =
+        ApiRoute::get("/health", "Check whether this peer accepts traffic: 200, or 503 with the reason")
+            .with_access(RequiredAccess::Nothing)
+            .with_statuses(&[200, 503]);
+    type Response = ReadinessResponse;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let Err(why) = call.handles.ready() else { return Ok(ReadinessResponse { status: "ready", reason: None }) };
+        call.status = StatusCode::SERVICE_UNAVAILABLE;
+        Ok(ReadinessResponse { status: "not_ready", reason: Some(why.name()) })
+    }
 }
 
-/// `GET /api/health/websocket`: the number of upgraded connections on all HTTP listeners of this peer, and the limit.
-pub(crate) async fn websocket_capacity(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
-    /// Share of the connection limit above which the status is `degraded`.
-    const CROWDED: f64 = 0.9;
-    QueryParams::from_uri(&uri, &[])?;
-    let listeners = handles.listeners.now();
-    let of_http = || listeners.iter().filter(|listener| matches!(listener.protocol, "http" | "https"));
-    let active: u64 = of_http().map(|listener| listener.counts.upgrades_open.load(Relaxed)).sum();
-    let open: u64 = of_http().map(|listener| listener.counts.connections_open.load(Relaxed)).sum();
-    let max: u64 = of_http().map(|listener| u64::from(listener.connections_max)).sum();
-    #[expect(clippy::cast_precision_loss, reason = "fewer than 2^52 connections")]
-    let ratio = if max == 0 { 0.0 } else { open as f64 / max as f64 };
-    let status = match handles.ready() {
-        Err(_) => HealthStatus::Unhealthy,
-        Ok(()) if ratio > CROWDED => HealthStatus::Degraded,
-        Ok(()) => HealthStatus::Healthy,
-    };
-    let shown = json!({
-        "status": status,
-        "active_connections": active,
-        "max_connections": max,
-        "connection_ratio": (ratio * 1_000.0).round() / 1_000.0,
-        "timestamp": rfc3339(sys::wall_now()),
-    });
-    Ok((http_status(status), Json(shown)).into_response())
+#[derive(Deserialize, JsonSchema, Serialize)]
+struct GetHealth {}
+
+impl Operation for GetHealth {
+    const ROUTE: ApiRoute = ApiRoute::get("/api/health", "Get the health of the peer, its pools and its cluster")
+        .with_statuses(&[200, 503]);
+    type Response = HealthResponse;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let health = HealthResponse::new(&call.handles, &call.api.problems.current());
+        call.status = http_status(health.status);
+        Ok(health)
+    }
+}
+
+#[derive(Deserialize, JsonSchema, Serialize)]
+struct GetDetailedHealth {}
+
+impl Operation for GetDetailedHealth {
+    const ROUTE: ApiRoute = ApiRoute::get(
+        "/api/health/detailed",
+        "Get the health with all details; `checks` has the status and errors of each area",
+    )
+    .with_statuses(&[200, 503]);
+    type Response = DetailedHealthResponse;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let (view, children) = (call.handles.view.load(), call.handles.children.children());
+        let leader = LeaderResponse::from_handles(&call.handles);
+        let problems = call.api.problems.current();
+        let health = HealthResponse::new(&call.handles, &problems);
+        let uptime = sys::now().saturating_duration_since(call.handles.started);
+        let mut pools: Vec<_> = view.pools().map(|pool| PoolResponse::from_view(pool, &call.handles)).collect();
+        pools.sort_by(|a, b| a.name.cmp(&b.name));
+        let bound = call.handles.listeners.now();
+        let listeners = bound.iter().map(|listener| ListenerResponse {
+            name: listener.name.clone(),
+            address: listener.address,
+            protocol: listener.protocol.to_owned(),
+            pool: listener.pool.clone(),
+            role: listener.role.map(|role| role.name().to_owned()),
+            counts: listener.counts.all().map(|(name, count)| (name.to_owned(), count)).collect(),
+        });
+        call.status = http_status(health.status);
+        Ok(DetailedHealthResponse {
+            peer: PeerInfoResponse {
+                id: call.handles.id.clone(),
+                region: call.handles.region.clone(),
+                version: env!("CARGO_PKG_VERSION").to_owned(),
+            },
+            started_at: rfc3339(call.api.started),
+            uptime_seconds: uptime.as_secs(),
+            listeners: listeners.collect(),
+            pools,
+            cluster: call.handles.cluster.as_ref().map(|_| ClusterResponse::from_handles(&call.handles)),
+            leader,
+            catalog: CatalogStatusResponse::from_handles(&call.handles),
+            counts: sum_failures(&call.handles),
+            children,
+            checks: status_by_area(&problems),
+            as_of: health.timestamp.clone(),
+            health,
+        })
+    }
+}
+
+/// The upgraded connections on all HTTP listeners of a peer, and the limit of all connections.
+#[derive(JsonSchema, Serialize)]
+struct WebSocketHealth {
+    status: HealthStatus,
+    active_connections: u64,
+    max_connections: u64,
+    connection_ratio: f64,
+    timestamp: String,
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct GetWebSocketHealth {}
+
+impl Operation for GetWebSocketHealth {
+    const ROUTE: ApiRoute = ApiRoute::get(
+        "/api/health/websocket",
+        "Get the number of upgraded connections, such as WebSockets, and the connection limit",
+    )
+    .with_statuses(&[200, 503]);
+    type Response = WebSocketHealth;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        /// Share of the connection limit above which the status is `degraded`.
+        const CROWDED: f64 = 0.9;
+        let listeners = call.handles.listeners.now();
+        let of_http = || listeners.iter().filter(|listener| matches!(listener.protocol, "http" | "https"));
+        let active_connections: u64 = of_http().map(|listener| listener.counts.upgrades_open.load(Relaxed)).sum();
+        let open: u64 = of_http().map(|listener| listener.counts.connections_open.load(Relaxed)).sum();
+        let max: u64 = of_http().map(|listener| u64::from(listener.connections_max)).sum();
+        #[expect(clippy::cast_precision_loss, reason = "fewer than 2^52 connections")]
+        let ratio = if max == 0 { 0.0 } else { open as f64 / max as f64 };
+        let status = match call.handles.ready() {
+            Err(_) => HealthStatus::Unhealthy,
+            Ok(()) if ratio > CROWDED => HealthStatus::Degraded,
+            Ok(()) => HealthStatus::Healthy,
+        };
+        call.status = http_status(status);
+        let (connection_ratio, timestamp) = (round_to_thousandths(ratio), now_rfc3339());
+        Ok(WebSocketHealth { status, active_connections, max_connections: max, connection_ratio, timestamp })
+    }
 }
 
 /// Returns the failure counters, summed over all listeners.
-fn sum_failures(handles: &Handles) -> BTreeMap<&'static str, u64> {
+fn sum_failures(handles: &Handles) -> BTreeMap<String, u64> {
     let mut sums: BTreeMap<_, _> = FailureCounts::default().all().collect();
     for (name, value) in handles.listeners.now().iter().flat_map(|listener| listener.failures.all()) {
         *sums.entry(name).or_default() += value;
     }
-    sums
+    sums.into_iter().map(|(name, sum)| (name.to_owned(), sum)).collect()
 }
 
-#[derive(Serialize)]
-struct DetailedHealthResponse<'a> {
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[schemars(rename = "DetailedHealth")]
+pub(crate) struct DetailedHealthResponse {
     #[serde(flatten)]
-    health: &'a HealthResponse,
-    peer: PeerInfoResponse<'a>,
-    started_at: String,
-    uptime_seconds: u64,
-    children: &'a [ChildStatus],
-    listeners: Vec<ListenerResponse<'a>>,
-    pools: Vec<PoolResponse<'a>>,
+    pub(crate) health: HealthResponse,
+    pub(crate) peer: PeerInfoResponse,
+    pub(crate) started_at: String,
+    pub(crate) uptime_seconds: u64,
+    pub(crate) children: Vec<ChildStatus>,
+    pub(crate) listeners: Vec<ListenerResponse>,
+    pub(crate) pools: Vec<PoolResponse>,
     /// Overview of the cluster; `null` if the peer runs alone.
-    cluster: Option<cluster::ClusterResponse>,
+    pub(crate) cluster: Option<ClusterResponse>,
     /// Failure counters of all listeners since the peer started, with one for each kind of timeout.
-    counts: BTreeMap<&'static str, u64>,
+    pub(crate) counts: BTreeMap<String, u64>,
     /// The leader and the electors, as in `/api/v1/leader`.
-    leader: LeaderResponse,
-    catalog: CatalogStatusResponse,
+    pub(crate) leader: LeaderResponse,
+    pub(crate) catalog: CatalogStatusResponse,
     /// Status of each area of the health report.
-    checks: BTreeMap<HealthArea, AreaHealth>,
-    as_of: String,
+    #[serde(default)]
+    pub(crate) checks: BTreeMap<String, AreaHealth>,
+    pub(crate) as_of: String,
 }
 
 /// Catalog that this peer uses.
-#[derive(Serialize)]
-struct CatalogStatusResponse {
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[schemars(rename = "CatalogStatus")]
+pub(crate) struct CatalogStatusResponse {
     /// Revision of the catalog; `null` if the peer uses its own settings file, because the cluster has not committed a
     /// catalog yet.
-    revision: Option<Revision>,
+    pub(crate) revision: Option<Revision>,
     /// Committed revision that this peer cannot use, with the reason, as in `/api/v1/catalog`.
-    behind: Option<Value>,
+    pub(crate) behind: Option<UnusableRevision>,
 }
 
 impl CatalogStatusResponse {
     fn from_handles(handles: &Handles) -> Self {
         let applied = handles.catalog.applied();
-        Self { revision: applied.last_change_number(), behind: catalog::unusable_revision(&applied) }
+        Self { revision: applied.last_change_number(), behind: unusable_revision(&applied) }
     }
 }
 
-#[derive(Serialize)]
-struct PeerInfoResponse<'a> {
-    id: &'a PeerId,
-    region: &'a RegionName,
-    version: &'static str,
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[schemars(rename = "PeerIdentity")]
+pub(crate) struct PeerInfoResponse {
+    pub(crate) id: PeerId,
+    pub(crate) region: RegionName,
+    pub(crate) version: String,
 }
 
-#[derive(Serialize)]
-struct ListenerResponse<'a> {
-    name: &'a ListenerName,
-    address: SocketAddr,
-    protocol: &'static str,
-    pool: &'a PoolName,
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[schemars(rename = "Listener")]
+pub(crate) struct ListenerResponse {
+    pub(crate) name: ListenerName,
+    pub(crate) address: SocketAddr,
+    pub(crate) protocol: String,
+    pub(crate) pool: PoolName,
     /// Role of the PostgreSQL servers to which the listener forwards: `writer` or `reader`.
-    role: Option<&'static str>,
-    counts: BTreeMap<&'static str, u64>,
+    pub(crate) role: Option<String>,
+    pub(crate) counts: BTreeMap<String, u64>,
 }

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use axum::http::StatusCode;
 use evenkeel_control::problems::{HealthStatus, Problem, ProblemCode};
 use evenkeel_core::model::PoolName;
-use evenkeel_core::sys;
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use crate::api::operation::values::rfc3339;
-use crate::api::problems::{ProblemResponse, is_serving};
+use crate::api::operation::values::{Open, now_rfc3339};
+use crate::api::problems::ProblemResponse;
+use crate::api::problems::own::is_serving;
 use crate::peer::Handles;
 
 /// Returns the health status of a peer with these problems.
@@ -61,41 +61,43 @@ impl HealthArea {
 }
 
 /// Status of one area of the health report.
-#[derive(Debug, Eq, PartialEq, Serialize)]
+#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub(crate) struct AreaHealth {
-    status: HealthStatus,
+    pub(crate) status: HealthStatus,
     /// The reasons in words; `null` if there are none.
-    error: Option<String>,
+    pub(crate) error: Option<String>,
 }
 
 /// Returns the status of every area.
-pub(crate) fn status_by_area(problems: &[Problem]) -> BTreeMap<HealthArea, AreaHealth> {
+pub(crate) fn status_by_area(problems: &[Problem]) -> BTreeMap<String, AreaHealth> {
     let result = |area: HealthArea| {
         let reasons =
             || problems.iter().filter(|problem| problem.health.is_some() && HealthArea::of(problem.code) == area);
         let messages: Vec<&str> = reasons().map(|reason| reason.message.as_str()).collect();
         (
-            area,
+            Open::from(area).to_string(),
             AreaHealth { status: health_status(reasons()), error: (!messages.is_empty()).then(|| messages.join(" ")) },
         )
     };
     HealthArea::ALL.map(result).into()
 }
 
-#[derive(Debug, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "PeerHealth")]
 pub(crate) struct HealthResponse {
     pub(crate) status: HealthStatus,
     /// The time of the report.
+    #[serde(default)]
     pub(crate) timestamp: String,
-    ready: bool,
+    pub(crate) ready: bool,
     /// The problems from which the status follows.
-    reasons: Vec<ProblemResponse>,
+    pub(crate) reasons: Vec<ProblemResponse>,
     /// The problems that do not change the status, such as a full region or an alert about errors.
-    other_problems: Vec<ProblemResponse>,
-    pools_total: usize,
-    pools_without_usable_nodes: Vec<PoolName>,
-    children_given_up: Vec<String>,
+    #[serde(default)]
+    pub(crate) other_problems: Vec<ProblemResponse>,
+    pub(crate) pools_total: usize,
+    pub(crate) pools_without_usable_nodes: Vec<PoolName>,
+    pub(crate) children_given_up: Vec<String>,
 }
 
 impl HealthResponse {
@@ -110,7 +112,7 @@ impl HealthResponse {
         let given_up = problems.iter().filter(|problem| problem.code == ProblemCode::ChildGivenUp);
         Self {
             status: health_status(problems),
-            timestamp: rfc3339(sys::wall_now()),
+            timestamp: now_rfc3339(),
             ready: handles.ready().is_ok(),
             reasons: listed(true),
             other_problems: listed(false),

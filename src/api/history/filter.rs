@@ -1,87 +1,133 @@
 //! Filters of queries for the history: the period, and the node, pool or region.
 
-use std::io::{self, Write};
-
 use clap::Args;
-use serde_json::Value;
+use evenkeel_control::history::{HistoryFilter, HistoryKind, HistoryPage, HistoryQuery};
+use evenkeel_core::model::PeerId;
+use evenkeel_core::sys;
+use schemars::JsonSchema;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
-use crate::api::client::RequestArgs;
-use crate::api::client::error::{CliError, print_result};
-use crate::api::client::format::{as_rows, missing_peers_text};
-use crate::api::client::transport::percent_encode;
+use crate::api::client::call::Callable;
+use crate::api::client::error::CliError;
+use crate::api::client::format::missing_peers_text;
+use crate::api::client::table::{Column, format_table};
+use crate::api::client::{RequestArgs, report_progress};
+use crate::api::operation::error::ApiError;
+use crate::api::operation::input::{name_schema, parse_name, time_schema};
+use crate::api::operation::list::{ListResponse, PageRequest};
+use crate::api::operation::values::{parse_time, rfc3339_from_ms};
 
-/// Period of a query for the history
-#[derive(Clone, Debug, Args)]
-pub(crate) struct PeriodArgs {
-    /// Start time, such as -2h or 2026-11-21T03:00:00Z; default: -24h
+/// Time by which the clocks of other peers may be ahead.
+const AHEAD_MS: u64 = 60_000;
+
+#[derive(Args, Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
+pub(crate) struct HistoryScope {
+    /// Start time: RFC 3339, milliseconds since 1970, or relative to now, such as -2h; default: -24h, for samples -1h.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    #[serde(default)]
+    #[schemars(schema_with = "time_schema")]
     pub(crate) since: Option<String>,
-    /// End time; default: now
+    /// End time (exclusive), in the same formats; default: now.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    #[serde(default)]
+    #[schemars(schema_with = "time_schema")]
     pub(crate) until: Option<String>,
-}
-
-/// Node, pool and region to which a query for the history is limited
-#[derive(Clone, Debug, Args)]
-pub(crate) struct FilterArgs {
-    /// Only this node
+    /// Only this node.
     #[arg(long)]
+    #[serde(default)]
+    #[schemars(schema_with = "name_schema")]
     pub(crate) node: Option<String>,
-    /// Only this pool
+    /// Only this pool.
     #[arg(long)]
+    #[serde(default)]
+    #[schemars(schema_with = "name_schema")]
     pub(crate) pool: Option<String>,
-    /// Only this region
+    /// Only this region.
     #[arg(long)]
+    #[serde(default)]
+    #[schemars(schema_with = "name_schema")]
     pub(crate) region: Option<String>,
 }
 
-/// A filter of a query for the history: the name of its flag, which is also the name of the parameter in the API, and
-/// its value.
-type SetFilter<'a> = (&'static str, &'a str);
-
-/// Returns the filters that the user has set for a query. `more` are the filters that only one command has.
-pub(crate) fn given_filters<'a, const N: usize>(
-    period: &'a PeriodArgs,
-    filter: &'a FilterArgs,
-    more: [(&'static str, &'a Option<String>); N],
-) -> Vec<SetFilter<'a>> {
-    let filters = [
-        ("since", &period.since),
-        ("until", &period.until),
-        ("node", &filter.node),
-        ("pool", &filter.pool),
-        ("region", &filter.region),
-    ];
-    filters.into_iter().chain(more).filter_map(|(name, value)| Some((name, value.as_deref()?))).collect()
-}
-
-/// Converts filters to the query of a URL.
-pub(crate) fn build_query(filters: &[SetFilter<'_>]) -> String {
-    filters.iter().map(|(name, value)| format!("{name}={}&", percent_encode(value))).collect()
-}
-
-/// Prints a list from the history. If it is empty, a message on standard error replaces the table. `items` is the name
-/// of its items, and `default_period` the period that the API searches by default.
-pub(crate) fn print_matches(
-    request: &RequestArgs,
-    body: &Value,
-    (items, default_period): (&str, &str),
-    filters: &[SetFilter<'_>],
-    text: impl FnOnce() -> String,
-) -> Result<(), CliError> {
-    if request.json || !as_rows(&body["items"]).is_empty() {
-        return print_result(request, body, text);
+impl HistoryScope {
+    /// Creates the query for a page. Without `since`, the period is the last `since_ms`.
+    pub(crate) fn to_query(
+        &self,
+        page: &PageRequest,
+        kind: HistoryKind,
+        since_ms: u64,
+    ) -> Result<HistoryQuery, ApiError> {
+        let now_ms = sys::wall_now_ms();
+        let at = |name: &str, text: &Option<String>| {
+            let hint = "Use a time such as 2026-11-21T03:00:00Z, milliseconds since 1970, or -2h for two hours ago.";
+            let invalid =
+                |text, why| ApiError::bad_query(format!("Invalid value {text:?} for \"{name}\": {why}"), hint);
+            text.as_deref()
+                .map(|text| parse_time(text, now_ms).map_err(|why| invalid(text.to_owned(), why)))
+                .transpose()
+        };
+        let until_ms = at("until", &self.until)?.unwrap_or(now_ms + AHEAD_MS);
+        let from_ms = at("since", &self.since)?.unwrap_or_else(|| until_ms.min(now_ms).saturating_sub(since_ms));
+        if from_ms >= until_ms {
+            let message = format!(
+                "The start time {} is not before the end time {}",
+                rfc3339_from_ms(from_ms),
+                rfc3339_from_ms(until_ms)
+            );
+            return Err(ApiError::bad_query(message, "Use an earlier start (since), or a later end (until)."));
+        }
+        let only = HistoryFilter {
+            kind: None,
+            node: parse_name("node", self.node.as_deref())?,
+            pool: parse_name("pool", self.pool.as_deref())?,
+            region: parse_name("region", self.region.as_deref())?,
+        };
+        let invalid =
+            |after| ApiError::bad_parameter("after", after, "Use the value of `next` from the previous page.");
+        let after = page.after.as_deref().map(|after| after.parse().map_err(|_| invalid(after)));
+        Ok(HistoryQuery { what: kind, from_ms, until_ms, after: after.transpose()?, limit: page.limit(), only })
     }
-    // There is no other place to report an error of standard error.
-    let _ = writeln!(io::stderr(), "{}", no_match_text(items, default_period, filters));
-    print_result(request, body, || missing_peers_text(body).trim_start().to_owned())
+
+    /// Says that no items are in this scope. `default_period` is the period that the API searches by default, and `more`
+    /// the name and the value of a filter that only one command has.
+    pub(crate) fn no_match_text(&self, items: &str, default_period: &str, more: Option<(&str, &String)>) -> String {
+        let Self { since, until, node, pool, region } = self;
+        let period =
+            if since.is_some() || until.is_some() { String::new() } else { format!(" in the last {default_period}") };
+        let filters = [("since", since), ("until", until), ("node", node), ("pool", pool), ("region", region)];
+        let filters = filters.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?))).chain(more);
+        let filters: String = filters.map(|(name, value)| format!(" --{name} {value}")).collect();
+        if filters.is_empty() { format!("No {items}{period}") } else { format!("No {items}{period} match{filters}") }
+    }
 }
 
-fn no_match_text(items: &str, default_period: &str, filters: &[SetFilter<'_>]) -> String {
-    let has_period = filters.iter().any(|(name, _)| ["since", "until"].contains(name));
-    let period = if has_period { String::new() } else { format!(" in the last {default_period}") };
-    let filters: String = filters.iter().map(|(name, value)| format!(" --{name} {value}")).collect();
-    if filters.is_empty() { format!("No {items}{period}") } else { format!("No {items}{period} match{filters}") }
+/// Creates the response with a page of the history.
+pub(crate) fn page_response<T, S>(
+    page: HistoryPage<T>,
+    show: impl Fn(T) -> S,
+    missing: Vec<PeerId>,
+) -> ListResponse<S> {
+    ListResponse::new(page.items.into_iter().map(show).collect(), page.next.map(|next| next.to_string()), missing)
+}
+
+/// Prints a list from the history. If it is empty, the text `no_match` on standard error replaces the table.
+pub(crate) async fn show_matches<T: DeserializeOwned>(
+    request: &RequestArgs,
+    operation: &impl Callable<Response = ListResponse<T>>,
+    columns: &[Column<T>],
+    no_match: &str,
+    color: bool,
+) -> Result<(), CliError> {
+    let text = |list: ListResponse<T>| {
+        let missing = missing_peers_text(&list.missing_peers);
+        if !list.items.is_empty() {
+            return format_table(columns, &list.items, color) + &missing;
+        }
+        report_progress(no_match);
+        missing.trim_start().to_owned()
+    };
+    request.show(operation, text).await
 }
 
 #[cfg(test)]
@@ -90,16 +136,15 @@ mod tests {
 
     #[test]
     fn an_empty_list_names_the_filters_that_are_set() {
-        let mut period = PeriodArgs { since: None, until: None };
-        let mut filter = FilterArgs { node: None, pool: None, region: None };
-        let kind = Some("plan_ended".to_owned());
-        let text = |filters: &[SetFilter<'_>]| no_match_text("events", "24 hours", filters);
-        assert_eq!(text(&given_filters(&period, &filter, [("kind", &None)])), "No events in the last 24 hours");
-        filter.node = Some("web-9".to_owned());
-        let filters = given_filters(&period, &filter, [("kind", &kind)]);
-        assert_eq!(text(&filters), "No events in the last 24 hours match --node web-9 --kind plan_ended");
-        assert_eq!(build_query(&filters), "node=web-9&kind=plan_ended&");
-        period.since = Some("-2h".to_owned());
-        assert_eq!(text(&given_filters(&period, &filter, [])), "No events match --since -2h --node web-9");
+        let (mut scope, kind) = (HistoryScope::default(), "plan_ended".to_owned());
+        let text = |scope: &HistoryScope, more| scope.no_match_text("events", "24 hours", more);
+        assert_eq!(text(&scope, None), "No events in the last 24 hours");
+        scope.node = Some("web-9".to_owned());
+        assert_eq!(
+            text(&scope, Some(("kind", &kind))),
+            "No events in the last 24 hours match --node web-9 --kind plan_ended"
+        );
+        scope.since = Some("-2h".to_owned());
+        assert_eq!(text(&scope, None), "No events match --since -2h --node web-9");
     }
 }

@@ -5,30 +5,33 @@ pub(crate) mod filter;
 pub(crate) mod page;
 pub(crate) mod traffic;
 
-use axum::extract::State;
-use axum::http::Uri;
-use axum::response::Response;
-use evenkeel_control::history::{
-    self, HistoryFilter, HistoryKind, HistoryQuery, RegionSample, Resolution, TimelinePosition,
-};
+use std::sync::atomic::Ordering::Relaxed;
+
+use clap::Args;
+use evenkeel_control::history::{self, HistoryCounters, HistoryKind, HistoryQuery, RegionSample, Resolution};
 use evenkeel_core::model::{NodeSample, PeerId, RegionName};
 use evenkeel_core::sys;
+use evenkeel_core::telemetry::metrics;
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
+use self::filter::{HistoryScope, page_response};
+use super::metrics::writer::{EncodeResult, MetricReader, MetricsWriter};
+use super::operation::endpoint::Endpoint;
 use super::operation::error::ApiError;
-use super::operation::list::{PageRequest, QueryParams, list_response};
-use super::operation::values::{parse_time, rfc3339_from_ms};
+use super::operation::input::{name_schema, time_schema};
+use super::operation::list::ListResponse;
+use super::operation::lookup::find_peer;
+use super::operation::values::rfc3339_from_ms;
+use super::operation::{ApiRoute, Call, Operation};
 use crate::peer::Handles;
 
-/// Query parameters that set the period of a request for the history.
-pub(crate) const RANGE: [&str; 2] = ["since", "until"];
-/// Query parameters that filter the history.
-pub(crate) const FILTERS: [&str; 3] = ["node", "pool", "region"];
+pub(crate) fn endpoints() -> Vec<Endpoint> {
+    vec![Endpoint::of::<ListSamples>(), Endpoint::of::<ListRegionSamples>()]
+}
+
 /// Default period of a list of metrics, if the request has no `since`: an hour.
 const SINCE_MS: u64 = 3_600_000;
-/// Time by which the clocks of other peers may be ahead.
-const AHEAD_MS: u64 = 60_000;
 
 const RESOLUTIONS: [(&str, Resolution); 4] = [
     ("measured", Resolution::Measured),
@@ -37,21 +40,40 @@ const RESOLUTIONS: [(&str, Resolution); 4] = [
     ("all", Resolution::Whole),
 ];
 
-/// `GET /api/v1/history/samples?since=&until=&node=&pool=&region=&resolution=&peer=`: lists metrics of nodes over time.
-pub(crate) async fn samples(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
-    let params =
-        QueryParams::from_uri(&uri, &[&["resolution", "peer"], &FILTERS[..], &RANGE, &PageRequest::PARAMS].concat())?;
-    let mut query = parse_history_query(&params, HistoryKind::Events, SINCE_MS)?;
-    let resolution = parse_resolution(&handles, &params, &query)?;
-    query.what = HistoryKind::Samples(resolution);
-    let of = params.get("peer").map(|id| find_peer(&handles, id)).transpose()?;
-    let (page, missing) = handles.samples(query, of.as_ref()).await;
-    let now_ms = sys::wall_now_ms();
-    let shown = |sample: NodeSample| {
-        let sample = if resolution == Resolution::Whole { end_at_latest(sample, now_ms) } else { sample };
-        SampleResponse { at: rfc3339_from_ms(sample.at_ms), peer: of.clone(), sample }
-    };
-    Ok(page_response(page, shown, missing))
+#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+struct ListSamples {
+    #[command(flatten)]
+    #[serde(flatten)]
+    scope: HistoryScope,
+    /// Interval of the values: `measured` (as recorded), `5m`, `1h`, or `all` (one for the whole period). Default: it
+    /// depends on the period; `evenkeel` without --node and --json uses `all`.
+    #[arg(long)]
+    #[schemars(extend("enum" = RESOLUTIONS.map(|(name, _)| name)))]
+    resolution: Option<String>,
+    /// Only measurements of this peer; default: all peers combined.
+    #[arg(long)]
+    #[serde(default)]
+    #[schemars(schema_with = "name_schema")]
+    peer: Option<String>,
+}
+
+impl Operation for ListSamples {
+    const ROUTE: ApiRoute = ApiRoute::list("/api/v1/history/samples", "List metrics of nodes over time");
+    type Response = ListResponse<SampleResponse>;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let mut query = self.scope.to_query(&call.page, HistoryKind::Events, SINCE_MS)?;
+        let resolution = parse_resolution(&call.handles, self.resolution.as_deref(), &query)?;
+        query.what = HistoryKind::Samples(resolution);
+        let of = self.peer.as_deref().map(|id| find_peer(&call.handles, id)).transpose()?;
+        let (page, missing) = call.handles.samples(query, of.as_ref()).await;
+        let now_ms = sys::wall_now_ms();
+        let shown = |sample: NodeSample| {
+            let sample = if resolution == Resolution::Whole { end_at_latest(sample, now_ms) } else { sample };
+            SampleResponse { at: rfc3339_from_ms(sample.at_ms), peer: of.clone(), sample }
+        };
+        Ok(page_response(page, shown, missing))
+    }
 }
 
 /// Limits the interval of a sample to the time until now. Queries end later, because the clocks of other peers may be
@@ -61,64 +83,47 @@ fn end_at_latest(sample: NodeSample, now_ms: u64) -> NodeSample {
     NodeSample { interval_s: sample.interval_s.min(until_now_s), ..sample }
 }
 
-/// `GET /api/v1/lb/health/history?region=&since=&until=&resolution=`: lists metrics of regions over time.
-pub(crate) async fn regions(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
-    let params = QueryParams::from_uri(&uri, &[&["resolution", "region"], &RANGE[..], &PageRequest::PARAMS].concat())?;
-    let mut query = parse_history_query(&params, HistoryKind::Events, 24 * SINCE_MS)?;
-    let resolution = parse_resolution(&handles, &params, &query)?;
-    if resolution == Resolution::Whole {
-        return Err(ApiError::bad_query("Resolution \"all\" is not available for regions", "Use measured, 5m or 1h."));
-    }
-    query.what = HistoryKind::Regions(resolution);
-    let (page, missing) = handles.region_samples(query).await;
-    Ok(page_response(page, RegionSampleResponse::from_sample, missing))
+#[derive(Deserialize, JsonSchema)]
+struct ListRegionSamples {
+    /// Interval of the metrics. Default: depends on the period.
+    #[schemars(extend("enum" = ["measured", "5m", "1h"]))]
+    resolution: Option<String>,
+    /// Only this region.
+    #[serde(default)]
+    #[schemars(schema_with = "name_schema")]
+    region: Option<String>,
+    /// Start time: RFC 3339, milliseconds since 1970, or relative to now, such as -2h.
+    #[serde(default)]
+    #[schemars(schema_with = "time_schema")]
+    since: Option<String>,
+    /// End time (exclusive), in the same formats. Default: now.
+    #[serde(default)]
+    #[schemars(schema_with = "time_schema")]
+    until: Option<String>,
 }
 
-/// Parses a query for the history: its period, filters and page. Without `since`, the period is the last `since_ms`.
-pub(crate) fn parse_history_query(
-    params: &QueryParams,
-    kind: HistoryKind,
-    since_ms: u64,
-) -> Result<HistoryQuery, ApiError> {
-    let now_ms = sys::wall_now_ms();
-    let at = |name: &str| {
-        let at = params.get(name).map(|text| parse_time(text, now_ms).map_err(|error| (text, error)));
-        at.transpose().map_err(|(text, error)| {
-            let hint = "Use a time such as 2026-11-21T03:00:00Z, milliseconds since 1970, or -2h for two hours ago.";
-            ApiError::bad_query(format!("Invalid value {text:?} for \"{name}\": {error}"), hint)
-        })
-    };
-    let until_ms = at("until")?.unwrap_or(now_ms + AHEAD_MS);
-    let from_ms = at("since")?.unwrap_or_else(|| until_ms.min(now_ms).saturating_sub(since_ms));
-    if from_ms >= until_ms {
-        let message = format!(
-            "The start time {} is not before the end time {}",
-            rfc3339_from_ms(from_ms),
-            rfc3339_from_ms(until_ms)
-        );
-        return Err(ApiError::bad_query(message, "Use an earlier start (since), or a later end (until)."));
+impl Operation for ListRegionSamples {
+    const ROUTE: ApiRoute = ApiRoute::list("/api/v1/lb/health/history", "List metrics of regions over time");
+    type Response = ListResponse<RegionSampleResponse>;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let scope = HistoryScope { since: self.since, until: self.until, region: self.region, node: None, pool: None };
+        let mut query = scope.to_query(&call.page, HistoryKind::Events, 24 * SINCE_MS)?;
+        let resolution = parse_resolution(&call.handles, self.resolution.as_deref(), &query)?;
+        if resolution == Resolution::Whole {
+            return Err(ApiError::bad_query(
+                "Resolution \"all\" is not available for regions",
+                "Use measured, 5m or 1h.",
+            ));
+        }
+        query.what = HistoryKind::Regions(resolution);
+        let (page, missing) = call.handles.region_samples(query).await;
+        Ok(page_response(page, RegionSampleResponse::from_sample, missing))
     }
-    let only = HistoryFilter {
-        kind: None,
-        node: params.parse_name("node")?,
-        pool: params.parse_name("pool")?,
-        region: params.parse_name("region")?,
-    };
-    let page = PageRequest::from_params(params)?;
-    let after = page.after().map(|after| {
-        let error = |_| {
-            ApiError::bad_query(
-                format!("Invalid value {after:?} for \"after\""),
-                "Use the value of `next` from the previous page.",
-            )
-        };
-        after.parse::<TimelinePosition>().map_err(error)
-    });
-    Ok(HistoryQuery { what: kind, from_ms, until_ms, after: after.transpose()?, limit: page.limit(), only })
 }
 
-fn parse_resolution(handles: &Handles, params: &QueryParams, query: &HistoryQuery) -> Result<Resolution, ApiError> {
-    let Some(requested) = params.get("resolution") else {
+fn parse_resolution(handles: &Handles, name: Option<&str>, query: &HistoryQuery) -> Result<Resolution, ApiError> {
+    let Some(requested) = name else {
         return Ok(handles.history.resolution(query.from_ms, query.until_ms));
     };
     let found = RESOLUTIONS.iter().find(|(name, _)| *name == requested).map(|(_, resolution)| *resolution);
@@ -131,32 +136,16 @@ fn parse_resolution(handles: &Handles, params: &QueryParams, query: &HistoryQuer
     })
 }
 
-fn find_peer(handles: &Handles, id: &str) -> Result<PeerId, ApiError> {
-    let peers = super::peers::peer_states(handles);
-    let found = peers.iter().find(|peer| peer.id.as_str() == id).map(|peer| peer.id.clone());
-    found.ok_or_else(|| ApiError::unknown("peer", id, peers.iter().map(|peer| peer.id.as_str())))
-}
-
-/// Creates the response with a page of the history.
-pub(crate) fn page_response<T, S: Serialize>(
-    page: history::HistoryPage<T>,
-    show: impl Fn(T) -> S,
-    missing_peers: Vec<PeerId>,
-) -> Response {
-    let next = page.next.map(|next| next.to_string());
-    list_response(page.items.into_iter().map(show).collect(), next.as_deref(), missing_peers)
-}
-
-#[derive(JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "SampleOfNode")]
 pub(crate) struct SampleResponse {
     /// The start of the interval.
-    at: String,
+    pub(crate) at: String,
     /// The peer that measured it, if the request named one.
     #[serde(skip_serializing_if = "Option::is_none")]
-    peer: Option<PeerId>,
+    pub(crate) peer: Option<PeerId>,
     #[serde(flatten)]
-    sample: NodeSample,
+    pub(crate) sample: NodeSample,
 }
 
 /// Metrics of a region in one interval.
@@ -202,6 +191,22 @@ impl RegionSampleResponse {
             errors: sample.errors,
         }
     }
+}
+
+pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
+    // A peer that stores no history on disk has no counters of it.
+    let counts = handles.history.counts();
+    let of_history: [MetricReader<HistoryCounters, u64>; 4] = [
+        (metrics::HISTORY_RECORDS, |counts| counts.written.load(Relaxed)),
+        (metrics::HISTORY_DROPPED, |counts| counts.dropped.load(Relaxed)),
+        (metrics::HISTORY_DAMAGED, |counts| counts.damaged.load(Relaxed)),
+        (metrics::HISTORY_SIZE, |counts| counts.bytes.load(Relaxed)),
+    ];
+    for (metric, read) in of_history {
+        page.write_single(metric, counts.map(read))?;
+    }
+    let is_failing = counts.map(|counts| counts.state() == history::State::Failing);
+    page.write_single(metrics::HISTORY_FAILING, is_failing)
 }
 
 #[cfg(test)]

@@ -10,7 +10,6 @@ use evenkeel_core::model::{NodeId, NodeSample, PeerId, RegionName};
 use evenkeel_core::report::WeightedMean;
 use evenkeel_core::sys;
 
-use crate::api::peers::dead_peers;
 use crate::peer::Handles;
 
 /// Number of node samples that one query reads. Larger queries would take longer than peers wait for each other.
@@ -80,7 +79,7 @@ pub(crate) async fn load_traffic(
 ) -> TrafficHistory {
     let (now_ms, resolution) = (sys::wall_now_ms(), handles.history.resolution(period.start, period.end));
     // If a peer is back whose data was missing, everything is read again.
-    let dead = dead_peers(&handles);
+    let dead = handles.dead_peers();
     let previous = previous.filter(|previous| previous.missing.iter().all(|peer| dead.contains(peer)));
     let mut points = previous.map(|previous| settled_points(&previous.points, period.start)).unwrap_or_default();
     let from_ms = points.last().map_or(period.start, |last| last.at_ms + u64::from(last.interval_s) * 1_000);

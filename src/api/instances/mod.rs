@@ -7,30 +7,37 @@ pub(crate) mod registration;
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use axum::extract::State;
-use axum::http::Uri;
-use axum::response::Response;
 use evenkeel_control::discovery::InstanceStatus;
 use evenkeel_core::model::{Node, NodeAddress, NodeId, PeerId, PoolName, RunState};
 use evenkeel_core::sys;
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
+use super::operation::endpoint::Endpoint;
 use super::operation::error::ApiError;
-use super::operation::list::{PageRequest, QueryParams};
-use super::operation::values::{rfc3339_from_ms, whole_ms};
+use super::operation::list::ListResponse;
+use super::operation::values::{Open, rfc3339_from_ms, whole_ms};
+use super::operation::{ApiRoute, Call, Operation};
 use crate::peer::Handles;
 
+pub(crate) fn endpoints() -> Vec<Endpoint> {
+    vec![
+        Endpoint::of::<ListInstances>(),
+        Endpoint::of::<registration::Register>(),
+        Endpoint::of::<registration::Deregister>(),
+    ]
+}
+
 /// The source of a node, and the end of its lease.
-#[derive(Clone, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "Source")]
 pub(crate) struct SourceResponse {
     /// `catalog`, `scaling`, `docker`, `exec` or `registered`.
-    kind: &'static str,
+    pub(crate) kind: String,
     /// The peer that reads the source, or that gets the renewals.
-    peer: Option<PeerId>,
+    pub(crate) peer: Option<PeerId>,
     /// True if only that peer can reach the instance.
-    local: bool,
+    pub(crate) local: bool,
     /// The end of the lease; `null`: the node counts for as long as its source lists it. If the peer is silent, the
     /// node stays after this time while it passes its health checks.
     pub(crate) until: Option<String>,
@@ -38,7 +45,7 @@ pub(crate) struct SourceResponse {
 
 impl SourceResponse {
     fn from_instance(instance: &InstanceStatus) -> Self {
-        let (kind, peer) = (instance.source.kind(), Some(instance.peer.clone()));
+        let (kind, peer) = (instance.source.kind().to_owned(), Some(instance.peer.clone()));
         Self { kind, peer, local: instance.is_local, until: instance.until.map(format_instant) }
     }
 
@@ -66,39 +73,44 @@ impl<'a> NodeSources<'a> {
         if let Some(instance) = self.discovered.get(&node.id) {
             return SourceResponse::from_instance(instance);
         }
-        let state = self.handles.state();
-        let is_started = state.applied.managed().is_some_and(|managed| managed.started.contains_key(&node.id));
+        let is_started = self.handles.state().applied.is_started(&node.id);
         let kind = if is_started || node.run == RunState::Starting { "scaling" } else { "catalog" };
-        SourceResponse { kind, peer: None, local: false, until: None }
+        SourceResponse { kind: kind.to_owned(), ..SourceResponse::default() }
     }
 }
 
 /// A running container, an entry of a command's list, or a registration.
-#[derive(JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "Instance")]
 pub(crate) struct InstanceResponse {
     /// Also the id of its node.
-    id: NodeId,
+    pub(crate) id: NodeId,
     /// `null` if its labels are invalid.
-    pool: Option<PoolName>,
+    pub(crate) pool: Option<PoolName>,
     /// `null` if its labels are invalid.
-    address: Option<NodeAddress>,
-    source: SourceResponse,
+    pub(crate) address: Option<Open<NodeAddress>>,
+    pub(crate) source: SourceResponse,
     /// The reason why it is no node at this peer; `null` if it is one.
-    refusal: Option<String>,
+    pub(crate) refusal: Option<String>,
 }
 
-/// `GET /api/v1/instances`: lists the instances that the sources of all peers have found.
-pub(crate) async fn list(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
-    let page = PageRequest::from_params(&QueryParams::from_uri(&uri, &PageRequest::PARAMS)?)?;
-    let show = |of: &InstanceStatus| InstanceResponse {
-        id: of.id.clone(),
-        pool: of.pool.clone(),
-        address: of.address.clone(),
-        source: SourceResponse::from_instance(of),
-        refusal: of.refusal.clone(),
-    };
-    Ok(page.paginate(handles.discovery.instances(), |of| of.id.as_str(), show, &handles))
+#[derive(Deserialize, JsonSchema, Serialize)]
+pub(crate) struct ListInstances {}
+
+impl Operation for ListInstances {
+    const ROUTE: ApiRoute = ApiRoute::list("/api/v1/instances", "List discovered and registered instances");
+    type Response = ListResponse<InstanceResponse>;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let show = |of: InstanceStatus| InstanceResponse {
+            source: SourceResponse::from_instance(&of),
+            id: of.id,
+            pool: of.pool,
+            address: of.address.map(Open::from),
+            refusal: of.refusal,
+        };
+        Ok(call.paginate(call.handles.discovery.instances(), |of| of.id.to_string(), show))
+    }
 }
 
 /// Formats a time in the past or the future by the wall clock.

@@ -1,4 +1,4 @@
-//! Metrics of the traffic of clients: listeners, access logs, traces, limits and DNS queries.
+//! Metrics of the traffic of clients: listeners, access logs, traces and limits.
 
 pub(crate) mod page;
 
@@ -18,8 +18,7 @@ use crate::peer::Handles;
 pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
     write_listeners(handles, page)?;
     write_logs_and_traces(handles, page)?;
-    write_limits(handles, page)?;
-    write_dns(handles, page)
+    write_limits(handles, page)
 }
 
 fn write_listeners(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
@@ -80,12 +79,4 @@ fn write_limits(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult
     page.write_single(metrics::LIMIT_MEMORY, [handles.limits.limiter.bytes()])?;
     page.write_single(metrics::LIMIT_FORGOTTEN, [handles.limits.limiter.forgotten()])?;
     page.write_single(metrics::LIMIT_UNCOUNTED, [handles.limits.limiter.uncounted()])
-}
-
-/// Writes the metrics of the DNS server. A peer without `[dns]` has none.
-fn write_dns(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
-    let counters = handles.dns.as_ref().map(|dns| &dns.counters);
-    let results = counters.iter().flat_map(|counters| counters.by_result());
-    page.write_metric(metrics::DNS_QUERIES, results.map(|(name, count)| ([name], count)))?;
-    page.write_single(metrics::DNS_LIMITED, counters.iter().map(|counters| counters.rate_limited_queries()))
 }

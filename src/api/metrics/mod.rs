@@ -1,34 +1,51 @@
-//! `/metrics`: the counters of the peer, which are read at each scrape. Each file of this folder has the metrics of one
-//! subject, and `writer.rs` writes them.
+//! `/metrics`: the counters of the peer, which are read at each scrape. The folders of the subjects have their metrics,
+//! and `writer.rs` writes them.
 
-pub(crate) mod cluster;
-pub(crate) mod consensus;
 pub(crate) mod writer;
 
-use axum::extract::State;
-use axum::http::{Uri, header};
+use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, text};
 use prometheus_client::registry::Registry;
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 use self::writer::{EncodeResult, MetricsWriter};
+use super::operation::endpoint::Endpoint;
 use super::operation::error::ApiError;
-use super::operation::list::QueryParams;
-use super::operation::state::ApiState;
+use super::operation::{ApiRoute, ApiState, Call, Operation};
+use super::{
+    addresses, alerts, catalog, certificates, dns, election, failover, health, history, listeners, peers, pools,
+};
+
+pub(crate) fn endpoints() -> Vec<Endpoint> {
+    vec![Endpoint::of::<GetMetrics>()]
+}
 
 /// Media type of OpenMetrics 1.0, which Prometheus reads.
 const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// `GET /metrics`: returns all metrics, for Prometheus.
-pub(crate) async fn scrape(State(state): State<ApiState>, uri: Uri) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let mut registry = Registry::default();
-    registry.register_collector(Box::new(MetricsCollector(state)));
-    let mut page = String::new();
-    // Writing to a String cannot fail.
-    let _ = text::encode(&mut page, &registry);
-    Ok(([(header::CONTENT_TYPE, CONTENT_TYPE)], page).into_response())
+#[derive(Deserialize, JsonSchema)]
+struct GetMetrics {}
+
+impl Operation for GetMetrics {
+    const ROUTE: ApiRoute =
+        ApiRoute::get("/metrics", "Get all metrics, for Prometheus").with_media_types(CONTENT_TYPE, None);
+    type Response = String;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let mut registry = Registry::default();
+        registry.register_collector(Box::new(MetricsCollector(call.api.clone())));
+        let mut page = String::new();
+        // Writing to a String cannot fail.
+        let _ = text::encode(&mut page, &registry);
+        Ok(page)
+    }
+
+    async fn respond(self, mut call: Call) -> Result<Response, ApiError> {
+        Ok(([(header::CONTENT_TYPE, CONTENT_TYPE)], self.run(&mut call).await?).into_response())
+    }
 }
 
 #[derive(Debug)]
@@ -38,11 +55,20 @@ impl Collector for MetricsCollector {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> EncodeResult {
         let Self(state) = self;
         let mut page = MetricsWriter::new(encoder);
-        super::health::metrics::write_metrics(state, &mut page)?;
-        consensus::write_metrics(&state.handles, &mut page)?;
-        cluster::write_metrics(&state.handles, &mut page)?;
-        super::peers::metrics::write_metrics(&state.handles, &mut page)?;
-        super::pools::metrics::write_metrics(&state.handles, &mut page)?;
-        super::listeners::write_metrics(&state.handles, &mut page)
+        health::metrics::write_metrics(state, &mut page)?;
+        let subjects = [
+            certificates::write_metrics,
+            addresses::write_metrics,
+            history::write_metrics,
+            election::write_metrics,
+            catalog::write_metrics,
+            failover::write_metrics,
+            alerts::write_metrics,
+            peers::metrics::write_metrics,
+            pools::metrics::write_metrics,
+            listeners::write_metrics,
+            dns::write_metrics,
+        ];
+        subjects.into_iter().try_for_each(|write| write(state.problems.handles(), &mut page))
     }
 }

@@ -1,14 +1,14 @@
 //! `evenkeel check-node`: runs the health checks of a node now, and prints the duration of each phase.
 
 use clap::Args;
-use hyper::Method;
-use serde_json::{Value, json};
+use evenkeel_core::model::Health;
 
+use super::checks::{CheckNodes, CheckNodesResponse, NodeCheckResponse};
 use crate::api::client::RequestArgs;
-use crate::api::client::error::{CliError, print_result};
-use crate::api::client::format::{as_rows, format_count, format_number, format_value, missing_peers_text};
+use crate::api::client::error::CliError;
+use crate::api::client::format::{format_count, format_number, missing_peers_text, or_dash};
 use crate::api::client::table::{Column, format_list};
-use crate::api::client::transport::{RequestContent, block_on, send};
+use crate::api::operation::values::Open;
 
 /// Node to check, and the peer that checks it.
 #[derive(Clone, Debug, Args)]
@@ -24,48 +24,45 @@ pub(crate) struct CheckNodeArgs {
 }
 
 /// Runs `evenkeel check-node`. The exit code is 1 if a critical check fails, or if no peer responds.
-pub(crate) fn check_node(args: &CheckNodeArgs, color: bool) -> Result<(), CliError> {
-    let mut sent = json!({ "node": args.node });
-    if let Some(from) = &args.from {
-        sent["from"] = from.as_str().into();
-    }
-    let content = RequestContent::from_json(&sent);
-    let body = block_on(send(&args.request.api, Method::POST, "/api/v1/lb/health/check", &content))?.into_body()?;
-    print_result(&args.request, &body, || results_text(&body, color))?;
-    if has_failed(&body) { Err(CliError::Reported(1)) } else { Ok(()) }
+pub(crate) async fn check_node(args: &CheckNodeArgs, color: bool) -> Result<(), CliError> {
+    let checks = CheckNodes { node: Some(args.node.clone()), from: args.from.clone(), ..CheckNodes::default() };
+    let reply = args.request.api.call(&checks).await?;
+    args.request.print_reply(&reply, |body| results_text(&body, color))?;
+    if has_failed(&reply.read()?) { Err(CliError::Reported(1)) } else { Ok(()) }
 }
 
 /// Returns true if a critical check found the node down, or if no peer responded that could have checked it.
-fn has_failed(body: &Value) -> bool {
-    let [checks, missing_peers] = ["items", "missing_peers"].map(|key| as_rows(&body[key]));
-    let is_down = |check: &Value| check["critical"] == true && check["found"] == "down";
-    checks.iter().any(is_down) || (checks.is_empty() && !missing_peers.is_empty())
+fn has_failed(CheckNodesResponse { items, missing_peers, .. }: &CheckNodesResponse) -> bool {
+    let is_down = |check: &NodeCheckResponse| check.row.critical && check.row.found == Some(Health::Down);
+    items.iter().any(is_down) || (items.is_empty() && !missing_peers.is_empty())
 }
 
-const COLUMNS: [Column<Value>; 9] = [
-    ("PEER", |check| format_value(&check["peer"])),
-    ("CHECK", |check| format_value(&check["check"])),
-    ("ADDRESS", |check| format_value(&check["address"])),
-    ("STATUS", |check| format_value(&check["found"])),
-    (">DNS", |check| format_number(&check["resolve_ms"], " ms")),
-    (">CONNECT", |check| format_number(&check["connect_ms"], " ms")),
-    (">TLS", |check| format_number(&check["tls_ms"], " ms")),
-    (">RESPONSE", |check| format_number(&check["answer_ms"], " ms")),
-    ("RESULT", |check| format_value(&check["result"])),
+const COLUMNS: [Column<NodeCheckResponse>; 9] = [
+    ("PEER", |check| check.peer.to_string()),
+    ("CHECK", |check| check.row.check.to_string()),
+    ("ADDRESS", |check| or_dash(check.row.address.as_ref())),
+    ("STATUS", |check| or_dash(check.row.found.map(Open::from))),
+    (">DNS", |check| format_number(check.row.resolve_ms, " ms")),
+    (">CONNECT", |check| format_number(check.row.connect_ms, " ms")),
+    (">TLS", |check| format_number(check.row.tls_ms, " ms")),
+    (">RESPONSE", |check| format_number(check.row.answer_ms, " ms")),
+    ("RESULT", |check| check.row.result.to_string()),
 ];
 
-fn results_text(body: &Value, color: bool) -> String {
-    let mut text = format_list(&COLUMNS, as_rows(&body["items"]), "No health check was run", color);
-    if let Some(left_out @ 1..) = body["left_out"].as_u64() {
-        let skipped = format_count(left_out, "check was", "checks were");
+fn results_text(body: &CheckNodesResponse, color: bool) -> String {
+    let mut text = format_list(&COLUMNS, &body.items, "No health check was run", color);
+    if body.left_out > 0 {
+        let skipped = format_count(body.left_out as u64, "check was", "checks were");
         text += &format!("\n{skipped} skipped: there were too many, or no time was left\n");
     }
-    text + &missing_peers_text(body)
+    text + &missing_peers_text(&body.missing_peers)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::tests::complete;
+    use serde_json::json;
 
     #[test]
     fn results_show_the_time_of_each_phase_and_the_missing_peers() {
@@ -74,7 +71,8 @@ mod tests {
                 200 in 1.8 ms",
             "resolve_ms": null, "connect_ms": 0.42, "tls_ms": null, "answer_ms": 1.38
         });
-        let text = results_text(&json!({ "items": [row], "left_out": 2, "missing_peers": ["fra-1"] }), false);
+        let text =
+            results_text(&complete(&json!({ "items": [row], "left_out": 2, "missing_peers": ["fra-1"] })), false);
         let cells: Vec<Vec<&str>> = text.lines().map(|line| line.split_whitespace().collect()).collect();
         assert_eq!(cells[1].join(" "), "ams-1 http 10.0.0.1:80 up - 0.4 ms - 1.4 ms ok 200 in 1.8 ms");
         assert!(
@@ -85,7 +83,7 @@ mod tests {
 
     #[test]
     fn the_command_fails_if_the_node_is_down_or_no_peer_responds() {
-        let check = |critical: bool, found: &str| json!({ "critical": critical, "found": found });
+        let check = |critical: bool, found: &str| json!({ "check": "http", "critical": critical, "found": found });
         for (checks, missing_peers, expected) in [
             (json!([check(true, "up"), check(false, "down")]), json!([]), false),
             (json!([check(true, "up"), check(true, "down")]), json!([]), true),
@@ -95,13 +93,13 @@ mod tests {
             (json!([]), json!([]), false),
         ] {
             let body = json!({ "items": checks, "missing_peers": missing_peers });
-            assert_eq!(has_failed(&body), expected, "{body}");
+            assert_eq!(has_failed(&complete(&body)), expected, "{body}");
         }
     }
 
     #[test]
     fn one_skipped_check_is_singular() {
-        let text = results_text(&json!({ "items": [], "left_out": 1, "missing_peers": [] }), false);
+        let text = results_text(&complete(&json!({ "items": [], "left_out": 1, "missing_peers": [] })), false);
         assert!(text.ends_with("\n1 check was skipped: there were too many, or no time was left\n"), "{text}");
     }
 }

@@ -1,50 +1,54 @@
 //! `evenkeel nodes`: the nodes with their state and load.
 
-use serde_json::{Value, json};
+use evenkeel_core::model::{AdminState, PoolName, Verdict};
 
+use super::{ListNodes, NodeAddressResponse, NodeResponse, NodeStateResponse};
 use crate::api::client::PoolArgs;
-use crate::api::client::error::{CliError, print_result};
-use crate::api::client::format::{as_rows, format_ms, format_number, format_value};
+use crate::api::client::error::CliError;
+use crate::api::client::format::{format_ms, format_number, or_dash};
 use crate::api::client::table::{Column, format_list};
-use crate::api::client::transport::{block_on, get_all_pages, percent_encode};
+use crate::api::instances::{InstanceResponse, ListInstances, SourceResponse};
+use crate::api::operation::values::Open;
 
 /// Runs `evenkeel nodes`.
-pub(crate) fn nodes(args: &PoolArgs, color: bool) -> Result<(), CliError> {
-    let query = args.pool.as_ref().map_or(String::new(), |pool| format!("pool={}&", percent_encode(pool)));
-    let list = block_on(get_all_pages(&args.request.api, "/api/v1/nodes", &query))?;
-    print_result(&args.request, &list, || nodes_table(as_rows(&list["items"]), color) + &refusal_hints(args))
+pub(crate) async fn nodes(args: &PoolArgs, color: bool) -> Result<(), CliError> {
+    let nodes = args.request.api.call(&ListNodes { pool: args.pool.clone() }).await?;
+    let hints = if args.request.json { String::new() } else { refusal_hints(args).await };
+    args.request.print_reply(&nodes, |list| nodes_table(&list.items, color) + &hints)
 }
 
 /// Names the instances that are no nodes at the peer, with the reasons.
-fn refusal_hints(args: &PoolArgs) -> String {
+async fn refusal_hints(args: &PoolArgs) -> String {
     // Peers of earlier releases do not have this path.
-    let list = block_on(get_all_pages(&args.request.api, "/api/v1/instances", "")).unwrap_or_default();
-    let is_in_pool = |of: &&Value| args.pool.as_ref().is_none_or(|pool| of["pool"] == **pool);
-    let describe = |of: &Value| {
-        let [id, peer, why] = [&of["id"], &of["source"]["peer"], &of["refusal"]].map(format_value);
-        format!("  {id} at {peer} gets no requests from this peer: {why}\n")
+    let mut instances = args.request.api.list_if_supported(&ListInstances {}).await;
+    instances.retain(|of| args.pool.is_none() || of.pool.as_ref().map(PoolName::as_str) == args.pool.as_deref());
+    let describe = |InstanceResponse { id, source, refusal, .. }| {
+        Some(format!("  {id} at {} gets no requests from this peer: {}\n", or_dash(source.peer), refusal?))
     };
-    as_rows(&list["items"]).iter().filter(is_in_pool).filter(|of| !of["refusal"].is_null()).map(describe).collect()
+    instances.into_iter().filter_map(describe).collect()
 }
 
-const COLUMNS: [Column<Value>; 14] = [
-    ("NODE", |node| format_value(&node["id"])),
-    ("~POOL", |node| format_value(&node["pool"])),
-    ("REGION", |node| format_value(&node["region"])),
-    ("ADDRESS", |node| format_value(&node["address"])),
-    ("HEALTH", |node| format_value(&node["state"]["verdict"])),
-    ("~STATUS", |node| match &node["state"]["admin"] {
-        Value::String(admin) if admin != "enabled" => admin.clone(),
-        _ => format_value(&node["state"]["local"]),
+const COLUMNS: [Column<NodeResponse>; 14] = [
+    ("NODE", |node| node.id.to_string()),
+    ("~POOL", |node| node.pool.to_string()),
+    ("REGION", |node| node.region.to_string()),
+    ("ADDRESS", |node| node.address.to_string()),
+    ("HEALTH", |node| node.state.verdict.to_string()),
+    ("~STATUS", |node| {
+        if node.state.admin == AdminState::Enabled {
+            node.state.local.to_string()
+        } else {
+            node.state.admin.to_string()
+        }
     }),
-    ("~>WEIGHT", |node| format_number(&node["effective_weight"], "")),
-    (">SCORE", |node| format_number(&node["health_score"], "")),
-    (">LATENCY", |node| format_number(&node["latency_ms"], " ms")),
-    (">IN FLIGHT", |node| format_value(&node["in_flight"])),
-    ("~>REQUESTS", |node| format_value(&node["totals"]["requests"])),
+    ("~>WEIGHT", |node| format_number(node.effective_weight, "")),
+    (">SCORE", |node| format_number(node.health_score, "")),
+    (">LATENCY", |node| format_number(node.latency_ms, " ms")),
+    (">IN FLIGHT", |node| node.in_flight.to_string()),
+    ("~>REQUESTS", |node| node.totals.requests.to_string()),
     (ROLE, format_role),
-    (SOURCE, format_source),
-    (UNTIL, |node| format_value(&node["source"]["until"])),
+    (SOURCE, |node| or_dash(Some(node.source.describe()).filter(|text| !text.is_empty()))),
+    (UNTIL, |node| or_dash(node.source.until.as_ref())),
 ];
 
 /// Title of the column that only database nodes need.
@@ -54,78 +58,76 @@ const SOURCE: &str = "SOURCE";
 const UNTIL: &str = "UNTIL";
 
 /// Formats the nodes, with hints for former primaries and nodes that are down below the table.
-fn nodes_table(nodes: &[Value], color: bool) -> String {
-    let former = nodes.iter().filter(|node| node["former_primary"] == true).map(former_primary_hint);
-    let down = nodes.iter().find(|node| node["state"]["verdict"] == "down").map(down_hint);
+fn nodes_table(nodes: &[NodeResponse], color: bool) -> String {
+    let former = nodes.iter().filter(|node| node.former_primary).map(former_primary_hint);
+    let down = nodes.iter().find(|node| node.state.verdict == Verdict::Down).map(down_hint);
     let hints: String = former.chain(down).collect();
     let nodes = with_address_rows(nodes);
     let is_needed = |title: &str| match title {
-        ROLE => nodes.iter().any(|node| !node["role"].is_null()),
-        SOURCE => nodes.iter().any(|node| !node["source"]["peer"].is_null()),
-        UNTIL => nodes.iter().any(|node| !node["source"]["until"].is_null()),
+        ROLE => nodes.iter().any(|node| node.role.is_some()),
+        SOURCE => nodes.iter().any(|node| node.source.peer.is_some()),
+        UNTIL => nodes.iter().any(|node| node.source.until.is_some()),
         _ => true,
     };
     let columns: Vec<_> = COLUMNS.into_iter().filter(|(title, _)| is_needed(title)).collect();
     format_list(&columns, &nodes, "No nodes", color) + &hints
 }
 
-fn format_source(node: &Value) -> String {
-    let source = &node["source"];
-    let peer = source["peer"].as_str().map(|peer| format!(" at {peer}")).unwrap_or_default();
-    let local = if source["local"] == true { ", only for this peer" } else { "" };
-    format!("{}{peer}{local}", format_value(&source["kind"]))
-}
-
-fn former_primary_hint(node: &Value) -> String {
+fn former_primary_hint(node: &NodeResponse) -> String {
     format!(
         "  {}  still acts as the primary, although another node was promoted later, so it gets no connections\n    \
             turn it into a replica (pg_rewind, pg_basebackup), or stop it\n",
-        format_value(&node["id"])
+        node.id
     )
 }
 
 /// Names the command that shows why a node is down.
-fn down_hint(node: &Value) -> String {
-    let id = format_value(&node["id"]);
+fn down_hint(node: &NodeResponse) -> String {
+    let id = &node.id;
     format!("  To find out why node {id} is down, run `evenkeel check-node {id}`.\n")
 }
 
 /// Adds a row below each node for every address of its host name, if there are several.
-fn with_address_rows(nodes: &[Value]) -> Vec<Value> {
-    let mut rows = Vec::new();
-    for node in nodes {
-        rows.push(node.clone());
-        for address in node["per_address"].as_array().into_iter().flatten() {
-            let mut row = address.clone();
-            for key in ["id", "pool", "region"] {
-                row[key] = node[key].clone();
-            }
-            row["state"] = json!({
-                "admin": node["state"]["admin"], "verdict": address["verdict"], "local": address["local"]
-            });
-            rows.push(row);
-        }
-    }
-    rows
+fn with_address_rows(nodes: &[NodeResponse]) -> Vec<NodeResponse> {
+    let with_addresses = |node: &NodeResponse| {
+        let row = |of: NodeAddressResponse| NodeResponse {
+            address: Open::from_name(of.address.to_string()),
+            state: NodeStateResponse { verdict: of.verdict, local: of.local, ..node.state.clone() },
+            effective_weight: of.effective_weight,
+            latency_ms: of.latency_ms,
+            in_flight: of.in_flight,
+            totals: of.totals,
+            // Only the whole node has these.
+            health_score: f64::NAN,
+            role: None,
+            source: SourceResponse::default(),
+            ..node.clone()
+        };
+        [vec![node.clone()], node.per_address.iter().cloned().map(row).collect()].concat()
+    };
+    nodes.iter().flat_map(with_addresses).collect()
 }
 
 /// Formats the role of a database server: `primary, timeline 3`, `former primary, timeline 2` or `replica, timeline 3,
 /// 120 ms behind`.
-fn format_role(node: &Value) -> String {
-    let Some(role) = node["role"].as_str() else { return "-".to_owned() };
-    let timeline = format_value(&node["timeline"]);
-    let behind = match (role, node["replication_lag_ms"].as_u64()) {
+fn format_role(node: &NodeResponse) -> String {
+    let Some(role) = node.role.as_deref() else { return "-".to_owned() };
+    let timeline = or_dash(node.timeline);
+    let behind = match (role, node.replication_lag_ms) {
         ("primary", _) | (_, Some(0)) => String::new(),
-        (_, Some(_)) => format!(", {} behind", format_ms(&node["replication_lag_ms"])),
+        (_, Some(ms)) => format!(", {} behind", format_ms(ms.into())),
         (_, None) => ", not replicating".to_owned(),
     };
-    let former = if node["former_primary"] == true { "former " } else { "" };
+    let former = if node.former_primary { "former " } else { "" };
     format!("{former}{role}, timeline {timeline}{behind}")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::tests::complete;
+    use serde_json::Value;
+    use serde_json::json;
 
     fn node(id: &str, verdict: &str, latency: &Value) -> Value {
         json!({
@@ -137,22 +139,25 @@ mod tests {
 
     #[test]
     fn the_table_of_nodes_shows_a_dash_for_unknown_values() {
-        let shown = nodes_table(&[node("web-1", "up", &json!(1.25)), node("web-2", "unknown", &Value::Null)], false);
+        let shown = nodes_table(
+            &complete::<Vec<_>>(&json!([node("web-1", "up", &json!(1.25)), node("web-2", "unknown", &Value::Null)])),
+            false,
+        );
         let expected = "\
 NODE   POOL  REGION   ADDRESS      HEALTH   STATUS    WEIGHT  SCORE  LATENCY  IN FLIGHT  REQUESTS
 web-1  web   default  10.0.0.1:80  up       admitted     1.0   98.5   1.2 ms          2        31
 web-2  web   default  10.0.0.1:80  unknown  admitted     1.0   98.5        -          2        31
 ";
         assert_eq!(shown, expected);
-        assert_eq!(nodes_table(&[], false), "No nodes\n");
+        assert_eq!(nodes_table(&complete::<Vec<_>>(&json!([])), false), "No nodes\n");
     }
 
     #[test]
     fn a_hint_below_the_table_says_how_to_find_out_why_a_node_is_down() {
         let [up, down, other] = [("web-1", "up"), ("web-2", "down"), ("web-3", "down")]
             .map(|(id, verdict)| node(id, verdict, &Value::Null));
-        assert!(!nodes_table(std::slice::from_ref(&up), false).contains("check-node"));
-        let shown = nodes_table(&[up, down, other], false);
+        assert!(!nodes_table(&complete::<Vec<_>>(&json!([&up])), false).contains("check-node"));
+        let shown = nodes_table(&complete::<Vec<_>>(&json!([up, down, other])), false);
         let hint = "\n  To find out why node web-2 is down, run `evenkeel check-node web-2`.\n";
         assert!(shown.ends_with(hint), "{shown}");
     }
@@ -166,7 +171,7 @@ web-2  web   default  10.0.0.1:80  unknown  admitted     1.0   98.5        -    
         };
         web["address"] = json!("web.internal:80");
         web["per_address"] = json!([address("10.0.0.1:80", "up"), address("10.0.0.2:80", "down")]);
-        let shown = nodes_table(&[web, node("db", "up", &Value::Null)], false);
+        let shown = nodes_table(&complete::<Vec<_>>(&json!([web, node("db", "up", &Value::Null)])), false);
         let cells = |line: &str| line.split_whitespace().take(5).map(str::to_owned).collect::<Vec<_>>();
         let rows: Vec<Vec<String>> = shown.lines().skip(1).map(cells).collect();
         let expected = [
@@ -186,13 +191,13 @@ web-2  web   default  10.0.0.1:80  unknown  admitted     1.0   98.5        -    
             node
         };
         let shown = nodes_table(
-            &[
+            &complete::<Vec<_>>(&json!([
                 database("pg-1", json!({"role": "primary", "timeline": 3, "replication_lag_ms": null})),
                 database("pg-2", json!({"role": "replica", "timeline": 3, "replication_lag_ms": 120})),
                 database("pg-3", json!({"role": "replica", "timeline": 3, "replication_lag_ms": null})),
                 node("web-1", "up", &Value::Null),
                 database("pg-4", json!({"role": "primary", "former_primary": true, "timeline": 2})),
-            ],
+            ])),
             false,
         );
         let (shown, hint) = shown.split_once("  pg-4  still acts as the primary").expect("a hint below the table");

@@ -5,19 +5,19 @@ use std::sync::Arc;
 use evenkeel_core::model::{AdminState, Verdict};
 use evenkeel_core::view::NodeView;
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// The number of nodes, by state.
-#[derive(Clone, Copy, Debug, Default, Eq, JsonSchema, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[schemars(rename = "NodeTally")]
 pub(crate) struct VerdictCounts {
-    total: usize,
+    pub(crate) total: usize,
     /// Nodes that are enabled, and up or degraded.
     pub(crate) usable: usize,
-    up: usize,
-    degraded: usize,
-    down: usize,
-    unknown: usize,
+    pub(crate) up: usize,
+    pub(crate) degraded: usize,
+    pub(crate) down: usize,
+    pub(crate) unknown: usize,
 }
 
 impl VerdictCounts {

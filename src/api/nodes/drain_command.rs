@@ -4,37 +4,26 @@ use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
 use clap::Args;
+use evenkeel_cluster::catalog::WriteReceipt;
+use evenkeel_core::model::PeerId;
 use evenkeel_core::sys;
-use hyper::Method;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::api::client::RequestArgs;
-use crate::api::client::call::{describe_revision, send_write, with_warnings};
-use crate::api::client::error::{CliError, print_result};
-use crate::api::client::format::{as_rows, format_count, format_value, join_values};
-use crate::api::client::transport::{RequestContent, block_on, get, percent_encode};
+use super::GetNode;
+use super::drain::{DrainNode, DrainResponse, UndrainNode};
+use crate::api::client::error::CliError;
+use crate::api::client::format::{describe_revision, format_count, with_warnings};
+use crate::api::client::{OperationArgs, RequestArgs, report_progress};
+use crate::api::operation::values::join_values;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct DrainArgs {
-    /// The node
-    #[arg(value_name = "NODE")]
-    node: String,
-    /// Time for active requests to finish, such as 30s; then their connections are closed. Default: no limit
-    #[arg(long, value_name = "TIME")]
-    timeout: Option<String>,
+    #[command(flatten)]
+    drain: DrainNode,
     /// Return immediately, without waiting for active requests
     #[arg(long)]
     no_wait: bool,
-    #[command(flatten)]
-    request: RequestArgs,
-}
-
-#[derive(Clone, Debug, Args)]
-pub(crate) struct UndrainArgs {
-    /// The node
-    #[arg(value_name = "NODE")]
-    node: String,
     #[command(flatten)]
     request: RequestArgs,
 }
@@ -49,54 +38,50 @@ const DRAIN_MIN: Duration = Duration::from_secs(1);
 const APPLY_MAX: Duration = Duration::from_secs(10);
 
 /// Runs `evenkeel drain`.
-pub(crate) fn drain(args: &DrainArgs) -> Result<(), CliError> {
-    let path = format!("/api/v1/nodes/{}/drain", percent_encode(&args.node));
-    let body = args.timeout.as_ref().map_or_else(|| json!({}), |timeout| json!({ "timeout": timeout }));
-    block_on(async {
-        let written = send_write(&args.request.api, Method::POST, &path, RequestContent::from_json(&body)).await?;
-        if args.no_wait {
-            return print_result(&args.request, &written, || drain_started_text(&args.node, &written));
-        }
-        // With `--json`, the warnings are part of the output.
-        for warning in as_rows(&written["warnings"]).iter().filter(|_| !args.request.json) {
-            let _ = writeln!(io::stderr(), "warning: {}", format_value(warning));
-        }
-        let progress = wait_until_drained(args, written["applied"] != false).await?;
-        print_result(&args.request, &json!({ "written": written, "drain": progress }), || {
-            drained_text(&args.node, &progress)
-        })?;
-        let missing = join_values(&progress["missing_peers"]);
-        if missing.is_empty() {
-            return Ok(());
-        }
-        Err(CliError::new(
-            format_args!("Node {} may still get requests from {missing}", args.node),
-            "Check `evenkeel peers`, and run the same command again when all peers respond.",
-        ))
-    })
+pub(crate) async fn drain(DrainArgs { drain, no_wait, request }: &DrainArgs) -> Result<(), CliError> {
+    let (node, reply) = (&drain.node, request.api.call(drain).await?);
+    let written = reply.read()?;
+    if *no_wait {
+        return request.print(&reply.json, &drain_started_text(node, &written));
+    }
+    // With `--json`, the warnings are part of the output.
+    for warning in written.warnings.iter().filter(|_| !request.json) {
+        report_progress(format_args!("warning: {warning}"));
+    }
+    let (progress, json) = wait_until_drained(request, node, written.applied).await?;
+    request.print(&json!({ "written": reply.json, "drain": json }), &drained_text(node, &progress))?;
+    if progress.missing_peers.is_empty() {
+        return Ok(());
+    }
+    Err(CliError::new(
+        format_args!("Node {node} may still get requests from {}", join_values(&progress.missing_peers)),
+        "Check `evenkeel peers`, and run the same command again when all peers respond.",
+    ))
 }
 
-/// Waits for the end of the drain, shows its progress on a terminal, and returns its last state. The contacted peer has
-/// applied the drain if `is_applied` is true; otherwise, this waits for that first.
-async fn wait_until_drained(args: &DrainArgs, mut is_applied: bool) -> Result<Value, CliError> {
-    let path = format!("/api/v1/nodes/{}", percent_encode(&args.node));
-    let (began, is_terminal) = (sys::now(), io::stderr().is_terminal() && !args.request.json);
+/// Waits for the end of the drain, shows its progress on a terminal, and returns its last state, also for `--json`. The
+/// contacted peer has applied the drain if `is_applied` is true; otherwise, this waits for that.
+async fn wait_until_drained(
+    request: &RequestArgs,
+    node: &str,
+    mut is_applied: bool,
+) -> Result<(DrainResponse, Value), CliError> {
+    let (began, is_terminal) = (sys::now(), io::stderr().is_terminal() && !request.json);
     let progress = loop {
-        let body = get(&args.request.api, &path).await?.into_body()?;
-        let progress = &body["drain"];
-        if progress.is_null() {
+        let reply = request.api.call(&GetNode { node: node.to_owned() }).await?;
+        let Some(progress) = reply.read()?.shown.drain else {
             if let Some(error) = missing_drain_error(is_applied, began.elapsed()) {
                 return Err(error);
             }
             sleep(POLL_INTERVAL).await;
             continue;
-        }
+        };
         is_applied = true;
         if is_terminal {
-            let _ = write!(io::stderr(), "\r\x1b[K{}", progress_line(progress));
+            let _ = write!(io::stderr(), "\r\x1b[K{}", progress_line(&progress));
         }
-        if is_drain_finished(progress, began.elapsed()) {
-            break progress.clone();
+        if is_drain_finished(&progress, began.elapsed()) {
+            break (progress, reply.json_of("drain"));
         }
         sleep(POLL_INTERVAL).await;
     };
@@ -124,23 +109,22 @@ fn missing_drain_error(is_applied: bool, waited: Duration) -> Option<CliError> {
 }
 
 /// Returns true if `evenkeel drain` can stop waiting, after it has waited for the time `waited`.
-fn is_drain_finished(progress: &Value, waited: Duration) -> bool {
+fn is_drain_finished(progress: &DrainResponse, waited: Duration) -> bool {
     let wait = if peers_without_drain(progress).is_empty() { DRAIN_MIN } else { APPLY_MAX };
-    progress["in_flight"] == 0 && waited >= wait
+    progress.in_flight == 0 && waited >= wait
 }
 
 /// Returns the peers that respond, but have not applied the drain yet.
-fn peers_without_drain(progress: &Value) -> Vec<String> {
+fn peers_without_drain(progress: &DrainResponse) -> Vec<PeerId> {
     // Peers of earlier releases list only dead peers.
-    let unreachable = [&progress["unreachable_peers"], &progress["dead_peers"]].map(as_rows);
-    let responds = |peer: &&Value| !unreachable.iter().any(|peers| peers.contains(peer));
-    as_rows(&progress["missing_peers"]).iter().filter(responds).map(format_value).collect()
+    let responds = |peer: &&PeerId| !progress.unreachable_peers.contains(peer) && !progress.dead_peers.contains(peer);
+    progress.missing_peers.iter().filter(responds).cloned().collect()
 }
 
 /// Formats the result of `evenkeel drain --no-wait`.
-fn drain_started_text(node: &str, written: &Value) -> String {
+fn drain_started_text(node: &str, written: &WriteReceipt) -> String {
     let revision = describe_revision(written);
-    let line = match written["changed"] == true {
+    let line = match written.changed {
         true => format!("Node {node} is now draining (catalog {revision})"),
         false => format!("No changes: node {node} was already draining (catalog {revision})"),
     };
@@ -148,16 +132,16 @@ fn drain_started_text(node: &str, written: &Value) -> String {
 }
 
 /// Formats the result of a drain that is complete on every responding peer, and names the other peers.
-fn drained_text(node: &str, progress: &Value) -> String {
-    let cut = match progress["cut"].as_u64() {
-        None | Some(0) => String::new(),
-        Some(cut) => {
+fn drained_text(node: &str, progress: &DrainResponse) -> String {
+    let cut = match progress.cut {
+        0 => String::new(),
+        cut => {
             let closed = format_count(cut, "request or connection was", "requests or connections were");
             format!("; {closed} closed at the timeout")
         }
     };
     let late = peers_without_drain(progress);
-    let mut unreachable = peer_names(&progress["missing_peers"]);
+    let mut unreachable = progress.missing_peers.clone();
     unreachable.retain(|peer| !late.contains(peer));
     let peers = match (late.is_empty(), unreachable.is_empty()) {
         (true, true) => return format!("Node {node} is drained on every peer{cut}\n"),
@@ -166,7 +150,7 @@ fn drained_text(node: &str, progress: &Value) -> String {
     };
     let mut text = format!("Node {node} is drained on {peers}{cut}.");
     if !late.is_empty() {
-        text += &format!(" {} responded, but did not apply the drain yet.", late.join(", "));
+        text += &format!(" {} responded, but did not apply the drain yet.", join_values(&late));
     }
     if !unreachable.is_empty() {
         let when = if unreachable.len() == 1 {
@@ -174,44 +158,39 @@ fn drained_text(node: &str, progress: &Value) -> String {
         } else {
             "they will drain the node when they are"
         };
-        text += &format!(" {} did not respond; {when} back.", unreachable.join(", "));
+        text += &format!(" {} did not respond; {when} back.", join_values(&unreachable));
     }
     text + "\n"
 }
 
-fn progress_line(progress: &Value) -> String {
-    let by_peer: Vec<String> = as_rows(&progress["by_peer"])
+fn progress_line(progress: &DrainResponse) -> String {
+    let by_peer: Vec<String> = progress
+        .by_peer
         .iter()
-        .filter(|peer| peer["in_flight"] != 0)
-        .map(|peer| format!("{} {}", format_value(&peer["peer"]), format_value(&peer["in_flight"])))
+        .filter(|peer| peer.in_flight != 0)
+        .map(|peer| format!("{} {}", peer.peer, peer.in_flight))
         .collect();
     let shares = if by_peer.is_empty() { String::new() } else { format!(" ({})", by_peer.join(", ")) };
-    let deadline = match progress["cut_in_ms"].as_u64() {
+    let deadline = match progress.cut_in_ms {
         None => ", no timeout".to_owned(),
         Some(ms) => format!(", timeout in {} s", ms.div_ceil(1_000)),
     };
-    let silent = match peer_names(&progress["missing_peers"]) {
+    let silent = match join_values(&progress.missing_peers) {
         silent if silent.is_empty() => String::new(),
-        silent => format!(", no response from {}", silent.join(", ")),
+        silent => format!(", no response from {silent}"),
     };
-    format!("{} active{shares}{deadline}{silent}", format_value(&progress["in_flight"]))
-}
-
-fn peer_names(list: &Value) -> Vec<String> {
-    as_rows(list).iter().map(format_value).collect()
+    format!("{} active{shares}{deadline}{silent}", progress.in_flight)
 }
 
 /// Runs `evenkeel undrain`.
-pub(crate) fn undrain(args: &UndrainArgs) -> Result<(), CliError> {
-    let path = format!("/api/v1/nodes/{}/undrain", percent_encode(&args.node));
-    let written = block_on(send_write(&args.request.api, Method::POST, &path, RequestContent::default()))?;
-    print_result(&args.request, &written, || undrained_text(&args.node, &written))
+pub(crate) async fn undrain(args: &OperationArgs<UndrainNode>) -> Result<(), CliError> {
+    args.show(|of, written| undrained_text(&of.node, &written)).await
 }
 
 /// Formats the result of `evenkeel undrain`.
-fn undrained_text(node: &str, written: &Value) -> String {
+fn undrained_text(node: &str, written: &WriteReceipt) -> String {
     let revision = describe_revision(written);
-    let line = match written["changed"] == true {
+    let line = match written.changed {
         true => format!("Node {node} is no longer draining (catalog {revision})"),
         false => format!("No changes: node {node} was not draining (catalog {revision})"),
     };
@@ -221,6 +200,9 @@ fn undrained_text(node: &str, written: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::tests::complete;
+    use serde_json::Value;
+    use serde_json::json;
 
     /// Returns the progress of a drain: the active requests, and the peers that are missing, unreachable and dead.
     fn progress(in_flight: u64, [missing, unreachable, dead]: [&[&str]; 3]) -> Value {
@@ -242,8 +224,9 @@ mod tests {
             (json!({ "in_flight": 0, "missing_peers": ["waw-1"], "dead_peers": ["waw-1"] }), Some(DRAIN_MIN)),
             (json!({ "in_flight": 0, "missing_peers": ["waw-1"] }), Some(APPLY_MAX)),
         ] {
-            let finished_after =
-                [Duration::ZERO, DRAIN_MIN, APPLY_MAX].into_iter().find(|waited| is_drain_finished(&progress, *waited));
+            let finished_after = [Duration::ZERO, DRAIN_MIN, APPLY_MAX]
+                .into_iter()
+                .find(|waited| is_drain_finished(&complete(&progress), *waited));
             assert_eq!(finished_after, expected, "{progress}");
         }
     }
@@ -285,13 +268,14 @@ mod tests {
                  waw-1 did not respond; it will drain the node when it is back.\n",
             ),
         ] {
-            assert_eq!(drained_text("web-1", &progress), text);
+            assert_eq!(drained_text("web-1", &complete(&progress)), text);
         }
     }
 
     #[test]
     fn a_change_of_a_drain_names_the_node_and_the_revision() {
-        let written = |changed: bool, applied: bool| json!({ "changed": changed, "revision": 7, "applied": applied });
+        let written =
+            |changed: bool, applied: bool| complete(&json!({ "changed": changed, "revision": 7, "applied": applied }));
         assert_eq!(
             drain_started_text("web-1", &written(true, true)),
             "Node web-1 is now draining (catalog revision 7)\n"

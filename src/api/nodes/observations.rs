@@ -1,35 +1,36 @@
 //! The reports of each peer about a node.
 
-use axum::extract::{Path, State};
-use axum::http::Uri;
-use axum::response::Response;
 use evenkeel_core::model::{Health, NodeId, Observation, PeerId};
 use evenkeel_core::view::{NodeView, PeerObservation};
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use super::find_node;
 use crate::api::operation::error::ApiError;
-use crate::api::operation::list::{PageRequest, QueryParams};
+use crate::api::operation::list::ListResponse;
+use crate::api::operation::lookup::find_node;
 use crate::api::operation::values::to_ms;
-use crate::peer::Handles;
+use crate::api::operation::{ApiRoute, Call, Operation};
 
-/// `GET /api/v1/nodes/{node}/observations`: lists the reports of all peers about a node.
-pub(crate) async fn list(
-    State(handles): State<Handles>,
-    Path(id): Path<String>,
-    uri: Uri,
-) -> Result<Response, ApiError> {
-    let params = QueryParams::from_uri(&uri, &PageRequest::PARAMS)?;
-    let page = PageRequest::from_params(&params)?;
-    let view = handles.view.load();
-    let (_, node) = find_node(&view, &id)?;
-    let opinions = view.opinions(&node.node.id).unwrap_or_default();
-    let own = &handles.id;
-    let show = |opinion: &PeerObservation| {
-        ObservationResponse::from_opinion(opinion, node, (opinion.peer == *own).then_some(&node.observation))
-    };
-    Ok(page.paginate(opinions, |opinion| opinion.peer.as_str(), show, &handles))
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct ListObservations {
+    node: String,
+}
+
+impl Operation for ListObservations {
+    const ROUTE: ApiRoute =
+        ApiRoute::list("/api/v1/nodes/{node}/observations", "List what each peer reports about a node");
+    type Response = ListResponse<ObservationResponse>;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let view = call.handles.view.load();
+        let (_, node) = find_node(&view, &self.node)?;
+        let opinions = view.opinions(&node.node.id).unwrap_or_default();
+        let own = &call.handles.id;
+        let show = |opinion: &PeerObservation| {
+            ObservationResponse::from_opinion(opinion, node, (opinion.peer == *own).then_some(&node.observation))
+        };
+        Ok(call.paginate(&opinions, |opinion| opinion.peer.to_string(), show))
+    }
 }
 
 /// Report of one peer about a node. `last_result`, `checks_total` and `streak` are known only for the peer that

@@ -9,11 +9,10 @@ use evenkeel_core::balance::score::{ScoreFactor, score_factors};
 use evenkeel_core::model::{Health, NodeId};
 use evenkeel_core::view::{NodeView, PeerObservation, PoolView, View};
 use maud::{Markup, html};
-use serde_json::Value;
 
-use super::drain::drain_progress;
+use super::actions::node_action_buttons;
+use super::drain::{DrainResponse, drain_progress};
 use super::list_page::{node_status, status_mark};
-use crate::api::dashboard::action_buttons::node_action_buttons;
 use crate::api::dashboard::format::{Column, capitalized, elapsed_time, format_measurement, join_names, table_head};
 use crate::api::dashboard::layout::PageError;
 use crate::api::dashboard::page_context::PageContext;
@@ -22,6 +21,7 @@ use crate::api::events::page::event_section;
 use crate::api::history::page::history_section;
 use crate::api::instances::{NodeSources, SourceResponse};
 use crate::api::operation::error::ApiError;
+use crate::api::operation::values::join_values;
 use crate::api::overview::groups::pool_link;
 use crate::api::speed_tests::page::speed_test_table;
 
@@ -45,7 +45,7 @@ pub(crate) async fn show(page: PageContext, Path(id): Path<String>) -> Result<Re
         dashboard.speed_tests_if_loaded(&node.node.id),
         drain_progress(&dashboard.handles, &node.node.id),
     );
-    let down_since = dashboard.problems.down_since_ms(&node.node.id);
+    let down_since = dashboard.api.problems.down_since_ms(&node.node.id);
     let content = html! {
         h1 { "Node " (id) " " (status_mark(node_status(&view, pool, node))) }
         (outage_notice(node, down_since, page.now_ms))
@@ -88,17 +88,12 @@ fn outage_notice(node: &NodeView, since_ms: Option<u64>, now_ms: u64) -> Markup 
 }
 
 /// Describes the progress of a drain, which the API returns with the node.
-fn drain_text(drain: &Value) -> Markup {
-    let names = |key: &str| -> String {
-        let peers = drain[key].as_array().into_iter().flatten().filter_map(Value::as_str);
-        peers.collect::<Vec<_>>().join(", ")
-    };
-    let left = drain["in_flight"].as_u64().unwrap_or_default();
-    let missing = names("missing_peers");
+fn drain_text(drain: &DrainResponse) -> Markup {
+    let (left, missing) = (drain.in_flight, join_values(&drain.missing_peers));
     html! {
         p.notice role="status" {
             "The node is draining"
-            @if let Some(by) = drain["by"].as_str().filter(|by| !by.is_empty()) { ", started by " (by) }
+            @if !drain.by.is_empty() { ", started by " (drain.by) }
             ". "
             @if left > 0 { (left) " requests or connections are still active." }
             @else if missing.is_empty() { "No request is active on any peer: you can stop it." }

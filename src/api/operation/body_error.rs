@@ -2,28 +2,12 @@
 //! body in the OpenAPI document.
 
 use evenkeel_core::settings::{find_nearest, shorten};
-use schemars::JsonSchema;
-use schemars::generate::SchemaSettings;
-use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
-use serde_path_to_error::{Path, Segment};
-
-use super::error::ApiError;
-
-/// Converts a request body to its type. The error names the first invalid, unknown or missing field.
-pub(crate) fn from_json<T: DeserializeOwned + JsonSchema>(body: &Value) -> Result<T, ApiError> {
-    serde_path_to_error::deserialize(body).map_err(|error| {
-        let settings = SchemaSettings::draft2020_12().for_deserialize().with(|settings| {
-            settings.inline_subschemas = true;
-        });
-        let schema = settings.into_generator().into_root_schema_for::<T>().to_value();
-        ApiError::bad_body(describe_error(body, &schema, error.path(), &error.inner().to_string()))
-    })
-}
+use serde_path_to_error::Segment;
 
 /// Describes an error in a request body. `reason` is the message of the JSON parser.
-fn describe_error(body: &Value, schema: &Value, path: &Path, reason: &str) -> String {
-    let (mut value, mut schema, mut parent) = (Some(body), Some(schema), None);
+pub(crate) fn describe_body_error(body: &Value, schema: Option<&Value>, path: &[&Segment], reason: &str) -> String {
+    let (mut value, mut schema, mut parent) = (Some(body), schema, None);
     for segment in path {
         parent = schema;
         (value, schema) = match segment {
@@ -34,22 +18,19 @@ fn describe_error(body: &Value, schema: &Value, path: &Path, reason: &str) -> St
             Segment::Enum { .. } | Segment::Unknown => (None, None),
         };
     }
+    let path = path.iter().fold(String::new(), |text, segment| match segment {
+        Segment::Map { key } if !text.is_empty() => format!("{text}.{key}"),
+        _ => format!("{text}{segment}"),
+    });
     let quoted_name = reason.split('`').nth(1).unwrap_or_default();
     if reason.starts_with("missing field") {
-        let is_root = path.iter().next().is_none();
-        let place = if is_root { String::new() } else { format!(" in \"{path}\"") };
+        let place = if path.is_empty() { String::new() } else { format!(" in \"{path}\"") };
         let expected = schema.and_then(|schema| field_schemas(schema)?.get(quoted_name)).and_then(describe_type);
         let expected = expected.map_or_else(String::new, |expected| format!(" It must be {expected}."));
         return format!("The field \"{quoted_name}\" is missing{place}.{expected}");
     }
     if reason.starts_with("unknown field") {
-        let names: Vec<&str> =
-            parent.and_then(field_schemas).into_iter().flatten().map(|(name, _)| name.as_str()).collect();
-        let advice = match find_nearest(quoted_name, names.iter().copied()) {
-            Some(meant) => format!("Did you mean \"{meant}\"?"),
-            None => format!("The fields are: {}.", names.join(", ")),
-        };
-        return format!("Unknown field \"{}\". {advice}", shorten(&path.to_string()));
+        return describe_unknown_field(quoted_name, &path, parent);
     }
     let found = value.map_or_else(String::new, |value| format!(" {}", shorten(&value.to_string())));
     let is_of_type = ["invalid type", "invalid value", "unknown variant"].iter().any(|start| reason.starts_with(start));
@@ -61,6 +42,17 @@ fn describe_error(body: &Value, schema: &Value, path: &Path, reason: &str) -> St
         }
         None => format!("Invalid value{found} for \"{path}\": {reason}"),
     }
+}
+
+/// Describes a field that the object with the schema `parent` does not have. `path` leads to it from the body.
+pub(crate) fn describe_unknown_field(name: &str, path: &str, parent: Option<&Value>) -> String {
+    let names: Vec<&str> =
+        parent.and_then(field_schemas).into_iter().flatten().map(|(name, _)| name.as_str()).collect();
+    let advice = match find_nearest(name, names.iter().copied()) {
+        Some(meant) => format!("Did you mean \"{meant}\"?"),
+        None => format!("The fields are: {}.", names.join(", ")),
+    };
+    format!("Unknown field \"{}\". {advice}", shorten(path))
 }
 
 /// Returns the schemas of the fields of an object. If the object is optional, it is one of two alternatives.
@@ -104,7 +96,12 @@ mod tests {
     use serde::Deserialize;
     use serde_json::json;
 
-    use super::*;
+    use crate::api::access::UserRole;
+    use crate::api::operation::ApiRoute;
+    use crate::api::operation::error::ApiError;
+    use crate::api::operation::input::InputLayout;
+    use schemars::JsonSchema;
+    use serde_json::Value;
 
     #[derive(Debug, Deserialize, JsonSchema)]
     #[serde(deny_unknown_fields)]
@@ -129,6 +126,11 @@ mod tests {
         pool: String,
         #[serde(default)]
         strict: bool,
+    }
+
+    fn read(body: &Value) -> Result<Request, ApiError> {
+        let layout = InputLayout::new(&ApiRoute::post("/", UserRole::Admin, ""), Request::json_schema);
+        layout.convert(&layout.read(None, &Default::default(), &body.to_string().into())?.0)
     }
 
     #[test]
@@ -163,14 +165,14 @@ mod tests {
                 "Unknown field \"action.pol\". Did you mean \"pool\"?".to_owned(),
             ),
         ] {
-            let (_, message, _) = from_json::<Request>(&body).unwrap_err().into_status_message_and_hint();
+            let (_, message, _) = read(&body).unwrap_err().into_status_message_and_hint();
             assert_eq!(message, expected, "{body}");
         }
         for (body, start) in [
             (json!({"id": "A"}), "Invalid value \"A\" for \"id\": 'A' is not allowed in a name"),
             (json!({"id": "a", "mode": "fast"}), "Invalid value \"fast\" for \"mode\". It must be \""),
         ] {
-            let (_, message, _) = from_json::<Request>(&body).unwrap_err().into_status_message_and_hint();
+            let (_, message, _) = read(&body).unwrap_err().into_status_message_and_hint();
             assert!(message.starts_with(start), "{message}");
         }
     }

@@ -9,9 +9,11 @@ use std::time::Duration;
 use axum::Json;
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use evenkeel_cluster::catalog::InvalidSetting;
 use evenkeel_core::model::bounds::API_BODY_BYTES_MAX;
-use evenkeel_core::model::{PeerId, UserName};
+use evenkeel_core::model::{PeerId, ServerCandidate, UserName};
 use evenkeel_core::settings::shorten;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::api::access::UserRole;
@@ -33,18 +35,14 @@ pub(crate) struct ApiError {
 }
 
 impl ApiError {
-    fn new(status: StatusCode, code: &'static str, message: impl Into<String>, hint: impl Into<String>) -> Self {
-        Self { status, code, message: message.into(), hint: hint.into(), more: None, retry_after_s: None }
-    }
-
     /// Creates the error of a request that is rejected, or that asks for something that does not exist.
-    pub(crate) fn rejected(
+    pub(crate) fn new(
         status: StatusCode,
         code: &'static str,
         message: impl Into<String>,
         hint: impl Into<String>,
     ) -> Self {
-        Self::new(status, code, message, hint)
+        Self { status, code, message: message.into(), hint: hint.into(), more: None, retry_after_s: None }
     }
 
     /// Creates an error for something that is temporarily unavailable. The client may retry after a second.
@@ -122,6 +120,16 @@ impl ApiError {
             message,
             "Nothing was changed. Correct the value, and try again. For API requests, see /api/openapi.json.",
         )
+    }
+
+    /// Creates the error of an invalid field in a request body.
+    pub(crate) fn bad_field(name: &str, why: impl std::fmt::Display) -> Self {
+        Self::bad_body(format!("Invalid value for \"{name}\": {why}"))
+    }
+
+    /// Creates the error of an invalid value of a query parameter.
+    pub(crate) fn bad_parameter(name: &str, text: &str, hint: impl Into<String>) -> Self {
+        Self::bad_query(format!("Invalid value {text:?} for \"{name}\""), hint)
     }
 
     /// Creates the error of an invalid request header.
@@ -293,7 +301,7 @@ impl ApiError {
     }
 
     /// Creates the error for a status that the HTTP framework returned, not a handler.
-    fn from_status(method: &Method, status: StatusCode) -> Self {
+    pub(crate) fn from_status(method: &Method, status: StatusCode) -> Self {
         match status {
             StatusCode::REQUEST_TIMEOUT => Self::new(
                 status,
@@ -350,6 +358,32 @@ impl IntoResponse for ApiError {
             response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(u16::from(seconds)));
         }
         response
+    }
+}
+
+/// An error as clients read it.
+#[derive(Debug, Deserialize)]
+pub(crate) struct ErrorResponse {
+    pub(crate) code: String,
+    pub(crate) message: String,
+    pub(crate) hint: String,
+    /// The errors in a catalog.
+    #[serde(default)]
+    pub(crate) faults: Vec<InvalidSetting>,
+    pub(crate) against: Option<PlanRejection>,
+}
+
+/// The reason why the leader makes no plan.
+#[derive(Debug, Deserialize, Serialize)]
+pub(crate) struct PlanRejection {
+    pub(crate) constraint: String,
+    pub(crate) candidates: Vec<ServerCandidate>,
+}
+
+impl ErrorResponse {
+    /// Reads the body of a response; `None`: it is no error of the API.
+    pub(crate) fn from_json(body: &Value) -> Option<Self> {
+        Self::deserialize(&body["error"]).ok()
     }
 }
 

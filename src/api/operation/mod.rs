@@ -1,234 +1,248 @@
-//! One operation of the API: its handler, the access that it requires, and its description in the OpenAPI document.
+//! What an operation of the API is: one type with its route, its input, its response, and the function that runs it.
+//!
+//! The router, the OpenAPI document, the client of the commands and the dashboard all follow from these types.
+//! `input.rs` assigns their fields to the path, the query and the body, and `endpoint.rs` makes a list of them possible.
+//! The other files have what many operations need: errors, lists, writes to the catalog, and lookups by name.
 
 pub(crate) mod body_error;
+pub(crate) mod endpoint;
 pub(crate) mod error;
+pub(crate) mod input;
 pub(crate) mod list;
-pub(crate) mod parameters;
-pub(crate) mod state;
+pub(crate) mod lookup;
 pub(crate) mod streaming;
 pub(crate) mod values;
 pub(crate) mod write;
 
-use std::borrow::Cow;
-use std::fmt;
-use std::pin::Pin;
 use std::sync::Arc;
+use std::time::SystemTime;
 
-use axum::extract::Request;
-use axum::handler::Handler;
-use axum::http::Method;
-use axum::response::Response;
-use axum::routing::{MethodFilter, MethodRouter, on};
-use evenkeel_cluster::catalog::ResourceKind;
-use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use arc_swap::ArcSwap;
+use axum::Json;
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use evenkeel_cluster::catalog::{Author, CatalogChange, Etag, WriteReceipt};
+use evenkeel_core::model::bounds::API_STREAMS_MAX;
+use evenkeel_core::settings::Setting;
+use evenkeel_core::sys;
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::Semaphore;
 
-use self::list::ListResponse;
-use self::parameters::{AFTER, LIMIT, QueryParameter};
-use self::state::ApiState;
-use super::access::UserRole::Viewer;
+use self::error::ApiError;
+use self::list::{ListResponse, PageRequest};
+use self::write::WriteHeaders;
+use super::access::gate::{ApiClient, Caller};
 use super::access::{RequiredAccess, UserRole};
+use super::events::stream::EventBroadcaster;
+use super::problems::finder::Problems;
+use super::restart::control::RestartCell;
+use crate::peer::Handles;
 
-/// An operation of the API: one method of one path.
-pub(crate) struct ApiOperation {
+/// An operation of the API. Its fields are its input: see [`InputLayout`](input::InputLayout).
+pub(crate) trait Operation: DeserializeOwned + JsonSchema + Send + 'static {
+    const ROUTE: ApiRoute;
+
+    /// The body of a successful response. If a command reads it, a field that earlier releases lack needs a default,
+    /// and an enum that may grow needs [`Open`](values::Open).
+    type Response: Serialize + JsonSchema + Send;
+
+    /// Carries the operation out. The caller has the role that the route requires.
+    fn run(self, call: &mut Call) -> impl Future<Output = Result<Self::Response, ApiError>> + Send;
+
+    /// Responds to an HTTP request. Only operations whose response is not one JSON document override this.
+    fn respond(self, mut call: Call) -> impl Future<Output = Result<Response, ApiError>> + Send {
+        async move {
+            let body = self.run(&mut call).await?;
+            Ok((call.status, call.response_headers, Json(body)).into_response())
+        }
+    }
+
+    /// Returns the path to which a client sends the operation, if it has several.
+    fn path(&self) -> &'static str {
+        Self::ROUTE.path
+    }
+}
+
+/// The method and path of an operation, who may use it, and what its type does not tell about it.
+#[derive(Clone, Debug)]
+pub(crate) struct ApiRoute {
     pub(crate) method: Method,
+    /// It has at most one parameter.
     pub(crate) path: &'static str,
-    pub(crate) needs: RequiredAccess,
-    pub(crate) answer: MethodRouter<ApiState>,
-    pub(crate) about: OperationDescription,
-}
-
-type ResponseFuture = Pin<Box<dyn Future<Output = Response> + Send>>;
-
-/// A handler of any type. The compiler examines the type of a handler again for each layer around it. Without this
-/// type, which is the same for all handlers, it needs a quarter of its time for that.
-#[derive(Clone)]
-struct AnyHandler(Arc<dyn Fn(Request, ApiState) -> ResponseFuture + Send + Sync>);
-
-impl AnyHandler {
-    fn new<T: 'static>(handler: impl Handler<T, ApiState>) -> Self {
-        Self(Arc::new(move |request, state| Box::pin(handler.clone().call(request, state))))
-    }
-}
-
-impl fmt::Debug for AnyHandler {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("AnyHandler").finish_non_exhaustive()
-    }
-}
-
-impl Handler<(), ApiState> for AnyHandler {
-    type Future = ResponseFuture;
-
-    fn call(self, request: Request, state: ApiState) -> ResponseFuture {
-        (self.0)(request, state)
-    }
-}
-
-type SchemaBuilder = fn(&mut SchemaGenerator) -> Schema;
-
-/// Description of an operation in the OpenAPI document.
-pub(crate) struct OperationDescription {
-    /// Summary in one line: a verb, and the kind of resource.
-    pub(crate) says: Cow<'static, str>,
-    pub(crate) query: Vec<QueryParameter>,
-    /// Schema of the request body, and whether the body is required.
-    pub(crate) body: Option<(SchemaBuilder, bool)>,
-    /// Statuses of successful responses.
+    pub(crate) access: RequiredAccess,
+    /// One line for the OpenAPI document: a verb, and the kind of resource.
+    pub(crate) summary: &'static str,
+    /// The statuses with which the response can come. The first one is the default.
     pub(crate) statuses: &'static [u16],
-    pub(crate) answer: SchemaBuilder,
-    pub(crate) kind: &'static str,
-    /// Media type of the streaming response, if there is one.
-    pub(crate) ongoing: Option<&'static str>,
+    /// The fields of a `POST` or `PUT` that are in the query, and not in the body.
+    pub(crate) query: &'static [&'static str],
+    /// True if the query may have the fields of the body, too, which are names. Those in the body count first.
+    pub(crate) has_body_in_query: bool,
+    /// True if the response is one page of a list, which `limit` and `after` select.
+    pub(crate) is_paged: bool,
+    /// True if the operation takes effect only once for each `Idempotency-Key`, so that clients can repeat it.
+    pub(crate) is_idempotent: bool,
+    pub(crate) media_type: &'static str,
+    /// The media type of a stream that clients can request instead.
+    pub(crate) stream_type: Option<&'static str>,
 }
 
-fn operation<H, T>(
-    method: Method,
-    path: &'static str,
-    role: UserRole,
-    summary: impl Into<Cow<'static, str>>,
-    handler: H,
-) -> ApiOperation
-where
-    H: Handler<T, ApiState>,
-    T: 'static,
-{
-    let filter = MethodFilter::try_from(method.clone()).expect("a method of the table is a usual one");
-    let about = OperationDescription {
-        says: summary.into(),
-        query: Vec::new(),
-        body: None,
-        statuses: &[200],
-        answer: any_object,
-        kind: "application/json",
-        ongoing: None,
-    };
-    ApiOperation {
-        answer: on(filter, AnyHandler::new(handler)),
-        method,
-        path,
-        needs: RequiredAccess::Role(role),
-        about,
-    }
-}
-
-fn any_object(_: &mut SchemaGenerator) -> Schema {
-    json_schema!({ "type": "object" })
-}
-
-fn bare_list(_: &mut SchemaGenerator) -> Schema {
-    json_schema!({ "type": "array", "items": { "type": "object" } })
-}
-
-fn schema_of<T: JsonSchema>(forms: &mut SchemaGenerator) -> Schema {
-    forms.subschema_for::<T>()
-}
-
-/// Creates a `GET` operation, which every viewer may use.
-pub(crate) fn get_operation<H: Handler<T, ApiState>, T: 'static>(
-    path: &'static str,
-    summary: impl Into<Cow<'static, str>>,
-    handler: H,
-) -> ApiOperation {
-    operation(Method::GET, path, Viewer, summary, handler)
-}
-
-pub(crate) fn post_operation<H: Handler<T, ApiState>, T: 'static>(
-    path: &'static str,
-    role: UserRole,
-    summary: impl Into<Cow<'static, str>>,
-    handler: H,
-) -> ApiOperation {
-    operation(Method::POST, path, role, summary, handler)
-}
-
-pub(crate) fn put_operation<H: Handler<T, ApiState>, T: 'static>(
-    path: &'static str,
-    role: UserRole,
-    summary: impl Into<Cow<'static, str>>,
-    handler: H,
-) -> ApiOperation {
-    operation(Method::PUT, path, role, summary, handler)
-}
-
-pub(crate) fn delete_operation<H: Handler<T, ApiState>, T: 'static>(
-    path: &'static str,
-    role: UserRole,
-    summary: impl Into<Cow<'static, str>>,
-    handler: H,
-) -> ApiOperation {
-    operation(Method::DELETE, path, role, summary, handler)
-}
-
-impl ApiOperation {
-    /// Allows the operation without authentication: health checks of other load balancers have no password.
-    pub(crate) fn without_authentication(self) -> Self {
-        Self { needs: RequiredAccess::Nothing, ..self }
+impl ApiRoute {
+    const fn new(method: Method, path: &'static str, role: UserRole, summary: &'static str) -> Self {
+        Self {
+            method,
+            path,
+            access: RequiredAccess::Role(role),
+            summary,
+            statuses: &[200],
+            query: &[],
+            has_body_in_query: false,
+            is_paged: false,
+            is_idempotent: false,
+            media_type: "application/json",
+            stream_type: None,
+        }
     }
 
-    pub(crate) fn with_query<const N: usize>(mut self, query: [QueryParameter; N]) -> Self {
-        self.about.query.extend(query);
+    /// Creates the route of a `GET`, which every viewer may use.
+    pub(crate) const fn get(path: &'static str, summary: &'static str) -> Self {
+        Self::new(Method::GET, path, UserRole::Viewer, summary)
+    }
+
+    /// Creates the route of a `GET` whose response is one page of a list.
+    pub(crate) const fn list(path: &'static str, summary: &'static str) -> Self {
+        let mut route = Self::get(path, summary);
+        route.is_paged = true;
+        route
+    }
+
+    pub(crate) const fn post(path: &'static str, role: UserRole, summary: &'static str) -> Self {
+        Self::new(Method::POST, path, role, summary)
+    }
+
+    pub(crate) const fn put(path: &'static str, role: UserRole, summary: &'static str) -> Self {
+        Self::new(Method::PUT, path, role, summary)
+    }
+
+    pub(crate) const fn delete(path: &'static str, role: UserRole, summary: &'static str) -> Self {
+        Self::new(Method::DELETE, path, role, summary)
+    }
+
+    pub(crate) const fn with_access(mut self, access: RequiredAccess) -> Self {
+        self.access = access;
         self
     }
 
-    pub(crate) fn with_response<T: JsonSchema>(mut self) -> Self {
-        self.about.answer = schema_of::<T>;
+    pub(crate) const fn with_statuses(mut self, statuses: &'static [u16]) -> Self {
+        self.statuses = statuses;
         self
     }
 
-    /// Sets the response of the operation to a page of a list.
-    pub(crate) fn with_list_response<T: JsonSchema>(mut self) -> Self {
-        self.about.answer = schema_of::<ListResponse<'static, T>>;
-        self.with_query([LIMIT, AFTER])
-    }
-
-    /// Sets the response of the operation to a JSON array without an envelope.
-    pub(crate) fn with_array_response(mut self) -> Self {
-        self.about.answer = bare_list;
+    pub(crate) const fn with_query(mut self, fields: &'static [&'static str]) -> Self {
+        self.query = fields;
         self
     }
 
-    pub(crate) fn with_body<T: JsonSchema>(mut self) -> Self {
-        self.about.body = Some((schema_of::<T>, true));
+    pub(crate) const fn with_body_in_query(mut self) -> Self {
+        self.has_body_in_query = true;
         self
     }
 
-    /// Sets the schema of the operation's optional request body. Without a body, all values have their defaults.
-    pub(crate) fn with_optional_body<T: JsonSchema>(mut self) -> Self {
-        self.about.body = Some((schema_of::<T>, false));
+    pub(crate) const fn idempotent(mut self) -> Self {
+        self.is_idempotent = true;
         self
     }
 
-    /// Sets the request body of the operation to a resource of the catalog, with the same keys as in a settings file.
-    pub(crate) fn with_resource_body(mut self, kind: ResourceKind) -> Self {
-        let named: SchemaBuilder = match kind.id_key() {
-            "id" => {
-                |_| json_schema!({ "type": "object", "required": ["id"], "properties": { "id": { "type": "string" } } })
-            }
-            _ => |_| {
-                let name = json_schema!({ "type": "string" });
-                json_schema!({ "type": "object", "required": ["name"], "properties": { "name": name } })
-            },
-        };
-        self.about.body = Some((named, true));
-        self
-    }
-
-    pub(crate) fn with_streaming_type(mut self, kind: &'static str) -> Self {
-        self.about.ongoing = Some(kind);
-        self
-    }
-
-    pub(crate) fn with_statuses(mut self, statuses: &'static [u16]) -> Self {
-        self.about.statuses = statuses;
-        self
-    }
-
-    pub(crate) fn with_response_type(mut self, media_type: &'static str, schema: SchemaBuilder) -> Self {
-        (self.about.kind, self.about.answer) = (media_type, schema);
+    pub(crate) const fn with_media_types(mut self, whole: &'static str, stream: Option<&'static str>) -> Self {
+        (self.media_type, self.stream_type) = (whole, stream);
         self
     }
 }
 
-pub(crate) fn text_schema(_: &mut SchemaGenerator) -> Schema {
-    json_schema!({ "type": "string" })
+/// What all operations of a peer share.
+#[derive(Clone, Debug)]
+pub(crate) struct ApiState {
+    /// Wall-clock time at which the peer started. It is computed once, so that it is the same in every response.
+    pub(crate) started: SystemTime,
+    pub(crate) settings: SettingsCell,
+    pub(crate) events: EventBroadcaster,
+    /// Permits that limit the number of event streams.
+    pub(crate) streams: Arc<Semaphore>,
+    pub(crate) problems: Problems,
+    pub(crate) restarts: RestartCell,
+}
+
+/// Settings for `/api/config`. A reload replaces them.
+pub(crate) type SettingsCell = Arc<ArcSwap<Vec<Setting>>>;
+
+impl ApiState {
+    pub(crate) fn new(problems: Problems, settings: SettingsCell, restarts: RestartCell) -> Self {
+        let (uptime, now) = (sys::now().saturating_duration_since(problems.handles().started), sys::wall_now());
+        let (started, streams) = (now.checked_sub(uptime).unwrap_or(now), Arc::new(Semaphore::new(API_STREAMS_MAX)));
+        Self { started, settings, events: EventBroadcaster::default(), streams, problems, restarts }
+    }
+}
+
+/// One call of an operation: the peer, the caller, and the head of the response.
+pub(crate) struct Call {
+    pub(crate) handles: Handles,
+    pub(crate) api: ApiState,
+    /// `None`: the route needs no login.
+    pub(crate) caller: Option<Caller>,
+    pub(crate) client: ApiClient,
+    pub(crate) headers: HeaderMap,
+    pub(crate) page: PageRequest,
+    pub(crate) status: StatusCode,
+    pub(crate) response_headers: HeaderMap,
+}
+
+impl Call {
+    pub(crate) fn new(api: ApiState, caller: Option<Caller>, client: ApiClient, headers: HeaderMap) -> Self {
+        let (handles, page) = (api.problems.handles().clone(), PageRequest::default());
+        Self { handles, api, caller, client, headers, page, status: StatusCode::OK, response_headers: HeaderMap::new() }
+    }
+
+    /// Returns true if the caller may see the passwords in the catalog.
+    pub(crate) fn sees_secrets(&self) -> bool {
+        Caller::can_see_secrets(self.caller.as_ref())
+    }
+
+    /// Returns the requested page of a list. See [`PageRequest::select`].
+    pub(crate) fn paginate<T, S>(
+        &self,
+        all: impl IntoIterator<Item = T>,
+        key: impl Fn(&T) -> String,
+        show: impl Fn(T) -> S,
+    ) -> ListResponse<S> {
+        self.page.select(all, key, show, self.handles.dead_peers())
+    }
+
+    /// Reads the author, the conditions and the idempotency key of a write.
+    pub(crate) fn write_headers(&self) -> Result<WriteHeaders, ApiError> {
+        WriteHeaders::from_headers(&self.headers, self.caller.as_ref(), self.client)
+    }
+
+    /// Sends a change of the catalog to the leader, and returns the result.
+    pub(crate) async fn write(&self, change: CatalogChange) -> Result<WriteReceipt, ApiError> {
+        self.write_headers()?.write(&self.handles, change).await
+    }
+
+    /// Returns the author of a change that supports neither conditions nor an idempotency key.
+    pub(crate) fn author(&self) -> Result<Author, ApiError> {
+        self.write_headers()?.reject_conditions_and_key()?.into_unconditional_author()
+    }
+
+    /// Sets the `ETag` header of the response.
+    pub(crate) fn set_etag(&mut self, etag: Option<Etag>) {
+        let etag = etag.and_then(|etag| HeaderValue::from_str(&format!("\"{etag}\"")).ok());
+        self.response_headers.extend(etag.map(|etag| (header::ETAG, etag)));
+    }
+
+    /// Sets the `ETag` of a response to a write of the whole catalog.
+    pub(crate) fn with_catalog_etag(&mut self, written: WriteReceipt) -> WriteReceipt {
+        self.set_etag(written.etag);
+        written
+    }
 }

@@ -5,8 +5,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use axum::body::Body;
-use axum::http::{HeaderValue, header};
-use axum::response::Response;
+use axum::http::header;
+use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use hyper::body::Frame;
 use tokio::sync::mpsc;
@@ -21,17 +21,19 @@ struct StreamingBody {
     _writing: JoinSet<()>,
 }
 
-/// Creates a streaming response with the content type `kind`. The function `write` sends the chunks.
-pub(crate) fn streaming_response<F>(kind: &'static str, write: impl FnOnce(mpsc::Sender<Bytes>) -> F) -> Response
-where
-    F: Future<Output = ()> + Send + 'static,
-{
-    let (out, parts) = mpsc::channel(PARTS_MAX);
-    let mut writing = JoinSet::new();
-    writing.spawn(write(out));
-    let mut response = Response::new(Body::new(StreamingBody { parts, _writing: writing }));
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
-    response
+/// Creates the channel for the chunks of a streaming response.
+pub(crate) fn stream_channel() -> (mpsc::Sender<Bytes>, mpsc::Receiver<Bytes>) {
+    mpsc::channel(PARTS_MAX)
+}
+
+/// Creates a streaming response with the content type `kind`. The future `write` sends the chunks.
+pub(crate) fn streaming_response(
+    kind: &'static str,
+    parts: mpsc::Receiver<Bytes>,
+    write: impl Future<Output = ()> + Send + 'static,
+) -> Response {
+    let body = Body::new(StreamingBody { parts, _writing: JoinSet::from_iter([write]) });
+    ([(header::CONTENT_TYPE, kind)], body).into_response()
 }
 
 impl hyper::body::Body for StreamingBody {

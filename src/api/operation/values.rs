@@ -1,29 +1,34 @@
-//! Timestamps in the API: RFC 3339 in UTC, with milliseconds.
+//! Values in responses: times in RFC 3339, rounded measurements, and enums that later versions may extend.
 
+use std::borrow::Cow;
+use std::fmt::{self, Display};
+use std::marker::PhantomData;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use evenkeel_core::settings::parse_duration;
+use evenkeel_core::sys;
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 /// End of the year 9999, in milliseconds since 1970. Later times are shown as this one.
 const MS_MAX: u64 = 253_402_300_799_999;
 
 /// Formats a time, as in `2026-11-21T12:07:03.004Z`. Times before 1970 are shown as the start of 1970.
 pub(crate) fn rfc3339(at: SystemTime) -> String {
-    let since = at.duration_since(UNIX_EPOCH).unwrap_or_default();
-    let (days, second) = (since.as_secs() / 86_400, since.as_secs() % 86_400);
-    let (year, month, day) = date_from_days(days);
-    format!(
-        "{year:04}-{month:02}-{day:02}T{:02}:{:02}:{:02}.{:03}Z",
-        second / 3_600,
-        second / 60 % 60,
-        second % 60,
-        since.subsec_millis()
-    )
+    rfc3339_from_ms(whole_ms(at.duration_since(UNIX_EPOCH).unwrap_or_default()))
+}
+
+/// Formats the current time.
+pub(crate) fn now_rfc3339() -> String {
+    rfc3339(sys::wall_now())
 }
 
 /// Formats a time in milliseconds since 1970.
 pub(crate) fn rfc3339_from_ms(ms: u64) -> String {
-    rfc3339(UNIX_EPOCH + Duration::from_millis(ms.min(MS_MAX)))
+    let since = jiff::SignedDuration::from_millis(i64::try_from(ms.min(MS_MAX)).unwrap_or_default());
+    format!("{:.3}Z", jiff::civil::date(1970, 1, 1).at(0, 0, 0, 0).saturating_add(since))
 }
 
 /// Returns a duration in whole milliseconds.
@@ -50,22 +55,6 @@ pub(crate) fn parse_time(text: &str, now_ms: u64) -> Result<u64, String> {
     u64::try_from(at.as_millisecond()).map_err(|_| "it is before 1970".to_owned())
 }
 
-/// Converts days since 1970-01-01 to year, month and day (Gregorian). The calculation lets the year begin in March, so
-/// that the leap day is the last day of a year, and a linear formula gives the lengths of the months before it.
-fn date_from_days(days: u64) -> (u64, u64, u64) {
-    const DAYS_OF_400_YEARS: u64 = 146_097;
-    /// Days from 0000-03-01 to 1970-01-01.
-    const DAYS_TO_1970: u64 = 719_468;
-    let days = days + DAYS_TO_1970;
-    let (era, day_of_era) = (days / DAYS_OF_400_YEARS, days % DAYS_OF_400_YEARS);
-    let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month_from_march = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
-    let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
-    (era * 400 + year_of_era + u64::from(month <= 2), month, day)
-}
-
 /// Converts a duration to milliseconds, rounded to the microsecond.
 pub(crate) fn to_ms(time: Duration) -> f64 {
     round_to_thousandths(time.as_secs_f64() * 1_000.0)
@@ -73,6 +62,81 @@ pub(crate) fn to_ms(time: Duration) -> f64 {
 
 pub(crate) fn round_to_thousandths(number: f64) -> f64 {
     (number * 1_000.0).round() / 1_000.0
+}
+
+/// Joins values with commas.
+pub(crate) fn join_values(values: impl IntoIterator<Item: Display>) -> String {
+    values.into_iter().map(|value| value.to_string()).collect::<Vec<_>>().join(", ")
+}
+
+/// The name of a value of the enum `T`, or of a value that only a later version knows.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+#[serde(bound = "", transparent)]
+pub(crate) struct Open<T>(String, #[serde(skip)] PhantomData<T>);
+
+impl<T> Open<T> {
+    pub(crate) fn from_name(name: String) -> Self {
+        Self(name, PhantomData)
+    }
+
+    pub(crate) fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// Returns the value; `None` if this version does not know it.
+    pub(crate) fn known(&self) -> Option<T>
+    where
+        T: DeserializeOwned,
+    {
+        serde_json::from_value(self.0.as_str().into()).ok()
+    }
+
+    /// Returns the name with spaces in place of underscores, for people.
+    pub(crate) fn words(&self) -> String {
+        self.0.replace('_', " ")
+    }
+}
+
+impl<T> Default for Open<T> {
+    fn default() -> Self {
+        Self::from_name(String::new())
+    }
+}
+
+impl<T: Serialize> From<T> for Open<T> {
+    fn from(value: T) -> Self {
+        Self(json!(value).as_str().unwrap_or_default().to_owned(), PhantomData)
+    }
+}
+
+impl<T: Serialize> PartialEq<T> for Open<T> {
+    fn eq(&self, value: &T) -> bool {
+        json!(value) == self.0
+    }
+}
+
+impl<T> Display for Open<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl<T: JsonSchema> JsonSchema for Open<T> {
+    fn inline_schema() -> bool {
+        true
+    }
+
+    fn schema_name() -> Cow<'static, str> {
+        T::schema_name()
+    }
+
+    fn schema_id() -> Cow<'static, str> {
+        format!("Open<{}>", T::schema_id()).into()
+    }
+
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        generator.subschema_for::<T>()
+    }
 }
 
 #[cfg(test)]

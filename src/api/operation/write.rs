@@ -3,31 +3,24 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Json;
 use axum::body::Bytes;
-use axum::extract::FromRequestParts;
-use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
-use axum::response::{IntoResponse, Response};
 use evenkeel_cluster::catalog::{
     self, AppliedCatalog, Author, CatalogChange, CatalogSource, CatalogWrite, CatalogWriteError, Etag, JsonError,
     JsonObject, PutMode, ResourceKind, WriteReceipt,
 };
 use evenkeel_cluster::election::IdempotencyId;
+use evenkeel_core::model::Revision;
 use evenkeel_core::model::bounds::VALUE_BODY_BYTES_MAX;
-use evenkeel_core::model::{Revision, UserName};
 use evenkeel_core::sys::{self, Rng};
 use evenkeel_core::view::View;
-use schemars::JsonSchema;
-use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
-use super::body_error;
 use super::error::{ApiError, ServerErrorCode};
 use crate::api::access::{ApiClient, Caller};
 use crate::api::catalog::visible::{required_etag, visible_etag};
-use crate::api::problems::{describe_missing_pool, describe_missing_role_check};
+use crate::api::problems::own::{describe_missing_pool, describe_missing_role_check};
 use crate::peer::Handles;
 
 /// Header with the idempotency key, which makes repeated requests take effect only once.
@@ -62,8 +55,8 @@ pub(crate) struct WriteHeaders {
 }
 
 impl WriteHeaders {
-    /// Reads the headers of a write. `user` is the authenticated user; without one, the client can send a name.
-    fn from_headers(fields: &HeaderMap, user: Option<&UserName>, from: ApiClient) -> Result<Self, ApiError> {
+    /// Reads the headers of a write. Without an authenticated user, the client can send a name.
+    pub(crate) fn from_headers(fields: &HeaderMap, caller: Option<&Caller>, from: ApiClient) -> Result<Self, ApiError> {
         let text = |name: &str| {
             let mut all = fields.get_all(name).iter();
             match (all.next().map(HeaderValue::to_str), all.next()) {
@@ -76,7 +69,10 @@ impl WriteHeaders {
             }
         };
         // `evenkeel` leaves out letters that a header cannot have, which may be the whole name.
-        let by = match (user, text(USER)?.filter(|name| !name.trim().is_empty())) {
+        let by = match (
+            caller.and_then(|caller| caller.user.as_ref()),
+            text(USER)?.filter(|name| !name.trim().is_empty()),
+        ) {
             (Some(user), _) => Author::new(user.as_str()),
             (None, Some(name)) => Author::new(name),
             (None, None) => Author::new(&from.to_string()),
@@ -124,7 +120,7 @@ impl WriteHeaders {
                 ));
             }
         };
-        Ok(Self { by, id, is_keyed, if_match, sees_secrets: false, mode })
+        Ok(Self { by, id, is_keyed, if_match, sees_secrets: Caller::can_see_secrets(caller), mode })
     }
 
     /// Checks the headers of a change to a part of the catalog. It supports no conditions, because the part has no
@@ -138,14 +134,18 @@ impl WriteHeaders {
                 hint,
             ));
         }
-        match (&self.if_match, self.mode) {
-            (None, PutMode::Put) => Ok(self),
-            _ => Err(ApiError::bad_header(
-                "if-match, if-none-match",
-                "this request does not support conditions",
-                "Remove the header.",
-            )),
+        self.reject_conditions()
+    }
+
+    fn reject_conditions(self) -> Result<Self, ApiError> {
+        if self.if_match.is_none() && self.mode == PutMode::Put {
+            return Ok(self);
         }
+        Err(ApiError::bad_header(
+            "if-match, if-none-match",
+            "this request does not support conditions",
+            "Remove the header.",
+        ))
     }
 
     /// Returns the headers for another write by the same author, which replaces the version of the catalog with this
@@ -158,14 +158,7 @@ impl WriteHeaders {
 
     /// Returns the author of a write, or an error if the request has conditions, which it does not support.
     pub(crate) fn into_unconditional_author(self) -> Result<Author, ApiError> {
-        match (self.if_match, self.mode) {
-            (None, PutMode::Put) => Ok(self.by),
-            _ => Err(ApiError::bad_header(
-                "if-match, if-none-match",
-                "this request does not support conditions",
-                "Remove the header.",
-            )),
-        }
+        Ok(self.reject_conditions()?.by)
     }
 
     /// Sends a change of the catalog to the leader, and returns the result.
@@ -201,24 +194,24 @@ impl WriteHeaders {
                 write_error(CatalogWriteError::Changed { etag })
             }
             (CatalogWriteError::Conflict { message }, _) if is_of_regions => {
-                ApiError::rejected(StatusCode::CONFLICT, "refused", message, SHIFTS_HINT)
+                ApiError::new(StatusCode::CONFLICT, "refused", message, SHIFTS_HINT)
             }
             (CatalogWriteError::NotFound { message }, _) if is_of_regions => {
-                ApiError::rejected(StatusCode::NOT_FOUND, "not_found", message, SHIFTS_HINT)
+                ApiError::new(StatusCode::NOT_FOUND, "not_found", message, SHIFTS_HINT)
             }
-            (CatalogWriteError::NotFound { message }, _) if is_of_silences => ApiError::rejected(
+            (CatalogWriteError::NotFound { message }, _) if is_of_silences => ApiError::new(
                 StatusCode::NOT_FOUND,
                 "unknown_silence",
                 message,
                 "`evenkeel alerts silences` or GET /api/v1/alerts/silences lists all silences.",
             ),
-            (CatalogWriteError::Conflict { message }, _) if is_of_silences => ApiError::rejected(
+            (CatalogWriteError::Conflict { message }, _) if is_of_silences => ApiError::new(
                 StatusCode::CONFLICT,
                 "refused",
                 message,
                 "End a silence that is no longer needed; `evenkeel alerts silences` lists them.",
             ),
-            (CatalogWriteError::Conflict { message }, PutMode::Create) => ApiError::rejected(
+            (CatalogWriteError::Conflict { message }, PutMode::Create) => ApiError::new(
                 StatusCode::PRECONDITION_FAILED,
                 "exists",
                 message,
@@ -281,52 +274,26 @@ pub(crate) async fn wait_for_current_view(handles: &Handles) -> (Arc<View>, Opti
     }
 }
 
-impl<S: Sync> FromRequestParts<S> for WriteHeaders {
-    type Rejection = ApiError;
-
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
-        let caller = parts.extensions.get::<Caller>();
-        let user = caller.and_then(|caller| caller.user.as_ref());
-        let headers = Self::from_headers(&parts.headers, user, ApiClient::from_extensions(&parts.extensions))?;
-        Ok(Self { sees_secrets: Caller::can_see_secrets(caller), ..headers })
-    }
-}
-
-/// Creates the response to a successful write of the whole catalog.
-pub(crate) fn write_response(written: WriteReceipt) -> Response {
-    let etag = written.etag;
-    with_etag(Json(written).into_response(), etag)
-}
-
-/// Adds the `ETag` header to a response.
-pub(crate) fn with_etag(mut response: Response, etag: Option<Etag>) -> Response {
-    let etag = etag.and_then(|etag| HeaderValue::from_str(&format!("\"{etag}\"")).ok());
-    if let Some(etag) = etag {
-        response.headers_mut().insert(header::ETAG, etag);
-    }
-    response
-}
-
 /// Converts the error of a write to an error of the API.
 pub(crate) fn write_error(refused: CatalogWriteError) -> ApiError {
     let message = refused.to_string();
     match refused {
-        CatalogWriteError::NotFound { message } => ApiError::rejected(
+        CatalogWriteError::NotFound { message } => ApiError::new(
             StatusCode::NOT_FOUND,
             "not_found",
             message,
             "Correct the name, or create the missing resource with POST. GET /api/v1/catalog lists all resources.",
         ),
         CatalogWriteError::Conflict { message } => {
-            ApiError::rejected(StatusCode::CONFLICT, "exists", message, "Use PUT to change it, or choose another name.")
+            ApiError::new(StatusCode::CONFLICT, "exists", message, "Use PUT to change it, or choose another name.")
         }
-        CatalogWriteError::Missing { message } => ApiError::rejected(
+        CatalogWriteError::Missing { message } => ApiError::new(
             StatusCode::PRECONDITION_FAILED,
             "missing",
             message,
             "To create it, omit If-Match. Otherwise choose another name.",
         ),
-        CatalogWriteError::Changed { etag } => ApiError::rejected(
+        CatalogWriteError::Changed { etag } => ApiError::new(
             StatusCode::PRECONDITION_FAILED,
             "changed",
             message,
@@ -339,7 +306,7 @@ pub(crate) fn write_error(refused: CatalogWriteError) -> ApiError {
                 "The catalog would have {count} {}. Nothing was changed.",
                 if count == 1 { "error" } else { "errors" }
             );
-            ApiError::rejected(
+            ApiError::new(
                 StatusCode::UNPROCESSABLE_ENTITY,
                 "invalid",
                 message,
@@ -347,7 +314,7 @@ pub(crate) fn write_error(refused: CatalogWriteError) -> ApiError {
             )
             .with_detail("faults", serde_json::to_value(faults).unwrap_or_default())
         }
-        CatalogWriteError::OtherWrite { .. } => ApiError::rejected(
+        CatalogWriteError::OtherWrite { .. } => ApiError::new(
             StatusCode::UNPROCESSABLE_ENTITY,
             "idempotency_key_reused",
             message,
@@ -381,17 +348,7 @@ pub(crate) fn parse_object(body: &Bytes) -> Result<JsonObject, ApiError> {
 
 fn too_large(message: String) -> ApiError {
     let hint = format!("Nothing was changed. The limit for a catalog is {} MiB.", VALUE_BODY_BYTES_MAX >> 20);
-    ApiError::rejected(StatusCode::PAYLOAD_TOO_LARGE, "catalog_too_large", message, hint)
-}
-
-/// Parses a small request body. Unknown fields are errors.
-pub(crate) fn parse_body<T: DeserializeOwned + JsonSchema>(body: &Bytes) -> Result<T, ApiError> {
-    body_error::from_json(&Value::Object(parse_object(body)?))
-}
-
-/// Parses a request body like [`parse_body`]. Without a body, returns the default.
-pub(crate) fn parse_optional_body<T: Default + DeserializeOwned + JsonSchema>(body: &Bytes) -> Result<T, ApiError> {
-    if body.is_empty() { Ok(T::default()) } else { parse_body(body) }
+    ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "catalog_too_large", message, hint)
 }
 
 /// Time for which a change to the catalog is retried while other writes change the catalog first.

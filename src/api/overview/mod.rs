@@ -16,9 +16,11 @@ use super::dashboard::Dashboard;
 use super::dashboard::layout::health_class_symbol_word;
 use super::dashboard::page_context::PageContext;
 use super::dashboard::time_range::TimeRange;
+use super::election::LeaderResponse;
 use super::events::page::event_list;
 use super::health::report::health_status;
 use super::history::page::traffic_plots;
+use super::peers::all_peers;
 use super::peers::page::{PeerList, peer_table};
 use super::problems::page::{ProblemCard, problem_cards, problem_list};
 
@@ -29,7 +31,11 @@ const EVENTS_SHOWN: usize = 8;
 pub(crate) async fn show(page: PageContext) -> Response {
     let PageContext { dashboard, now_ms, .. } = &page;
     let view = dashboard.handles.view.load();
-    let (mut problems, leader, peers) = (dashboard.problems.current(), dashboard.leader(), dashboard.peers());
+    let (mut problems, leader, peers) = (
+        dashboard.api.problems.current(),
+        LeaderResponse::from_handles(&dashboard.handles),
+        all_peers(&dashboard.handles),
+    );
     if is_empty(&dashboard.handles) {
         // The first steps solve the problems of missing pools and nodes.
         problems

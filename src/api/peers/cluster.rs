@@ -1,85 +1,86 @@
 //! Summary of the cluster as this peer sees it.
 
-use axum::Json;
-use axum::extract::State;
-use axum::http::Uri;
-use axum::response::{IntoResponse, Response};
 use evenkeel_cluster::gossip::GossipCounts;
 use evenkeel_core::model::{ClusterName, Health, NodeId, PeerId, PeerState, Preset};
-use evenkeel_core::sys;
 use evenkeel_core::view::View;
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
+use super::all_peers;
 use crate::api::nodes::counts::VerdictCounts;
 use crate::api::operation::error::ApiError;
-use crate::api::operation::list::QueryParams;
-use crate::api::operation::values::rfc3339;
-use crate::api::peers;
+use crate::api::operation::values::{Open, now_rfc3339};
+use crate::api::operation::{ApiRoute, Call, Operation};
 use crate::peer::Handles;
 
 /// Maximum number of nodes listed under `disagreements`; the others are only counted.
 const DISAGREEMENTS_MAX: usize = 100;
 
-/// `GET /api/v1/cluster`: returns an overview of the cluster, as this peer sees it.
-pub(crate) async fn get(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    Ok(Json(ClusterResponse::from_handles(&handles)).into_response())
+#[derive(Deserialize, JsonSchema, Serialize)]
+pub(crate) struct GetCluster {}
+
+impl Operation for GetCluster {
+    const ROUTE: ApiRoute = ApiRoute::get("/api/v1/cluster", "Get an overview of the cluster");
+    type Response = ClusterResponse;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        Ok(ClusterResponse::from_handles(&call.handles))
+    }
 }
 
-#[derive(JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "Cluster")]
 pub(crate) struct ClusterResponse {
     /// `null` if the peer runs alone and no other peer can join.
-    name: Option<ClusterName>,
-    preset: Option<Preset>,
+    pub(crate) name: Option<ClusterName>,
+    pub(crate) preset: Option<Open<Preset>>,
     /// The peer that responds.
-    peer: PeerId,
-    peers: PeerCounts,
+    pub(crate) peer: PeerId,
+    pub(crate) peers: PeerCounts,
     /// Peers whose health votes do not count, because they contradict most other peers.
-    doubtful: Vec<PeerId>,
-    nodes: VerdictCounts,
+    pub(crate) doubtful: Vec<PeerId>,
+    pub(crate) nodes: VerdictCounts,
     /// Nodes on which the current votes of the peers differ.
-    disagreements: Vec<VoteDisagreement>,
-    disagreements_unlisted: usize,
-    gossip: Option<GossipResponse>,
-    as_of: String,
-    missing_peers: Vec<PeerId>,
+    pub(crate) disagreements: Vec<VoteDisagreement>,
+    pub(crate) disagreements_unlisted: usize,
+    pub(crate) gossip: Option<GossipResponse>,
+    pub(crate) as_of: String,
+    pub(crate) missing_peers: Vec<PeerId>,
 }
 
-#[derive(Default, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "PeerTally")]
 pub(crate) struct PeerCounts {
-    total: usize,
-    alive: usize,
-    suspect: usize,
-    dead: usize,
-    refused: usize,
+    pub(crate) total: usize,
+    pub(crate) alive: usize,
+    pub(crate) suspect: usize,
+    pub(crate) dead: usize,
+    pub(crate) refused: usize,
 }
 
-#[derive(JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "Disagreement")]
-struct VoteDisagreement {
-    node: NodeId,
-    up: Vec<PeerId>,
-    degraded: Vec<PeerId>,
-    down: Vec<PeerId>,
+pub(crate) struct VoteDisagreement {
+    pub(crate) node: NodeId,
+    pub(crate) up: Vec<PeerId>,
+    pub(crate) degraded: Vec<PeerId>,
+    pub(crate) down: Vec<PeerId>,
 }
 
 /// Gossip traffic of this peer.
-#[derive(JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "GossipCost")]
-struct GossipResponse {
-    messages_sent_total: u64,
-    sent_bytes_total: u64,
-    messages_received_total: u64,
-    received_bytes_total: u64,
-    rounds_over_budget_total: u64,
-    unreadable_total: u64,
-    refused_total: u64,
-    left_out_total: u64,
-    values_unreadable_total: u64,
-    peers_refused_total: u64,
+pub(crate) struct GossipResponse {
+    pub(crate) messages_sent_total: u64,
+    pub(crate) sent_bytes_total: u64,
+    pub(crate) messages_received_total: u64,
+    pub(crate) received_bytes_total: u64,
+    pub(crate) rounds_over_budget_total: u64,
+    pub(crate) unreadable_total: u64,
+    pub(crate) refused_total: u64,
+    pub(crate) left_out_total: u64,
+    pub(crate) values_unreadable_total: u64,
+    pub(crate) peers_refused_total: u64,
 }
 
 impl ClusterResponse {
@@ -94,7 +95,7 @@ impl ClusterResponse {
         let cluster = handles.cluster.as_ref();
         Self {
             name: cluster.map(|cluster| cluster.name.clone()),
-            preset: cluster.map(|cluster| cluster.preset),
+            preset: cluster.map(|cluster| cluster.preset.into()),
             peer: handles.id.clone(),
             peers,
             doubtful: view.doubtful(),
@@ -102,8 +103,8 @@ impl ClusterResponse {
             disagreements,
             disagreements_unlisted,
             gossip: cluster.map(|cluster| GossipResponse::from_counters(&cluster.gossip.read())),
-            as_of: rfc3339(sys::wall_now()),
-            missing_peers: peers::dead_peers(handles),
+            as_of: now_rfc3339(),
+            missing_peers: handles.dead_peers(),
         }
     }
 }
@@ -111,9 +112,9 @@ impl ClusterResponse {
 impl PeerCounts {
     pub(crate) fn from_handles(handles: &Handles) -> Self {
         let mut tally = Self::default();
-        for peer in peers::all_peers(handles) {
-            tally.total += usize::from(peer.state() != PeerState::Refused);
-            *match peer.state() {
+        for state in all_peers(handles).iter().filter_map(|peer| peer.state.known()) {
+            tally.total += usize::from(state != PeerState::Refused);
+            *match state {
                 PeerState::Alive => &mut tally.alive,
                 PeerState::Suspect => &mut tally.suspect,
                 PeerState::Dead => &mut tally.dead,

@@ -1,67 +1,63 @@
 //! `evenkeel peers`: the peers of the cluster with their state, and why connections were rejected.
 
-use serde_json::Value;
-
+use super::{ListPeers, PeerResponse};
 use crate::api::client::RequestArgs;
-use crate::api::client::error::{CliError, print_result};
-use crate::api::client::format::{as_rows, format_count, format_ms, format_number, format_value};
+use crate::api::client::error::CliError;
+use crate::api::client::format::{format_count, format_ms, format_number, or_dash};
 use crate::api::client::table::{Column, format_table};
-use crate::api::client::transport::{block_on, get_all_pages};
 
 /// Runs `evenkeel peers`.
-pub(crate) fn peers(request: &RequestArgs, color: bool) -> Result<(), CliError> {
-    let list = block_on(get_all_pages(&request.api, "/api/v1/peers", ""))?;
-    print_result(request, &list, || peers_text(as_rows(&list["items"]), color))
+pub(crate) async fn peers(request: &RequestArgs, color: bool) -> Result<(), CliError> {
+    request.show(&ListPeers {}, |list| peers_text(&list.items, color)).await
 }
 
-const COLUMNS: [Column<Value>; 8] = [
-    ("PEER", |peer| format_value(&peer["id"])),
-    ("REGION", |peer| format_value(&peer["region"])),
+const COLUMNS: [Column<PeerResponse>; 8] = [
+    ("PEER", |peer| or_dash(peer.id.as_ref())),
+    ("REGION", |peer| or_dash(peer.region.as_ref())),
     ("STATE", format_state),
-    ("ADDRESS", |peer| format_value(&peer["addresses"][0])),
-    ("~API", |peer| format_value(&peer["api"])),
-    ("~>ROUND TRIP", |peer| format_number(&peer["link"]["rtt_ms"], " ms")),
-    (">LAST SEEN", |peer| match peer["this"] == true {
+    ("ADDRESS", |peer| or_dash(peer.addresses.first())),
+    ("~API", |peer| or_dash(peer.api.as_ref())),
+    ("~>ROUND TRIP", |peer| format_number(peer.link.as_ref().and_then(|link| link.rtt_ms), " ms")),
+    (">LAST SEEN", |peer| match peer.this {
         true => "this peer".to_owned(),
-        false => format_ms(&peer["last_heard_ms"]),
+        false => or_dash(peer.last_heard_ms.map(format_ms)),
     }),
-    ("~SOFTWARE", |peer| format_value(&peer["software"])),
+    ("~SOFTWARE", |peer| or_dash(peer.software.as_ref())),
 ];
 
 /// Formats the peers, with hints for refused connections and the paths for traffic below the table.
-fn peers_text(peers: &[Value], color: bool) -> String {
-    let hints = peers.iter().filter(|peer| peer["refused"].is_object()).map(refusal_text);
+fn peers_text(peers: &[PeerResponse], color: bool) -> String {
+    let hints = peers.iter().filter_map(refusal_text);
     format_table(&COLUMNS, peers, color) + &hints.chain(peers.iter().flat_map(path_lines)).collect::<String>()
 }
 
 /// Formats the paths for traffic between this peer and another one.
-fn path_lines(peer: &Value) -> impl Iterator<Item = String> {
-    as_rows(&peer["paths"]).iter().map(|path| {
-        let (id, count) = (format_value(&peer["id"]), path["connections"].as_u64().unwrap_or(0));
-        let way = if path["direction"] == "out" { "through" } else { "for" };
-        let (connections, rtt) =
-            (format_count(count, "connection", "connections"), format_number(&path["rtt_ms"], " ms"));
+fn path_lines(peer: &PeerResponse) -> impl Iterator<Item = String> {
+    peer.paths.iter().map(|path| {
+        let (id, count) = (or_dash(peer.id.as_ref()), path.connections as u64);
+        let way = if path.direction == "out" { "through" } else { "for" };
+        let (connections, rtt) = (format_count(count, "connection", "connections"), format_number(path.rtt_ms, " ms"));
         format!("  Traffic {way} {id}: {connections}, round trip {rtt}\n")
     })
 }
 
 /// Formats the state of a peer, such as `alive, leaving`.
-fn format_state(peer: &Value) -> String {
-    let notes = ["leaving", "doubtful"].into_iter().filter(|note| peer[*note] == true);
-    notes.fold(format_value(&peer["state"]), |state, note| format!("{state}, {note}"))
+fn format_state(peer: &PeerResponse) -> String {
+    let notes = [("leaving", peer.leaving), ("doubtful", peer.doubtful)].into_iter().filter(|(_, is_so)| *is_so);
+    notes.fold(peer.state.to_string(), |state, (note, _)| format!("{state}, {note}"))
 }
 
 /// Formats the reason why a connection between two peers was refused, and what to do.
-fn refusal_text(peer: &Value) -> String {
-    let refused = &peer["refused"];
-    let by = if refused["by"] == "this" { "refused by this peer" } else { "has refused this peer" };
-    format!(
+fn refusal_text(peer: &PeerResponse) -> Option<String> {
+    let refused = peer.refused.as_ref()?;
+    let by = if refused.by == "this" { "refused by this peer" } else { "has refused this peer" };
+    Some(format!(
         "  {}  {by}, {}: {}\n    {}\n",
-        format_value(&peer["addresses"][0]),
-        format_count(refused["count"].as_u64().unwrap_or(0), "time", "times"),
-        format_value(&refused["reason"]),
-        format_value(&refused["hint"]),
-    )
+        or_dash(peer.addresses.first()),
+        format_count(refused.count, "time", "times"),
+        refused.reason,
+        refused.hint,
+    ))
 }
 
 #[cfg(test)]
@@ -69,6 +65,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::api::tests::complete;
+    use serde_json::Value;
 
     #[test]
     fn hints_about_rejected_peers_follow_the_table_of_peers() {
@@ -90,8 +88,15 @@ mod tests {
             "last_heard_ms": 5, "link": null,
             "refused": {"reason": "wrong_key", "hint": "give both the same file", "by": "this", "count": 3}
         });
-        let text =
-            peers_text(&[rejected, peer("ams-1", "alive"), peer("fra-1", "alive"), peer("waw-1", "dead")], false);
+        let text = peers_text(
+            &complete::<Vec<_>>(&json!([
+                rejected,
+                peer("ams-1", "alive"),
+                peer("fra-1", "alive"),
+                peer("waw-1", "dead")
+            ])),
+            false,
+        );
         let cells: Vec<Vec<&str>> = text.lines().map(|line| line.split_whitespace().collect()).collect();
         let split_cells = |line: &str| line.split(' ').map(str::to_owned).collect::<Vec<_>>();
         let expected = [
@@ -109,7 +114,10 @@ mod tests {
     #[test]
     fn one_refusal_is_singular() {
         let rejected = json!({"reason": "wrong_key", "hint": "give both the same file", "by": "this", "count": 1});
-        let text = refusal_text(&json!({"addresses": ["10.0.0.9:5000"], "refused": rejected}));
-        assert_eq!(text, "  10.0.0.9:5000  refused by this peer, 1 time: wrong_key\n    give both the same file\n");
+        let text = refusal_text(&complete(&json!({"addresses": ["10.0.0.9:5000"], "refused": rejected})));
+        assert_eq!(
+            text.unwrap(),
+            "  10.0.0.9:5000  refused by this peer, 1 time: wrong_key\n    give both the same file\n"
+        );
     }
 }

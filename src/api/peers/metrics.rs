@@ -1,12 +1,14 @@
-//! Metrics of the connections to other peers. A peer without a cluster has none.
+//! Metrics of the other peers, of gossip and of the connections. A peer without a cluster reports one peer only.
 
 use std::collections::BTreeMap;
 
+use evenkeel_cluster::gossip::GossipCounts;
 use evenkeel_cluster::link::{Channel, ChannelCounts, LinkCounts};
 use evenkeel_cluster::wire::RejectReason;
 use evenkeel_core::peer_path::PathStatus;
 use evenkeel_core::telemetry::metrics;
 
+use super::cluster::PeerCounts;
 use crate::api::metrics::writer::{EncodeResult, MetricReader, MetricsWriter};
 use crate::peer::Handles;
 
@@ -43,6 +45,7 @@ pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> 
         why.map(|(why, messages)| ([name, why], messages))
     });
     page.write_metric(metrics::LINK_DROPPED, dropped)?;
+    write_gossip(handles, page)?;
     write_paths(&handles.path_statuses(), page)
 }
 
@@ -59,4 +62,28 @@ fn write_paths(paths: &[PathStatus], page: &mut MetricsWriter<'_>) -> EncodeResu
         paths.iter().for_each(|path| *sums.entry([path.peer.as_str(), path.direction()]).or_default() += read(path));
         page.write_metric(metric, sums)
     })
+}
+
+fn write_gossip(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
+    let by_state = PeerCounts::from_handles(handles).by_state();
+    page.write_metric(metrics::PEERS, by_state.map(|(state, peers)| ([state.name()], peers)))?;
+    let counted = handles.cluster.as_ref().map(|cluster| cluster.gossip.read());
+    let of_gossip: [MetricReader<GossipCounts, u64>; 6] = [
+        (metrics::GOSSIP_SENT, |counted| counted.messages_sent),
+        (metrics::GOSSIP_SENT_BYTES, |counted| counted.bytes_sent),
+        (metrics::GOSSIP_RECEIVED, |counted| counted.messages_received),
+        (metrics::GOSSIP_RECEIVED_BYTES, |counted| counted.bytes_received),
+        (metrics::GOSSIP_OVER_BUDGET, |counted| counted.over_budget),
+        (metrics::GOSSIP_PEERS_REFUSED, |counted| counted.peers_refused),
+    ];
+    for (metric, read) in of_gossip {
+        page.write_single(metric, counted.iter().map(read))?;
+    }
+    let unreadable =
+        counted.iter().flat_map(|counted| [(["message"], counted.unreadable), (["value"], counted.values_unreadable)]);
+    page.write_metric(metrics::GOSSIP_UNREADABLE, unreadable)?;
+    let refused = counted.iter().flat_map(|counted| [(["message"], counted.refused), (["part"], counted.left_out)]);
+    page.write_metric(metrics::GOSSIP_REFUSED, refused)?;
+    let dropped = handles.cluster.as_ref().map(|_| handles.view.load().dropped_reports());
+    page.write_single(metrics::HEARD_DROPPED, dropped)
 }

@@ -5,127 +5,139 @@ pub(crate) mod command;
 pub(crate) mod metrics;
 pub(crate) mod page;
 
+use std::env;
 use std::net::SocketAddr;
 use std::time::Instant;
 
-use axum::Json;
-use axum::extract::{Path, State};
-use axum::http::Uri;
-use axum::response::{IntoResponse, Response};
 use evenkeel_cluster::gossip::PeerRow;
 use evenkeel_cluster::link::{LinkState, PeerLink, SeenRefusal};
 use evenkeel_core::model::{PeerId, PeerState, RegionName, Revision};
 use evenkeel_core::peer_path::PathStatus;
 use evenkeel_core::sys;
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
+use super::operation::endpoint::Endpoint;
 use super::operation::error::ApiError;
-use super::operation::list::{PageRequest, QueryParams};
-use super::operation::values::whole_ms;
+use super::operation::list::ListResponse;
+use super::operation::values::{Open, to_ms, whole_ms};
+use super::operation::{ApiRoute, Call, Operation};
 use crate::peer::{ClusterHandles, Handles};
 
-/// `GET /api/v1/peers`: lists the peers, including refused ones.
-pub(crate) async fn list(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
-    let params = QueryParams::from_uri(&uri, &PageRequest::PARAMS)?;
-    let page = PageRequest::from_params(&params)?;
-    Ok(page.paginate(all_peers(&handles), |peer| peer.key.as_str(), PeerResponse::clone, &handles))
+pub(crate) fn endpoints() -> Vec<Endpoint> {
+    vec![Endpoint::of::<cluster::GetCluster>(), Endpoint::of::<ListPeers>(), Endpoint::of::<GetPeer>()]
 }
 
-/// `GET /api/v1/peers/{id}`: returns a peer.
-pub(crate) async fn get(
-    State(handles): State<Handles>,
-    Path(id): Path<String>,
-    uri: Uri,
-) -> Result<Response, ApiError> {
-    QueryParams::from_uri(&uri, &[])?;
-    let peers = all_peers(&handles);
-    let found = peers.iter().find(|peer| peer.key == id);
-    let peer = found.ok_or_else(|| ApiError::unknown("peer", &id, peers.iter().map(|peer| peer.key.as_str())))?;
-    Ok(Json(peer).into_response())
+#[derive(Deserialize, JsonSchema, Serialize)]
+struct ListPeers {}
+
+impl Operation for ListPeers {
+    const ROUTE: ApiRoute = ApiRoute::list("/api/v1/peers", "List peers, including refused ones");
+    type Response = ListResponse<PeerResponse>;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        Ok(call.paginate(all_peers(&call.handles), |peer| peer.key.clone(), |peer| peer))
+    }
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct GetPeer {
+    id: String,
+}
+
+impl Operation for GetPeer {
+    const ROUTE: ApiRoute = ApiRoute::get("/api/v1/peers/{id}", "Get a peer");
+    type Response = PeerResponse;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let peers = all_peers(&call.handles);
+        let found = peers.iter().find(|peer| peer.key == self.id).cloned();
+        found.ok_or_else(|| ApiError::unknown("peer", &self.id, peers.iter().map(|peer| peer.key.as_str())))
+    }
 }
 
 /// A peer. Unknown values are `null`.
-#[derive(Clone, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "Peer")]
 pub(crate) struct PeerResponse {
     /// Key in the list: the id, or the address and reason of a refused connection, and the side that refused it.
     #[serde(skip)]
-    key: String,
-    id: Option<PeerId>,
-    region: Option<RegionName>,
-    state: PeerState,
+    pub(crate) key: String,
+    pub(crate) id: Option<PeerId>,
+    pub(crate) region: Option<RegionName>,
+    pub(crate) state: Open<PeerState>,
     /// True for the peer that responds.
-    this: bool,
+    pub(crate) this: bool,
     /// The addresses at which other peers reach it.
-    addresses: Vec<SocketAddr>,
+    pub(crate) addresses: Vec<SocketAddr>,
     /// The address of its API.
-    api: Option<String>,
-    software: Option<String>,
-    incarnation: Option<u64>,
+    pub(crate) api: Option<String>,
+    pub(crate) software: Option<String>,
+    pub(crate) incarnation: Option<u64>,
     /// True while it shuts down.
-    leaving: bool,
+    pub(crate) leaving: bool,
     /// True if its health votes do not count, because they contradict most other peers.
-    doubtful: bool,
+    pub(crate) doubtful: bool,
     /// The revision of the catalog that it uses; `null` if it uses its settings file, or if unknown.
-    catalog_version: Option<Revision>,
+    pub(crate) catalog_version: Option<Revision>,
     /// The time since it was last heard from; `null` for the peer that responds.
-    last_heard_ms: Option<u64>,
-    link: Option<LinkResponse>,
+    pub(crate) last_heard_ms: Option<u64>,
+    pub(crate) link: Option<LinkResponse>,
     /// The paths on which one of the two peers carries connections to nodes for the other.
-    paths: Vec<PathResponse>,
+    #[serde(default)]
+    pub(crate) paths: Vec<PathResponse>,
     /// Why the connection was refused, if it was.
-    refused: Option<RefusalResponse>,
+    pub(crate) refused: Option<RefusalResponse>,
 }
 
 /// The connection to a peer.
-#[derive(Clone, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "Link")]
-struct LinkResponse {
+pub(crate) struct LinkResponse {
     /// `up`, `dialing` or `lost`.
-    state: &'static str,
+    pub(crate) state: String,
     /// The time since the state changed.
-    since_ms: u64,
-    rtt_ms: Option<f64>,
-    bytes_sent: u64,
-    bytes_received: u64,
-    messages_dropped: u64,
+    pub(crate) since_ms: u64,
+    pub(crate) rtt_ms: Option<f64>,
+    pub(crate) bytes_sent: u64,
+    pub(crate) bytes_received: u64,
+    pub(crate) messages_dropped: u64,
 }
 
 /// A path for traffic between the peer that responds and another one.
-#[derive(Clone, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "Path")]
-struct PathResponse {
+pub(crate) struct PathResponse {
     /// `out` if the other peer connects to the nodes, and `in` if the peer that responds does.
-    direction: &'static str,
+    pub(crate) direction: String,
     /// The number of open connections to nodes.
-    connections: usize,
-    rtt_ms: f64,
-    bytes_sent: u64,
-    bytes_received: u64,
+    pub(crate) connections: usize,
+    pub(crate) rtt_ms: f64,
+    pub(crate) bytes_sent: u64,
+    pub(crate) bytes_received: u64,
 }
 
 impl PathResponse {
     fn from_status(path: &PathStatus) -> Self {
         let PathStatus { streams: connections, bytes_sent, bytes_received, .. } = *path;
-        let rtt_ms = super::operation::values::to_ms(path.round_trip);
-        Self { direction: path.direction(), connections, rtt_ms, bytes_sent, bytes_received }
+        let rtt_ms = to_ms(path.round_trip);
+        Self { direction: path.direction().to_owned(), connections, rtt_ms, bytes_sent, bytes_received }
     }
 }
 
 /// Why a connection between two peers was refused.
-#[derive(Clone, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "PeerRefused")]
-struct RefusalResponse {
-    reason: &'static str,
-    hint: &'static str,
+pub(crate) struct RefusalResponse {
+    pub(crate) reason: String,
+    pub(crate) hint: String,
     /// The side that refused: `this` or `other`.
-    by: &'static str,
-    count: u64,
-    last_ms_ago: u64,
+    pub(crate) by: String,
+    pub(crate) count: u64,
+    pub(crate) last_ms_ago: u64,
 }
 
-/// Returns all peers, including this one.
+/// Returns all peers, this one first.
 pub(crate) fn all_peers(handles: &Handles) -> Vec<PeerResponse> {
     let all_doubtful = handles.view.load().doubtful();
     let doubtful = |id: &PeerId| all_doubtful.contains(id);
@@ -145,27 +157,6 @@ pub(crate) fn all_peers(handles: &Handles) -> Vec<PeerResponse> {
     peers
 }
 
-/// A peer with a known id, and its state.
-pub(crate) struct PeerOverview {
-    pub(crate) id: PeerId,
-    pub(crate) region: Option<RegionName>,
-    pub(crate) state: PeerState,
-}
-
-/// Returns all peers with a known id, including this one.
-pub(crate) fn peer_states(handles: &Handles) -> Vec<PeerOverview> {
-    let own = PeerOverview { id: handles.id.clone(), region: Some(handles.region.clone()), state: PeerState::Alive };
-    let state = handles.state();
-    let other_peers =
-        state.peers.iter().map(|row| PeerOverview { id: row.id.clone(), region: row.region.clone(), state: row.state });
-    std::iter::once(own).chain(other_peers).collect()
-}
-
-/// Returns the ids of dead peers. Their data is missing from every list.
-pub(crate) fn dead_peers(handles: &Handles) -> Vec<PeerId> {
-    handles.state().peers.iter().filter(|row| row.state == PeerState::Dead).map(|row| row.id.clone()).collect()
-}
-
 /// Returns the URL of a peer's API, with the address of the peer instead of `0.0.0.0` or `[::]`, on which the API
 /// listens but to which nothing can connect.
 fn reachable_api(api: &str, peer: SocketAddr) -> String {
@@ -181,7 +172,7 @@ fn own_peer(handles: &Handles, cluster: Option<&ClusterHandles>, doubtful: bool)
         key: handles.id.to_string(),
         id: Some(handles.id.clone()),
         region: Some(handles.region.clone()),
-        state: PeerState::Alive,
+        state: PeerState::Alive.into(),
         this: true,
         addresses: cluster.map(|cluster| cluster.advertise).into_iter().collect(),
         api: cluster.map(|cluster| reachable_api(&cluster.api, cluster.advertise)),
@@ -202,7 +193,7 @@ fn known_peer(row: &PeerRow, link: Option<&PeerLink>, doubtful: bool, now: Insta
         key: row.id.to_string(),
         id: Some(row.id.clone()),
         region: row.region.clone(),
-        state: row.state,
+        state: row.state.into(),
         this: false,
         addresses: vec![row.address],
         api: row.api.as_deref().map(|api| reachable_api(api, row.address)),
@@ -224,7 +215,7 @@ fn refused_peer(refusal: &SeenRefusal, now: Instant) -> PeerResponse {
         key: format!("{} {}{}", refusal.address, refusal.reason, if refusal.by_other { " by other" } else { "" }),
         id: None,
         region: None,
-        state: PeerState::Refused,
+        state: PeerState::Refused.into(),
         this: false,
         addresses: vec![refusal.address],
         api: None,
@@ -237,9 +228,9 @@ fn refused_peer(refusal: &SeenRefusal, now: Instant) -> PeerResponse {
         link: None,
         paths: Vec::new(),
         refused: Some(RefusalResponse {
-            reason: refusal.reason.name(),
-            hint: refusal.reason.hint(),
-            by: if refusal.by_other { "other" } else { "this" },
+            reason: refusal.reason.name().to_owned(),
+            hint: refusal.reason.hint().to_owned(),
+            by: if refusal.by_other { "other" } else { "this" }.to_owned(),
             count: refusal.count,
             last_ms_ago: whole_ms(now.saturating_duration_since(refusal.last)),
         }),
@@ -253,19 +244,14 @@ impl LinkResponse {
                 LinkState::Up => "up",
                 LinkState::Dialing => "dialing",
                 LinkState::Lost => "lost",
-            },
+            }
+            .to_owned(),
             since_ms: whole_ms(now.saturating_duration_since(link.since)),
-            rtt_ms: link.rtt.map(super::operation::values::to_ms),
+            rtt_ms: link.rtt.map(to_ms),
             bytes_sent: link.bytes_sent,
             bytes_received: link.bytes_received,
             messages_dropped: link.dropped,
         }
-    }
-}
-
-impl PeerResponse {
-    pub(crate) fn state(&self) -> PeerState {
-        self.state
     }
 }
 

@@ -3,14 +3,16 @@
 use axum::response::Response;
 use evenkeel_control::history::HistoryFilter;
 use evenkeel_control::problems::{Now, no_leader};
+use evenkeel_core::model::{PeerState, RegionName};
 use maud::{Markup, html};
 
+use super::{PeerResponse, RefusalResponse, all_peers};
 use crate::api::dashboard::format::{
     Column, elapsed_time, format_duration, format_measurement, join_names, replace_underscores, table_head,
 };
-use crate::api::dashboard::page_context::PageContext;
-use crate::api::dashboard::peers::{LeaderInfo, PeerInfo, dashboard_address};
+use crate::api::dashboard::page_context::{PageContext, dashboard_address};
 use crate::api::dashboard::time_range::TimeRange;
+use crate::api::election::LeaderResponse;
 use crate::api::events::page::event_section;
 
 /// The columns of the table on the overview.
@@ -20,23 +22,42 @@ const COLUMNS: [Column; 5] =
 /// The peers, and who leads them.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PeerList<'a> {
-    pub(crate) peers: &'a [PeerInfo],
-    pub(crate) leader: &'a LeaderInfo,
+    pub(crate) peers: &'a [PeerResponse],
+    pub(crate) leader: &'a LeaderResponse,
 }
 
 impl PeerList<'_> {
-    fn is_leader(&self, peer: &PeerInfo) -> bool {
-        let leader = self.leader.leader.as_ref().map(|leader| leader.id.as_str());
-        leader.is_some() && leader == peer.id.as_deref()
+    fn is_leader(&self, peer: &PeerResponse) -> bool {
+        let leader = self.leader.leader.as_ref().map(|leader| &leader.id);
+        leader.is_some() && leader == peer.id.as_ref()
     }
 
-    fn is_elector(&self, peer: &PeerInfo) -> bool {
-        self.leader.electors.iter().any(|elector| Some(elector.id.as_str()) == peer.id.as_deref())
+    fn is_elector(&self, peer: &PeerResponse) -> bool {
+        self.leader.electors.iter().any(|elector| Some(&elector.id) == peer.id.as_ref())
+    }
+}
+
+impl PeerResponse {
+    /// Returns a text that no other peer on a page has, and that stays the same when the page updates itself. The id of
+    /// a peer whose connection was refused is unknown, and its port may change.
+    fn page_key(&self) -> String {
+        let of_refusal =
+            |refused: &RefusalResponse| format!("{}:{}:{}", self.machine_address(), refused.reason, refused.by);
+        self.refused.as_ref().map_or_else(|| self.name(), of_refusal)
+    }
+
+    /// Returns the name for readers: the id, or the address if the id is unknown.
+    fn name(&self) -> String {
+        self.id.as_ref().map_or_else(|| format!("unknown ({})", self.machine_address()), ToString::to_string)
+    }
+
+    fn machine_address(&self) -> String {
+        self.addresses.first().map(|address| address.ip().to_string()).unwrap_or_default()
     }
 }
 
 /// Shows the state of a peer in words.
-fn peer_state(peer: &PeerInfo) -> Markup {
+fn peer_state(peer: &PeerResponse) -> Markup {
     let (class, symbol, word) = match peer.state.as_str() {
         "alive" if peer.leaving => ("warning", "!", "shutting down".to_owned()),
         "alive" => ("ok", "\u{2713}", "alive".to_owned()),
@@ -57,7 +78,7 @@ pub(crate) fn peer_table(list: &PeerList<'_>) -> Markup {
                     (table_head(&COLUMNS))
                     tbody {
                         @for peer in list.peers {
-                            @let key = peer.key();
+                            @let key = peer.page_key();
                             tr data-key=(key) {
                                 th scope="row" {
                                     a href=(format!("/ui/peers#peer-{key}")) { (peer.name()) }
@@ -68,7 +89,7 @@ pub(crate) fn peer_table(list: &PeerList<'_>) -> Markup {
                                     @if list.is_leader(peer) { strong { "leader" } }
                                     @else if list.is_elector(peer) { "elector" }
                                 }
-                                td { (peer.region.as_deref().unwrap_or("\u{2013}")) }
+                                td { (peer.region.as_ref().map_or("\u{2013}", RegionName::as_str)) }
                                 td.number.wide {
                                     (format_measurement(peer.link.as_ref().and_then(|link| link.rtt_ms), "ms"))
                                 }
@@ -84,8 +105,8 @@ pub(crate) fn peer_table(list: &PeerList<'_>) -> Markup {
 /// `GET /ui/peers`: each peer with the state of its connection to this one.
 pub(crate) async fn show(page: PageContext) -> Response {
     let dashboard = &page.dashboard;
-    let leader = dashboard.leader();
-    let peers = dashboard.peers();
+    let leader = LeaderResponse::from_handles(&dashboard.handles);
+    let peers = all_peers(&dashboard.handles);
     let list = PeerList { peers: &peers, leader: &leader };
     let events = dashboard.events_if_loaded(HistoryFilter::default(), TimeRange::default()).await;
     let content = html! {
@@ -101,21 +122,21 @@ pub(crate) async fn show(page: PageContext) -> Response {
     page.respond_with_live_page("Peers", &content)
 }
 
-fn peer_section(list: &PeerList<'_>, peer: &PeerInfo, now_ms: u64) -> Markup {
-    let (key, name) = (peer.key(), peer.name());
+fn peer_section(list: &PeerList<'_>, peer: &PeerResponse, now_ms: u64) -> Markup {
+    let (key, name) = (peer.page_key(), peer.name());
     let own = list.peers.iter().find(|peer| peer.this);
     let dashboard = own.filter(|_| !peer.this).and_then(|own| dashboard_address(peer, own));
     let row = |name: &str, value: &dyn std::fmt::Display| html! { div { dt { (name) } dd { (value) } } };
     html! {
         section.card #{ "peer-" (key) } data-key=(key) {
             h2 { (name) " " (peer_state(peer)) }
-            @if peer.state == "suspect" {
+            @if peer.state == PeerState::Suspect {
                 p {
                     "The connection to it broke, or its heartbeats stopped. This peer tries to reconnect. If this "
                     "lasts longer than a few seconds, check the network between the machines."
                 }
             }
-            @if peer.state == "dead" {
+            @if peer.state == PeerState::Dead {
                 p {
                     "This peer has not heard from it"
                     @if let Some(ms) = peer.last_heard_ms {
@@ -135,7 +156,7 @@ fn peer_section(list: &PeerList<'_>, peer: &PeerInfo, now_ms: u64) -> Markup {
                     (false, true) => "elector",
                     (false, false) => "none",
                 }))
-                (row("Region", &peer.region.as_deref().unwrap_or("\u{2013}")))
+                (row("Region", &peer.region.as_ref().map_or("\u{2013}", RegionName::as_str)))
                 (row("Address", &join_names(&peer.addresses)))
                 @if let Some(link) = &peer.link {
                     (row("Connection", &format!("{} for {}", link.state, format_duration(link.since_ms))))
@@ -159,27 +180,17 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::api::dashboard::peers::RefusalInfo;
+    use crate::api::tests::complete;
+    use serde_json::json;
 
-    fn rejected_peer(address: &str, reason: &str, by: &str) -> PeerInfo {
-        let refused = RefusalInfo { reason: reason.to_owned(), by: by.to_owned(), ..RefusalInfo::default() };
-        PeerInfo {
-            state: "refused".to_owned(),
-            addresses: vec![address.parse().unwrap()],
-            refused: Some(refused),
-            ..PeerInfo::default()
-        }
+    fn rejected_peer(address: &str, reason: &str, by: &str) -> PeerResponse {
+        complete(&json!({ "state": "refused", "addresses": [address], "refused": { "reason": reason, "by": by } }))
     }
 
     #[test]
     fn a_suspect_peer_has_the_same_name_as_in_the_api_and_is_not_called_silent() {
-        let peer = |state: &str| PeerInfo {
-            id: Some("fra-1".to_owned()),
-            state: state.to_owned(),
-            last_heard_ms: Some(5),
-            ..PeerInfo::default()
-        };
-        let leader = LeaderInfo::default();
+        let peer = |state: &str| complete(&json!({ "id": "fra-1", "state": state, "last_heard_ms": 5 }));
+        let leader = complete(&json!({}));
         for (state, expected, is_silent) in [("suspect", "?</span> suspect", false), ("dead", "</span> dead", true)] {
             let text = peer_section(&PeerList { peers: &[], leader: &leader }, &peer(state), 0).into_string();
             assert!(text.contains(expected), "{text}");
@@ -195,19 +206,19 @@ mod tests {
             rejected_peer("10.0.0.9:5000", "other_cluster", "this"),
             rejected_peer("[2001:db8::9]:5000", "wrong_key", "this"),
         ];
-        let leader = LeaderInfo::default();
+        let leader = complete(&json!({}));
         let list = PeerList { peers: &peers, leader: &leader };
         let table = peer_table(&list).into_string();
-        let keys: BTreeSet<String> = peers.iter().map(PeerInfo::key).collect();
+        let keys: BTreeSet<String> = peers.iter().map(PeerResponse::page_key).collect();
         assert_eq!(keys.len(), peers.len(), "{keys:?}");
         for peer in &peers {
-            let key = peer.key();
+            let key = peer.page_key();
             let section = peer_section(&list, peer, 0).into_string();
             assert!(section.contains(&format!("id=\"peer-{key}\" data-key=\"{key}\"")), "{section}");
             assert!(table.contains(&format!("data-key=\"{key}\"")), "{table}");
             assert!(table.contains(&format!("href=\"/ui/peers#peer-{key}\"")), "{table}");
         }
         let later = rejected_peer("10.0.0.9:5001", "wrong_key", "this");
-        assert_eq!((later.key(), later.name().as_str()), (peers[0].key(), "unknown (10.0.0.9)"));
+        assert_eq!((later.page_key(), later.name().as_str()), (peers[0].page_key(), "unknown (10.0.0.9)"));
     }
 }

@@ -1,47 +1,45 @@
 //! `evenkeel pools`: the pools with their state and load.
 
-use serde_json::Value;
-
+use super::{ListPools, PoolResponse};
 use crate::api::client::PoolArgs;
-use crate::api::client::error::{CliError, print_result};
-use crate::api::client::format::{as_rows, format_value};
+use crate::api::client::error::CliError;
 use crate::api::client::table::{Column, format_list};
-use crate::api::client::transport::{block_on, get_all_pages};
 
 /// Runs `evenkeel pools`.
-pub(crate) fn pools(args: &PoolArgs, color: bool) -> Result<(), CliError> {
-    let mut list = block_on(get_all_pages(&args.request.api, "/api/v1/pools", ""))?;
-    if let Some(pool) = &args.pool {
-        retain_pool(&mut list["items"], pool)?;
+pub(crate) async fn pools(args: &PoolArgs, color: bool) -> Result<(), CliError> {
+    let mut list = args.request.api.call(&ListPools {}).await?;
+    if let Some(name) = &args.pool {
+        require_pool(&list.read()?.items, name)?;
+        list.retain(|pool| pool.name.as_str() == name);
     }
-    print_result(&args.request, &list, || pools_table(as_rows(&list["items"]), color))
+    args.request.print_reply(&list, |list| pools_table(&list.items, color))
 }
 
-const COLUMNS: [Column<Value>; 11] = [
-    ("POOL", |pool| format_value(&pool["name"])),
-    ("STRATEGY", |pool| format_value(&pool["strategy"])),
-    ("~CHECK", |pool| format_value(&pool["check"])),
-    (">NODES", |pool| format_value(&pool["nodes"]["total"])),
-    (">UP", |pool| format_value(&pool["nodes"]["up"])),
-    (">DEGRADED", |pool| format_value(&pool["nodes"]["degraded"])),
-    (">DOWN", |pool| format_value(&pool["nodes"]["down"])),
-    ("~>UNKNOWN", |pool| format_value(&pool["nodes"]["unknown"])),
-    (">IN FLIGHT", |pool| format_value(&pool["in_flight"])),
-    ("~>WAITING", |pool| format_value(&pool["waiting"])),
-    ("~>RETRIES", |pool| format_value(&pool["retries_total"])),
+const COLUMNS: [Column<PoolResponse>; 11] = [
+    ("POOL", |pool| pool.name.to_string()),
+    ("STRATEGY", |pool| pool.strategy.to_string()),
+    ("~CHECK", |pool| pool.check.to_string()),
+    (">NODES", |pool| pool.nodes.total.to_string()),
+    (">UP", |pool| pool.nodes.up.to_string()),
+    (">DEGRADED", |pool| pool.nodes.degraded.to_string()),
+    (">DOWN", |pool| pool.nodes.down.to_string()),
+    ("~>UNKNOWN", |pool| pool.nodes.unknown.to_string()),
+    (">IN FLIGHT", |pool| pool.in_flight.to_string()),
+    ("~>WAITING", |pool| pool.waiting.to_string()),
+    ("~>RETRIES", |pool| pool.retries_total.to_string()),
 ];
 
 /// Formats pools as a table, or says that there are none.
-pub(crate) fn pools_table(pools: &[Value], color: bool) -> String {
+pub(crate) fn pools_table(pools: &[PoolResponse], color: bool) -> String {
     format_list(&COLUMNS, pools, "No pools", color)
 }
 
-/// Removes all pools from a list except the one with this name.
-pub(crate) fn retain_pool(pools: &mut Value, name: &str) -> Result<(), CliError> {
+/// Returns an error unless a list has a pool with this name.
+pub(crate) fn require_pool(pools: &[PoolResponse], name: &str) -> Result<(), CliError> {
     /// Maximum number of pool names in a hint.
     const NAMES_SHOWN_MAX: usize = 20;
-    if as_rows(pools).iter().all(|pool| pool["name"] != name) {
-        let names: Vec<String> = as_rows(pools).iter().map(|pool| format_value(&pool["name"])).collect();
+    if pools.iter().all(|pool| pool.name.as_str() != name) {
+        let names: Vec<String> = pools.iter().map(|pool| pool.name.to_string()).collect();
         let hint = match names.len() {
             0 => "This peer has no pools.".to_owned(),
             1..=NAMES_SHOWN_MAX => format!("Pools of this peer: {}", names.join(", ")),
@@ -52,9 +50,6 @@ pub(crate) fn retain_pool(pools: &mut Value, name: &str) -> Result<(), CliError>
         };
         return Err(CliError::new(format_args!("Pool {name:?} does not exist on this peer"), hint));
     }
-    if let Some(pools) = pools.as_array_mut() {
-        pools.retain(|pool| pool["name"] == name);
-    }
     Ok(())
 }
 
@@ -63,22 +58,25 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::api::tests::complete;
+    use serde_json::Value;
 
     #[test]
     fn the_error_about_an_unknown_pool_lists_the_existing_ones() {
-        let mut pools = json!([{"name": "api", "in_flight": 1}, {"name": "web", "in_flight": 2}]);
-        let Err(CliError::Failed { message, hint }) = retain_pool(&mut pools, "nope") else {
+        let pools: Vec<PoolResponse> =
+            complete(&json!([{"name": "api", "in_flight": 1}, {"name": "web", "in_flight": 2}]));
+        let Err(CliError::Failed { message, hint }) = require_pool(&pools, "nope") else {
             panic!("an unknown pool was accepted")
         };
         assert_eq!(
             (message.as_str(), hint.as_str()),
             ("Pool \"nope\" does not exist on this peer", "Pools of this peer: api, web")
         );
-        retain_pool(&mut pools, "web").unwrap();
-        assert_eq!(pools, json!([{"name": "web", "in_flight": 2}]));
+        require_pool(&pools, "web").unwrap();
 
-        let mut many = Value::Array((0..30).map(|n| json!({"name": format!("p{n}")})).collect());
-        let Err(CliError::Failed { hint, .. }) = retain_pool(&mut many, "nope") else {
+        let many: Vec<PoolResponse> =
+            complete(&Value::Array((0..30).map(|n| json!({"name": format!("p{n}")})).collect()));
+        let Err(CliError::Failed { hint, .. }) = require_pool(&many, "nope") else {
             panic!("an unknown pool was accepted")
         };
         assert!(

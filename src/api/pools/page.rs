@@ -10,11 +10,11 @@ use evenkeel_core::sys;
 use evenkeel_core::view::{PoolView, RegionLoad};
 use maud::{Markup, html};
 
-use crate::api::dashboard::action_buttons::{pool_action_buttons, region_action_buttons};
 use crate::api::dashboard::format::{TimeStyle, format_measurement, replace_underscores, time_element};
 use crate::api::dashboard::layout::PageError;
 use crate::api::dashboard::page_context::PageContext;
 use crate::api::events::page::event_section;
+use crate::api::failover::actions::{pool_action_buttons, region_action_buttons};
 use crate::api::history::page::history_section;
 use crate::api::nodes::list_filter::NodeFilter;
 use crate::api::operation::error::ApiError;
@@ -103,7 +103,7 @@ pub(crate) async fn show_region(page: PageContext, Path(name): Path<String>) -> 
             }
             @if !preferred.is_empty() { div { dt { "Traffic goes next to" } dd { (preferred.join(", ")) } } }
         }
-        (region_action_buttons(&page, &name, shift.is_some(), others))
+        (region_action_buttons(&page, &name, shift.is_some(), others == OtherRegionsStatus::Usable))
         (page.history_and_nodes(only, &filter).await)
     };
     Ok(page.respond_with_live_page(&format!("Region {name}"), &content))

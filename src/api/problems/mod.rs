@@ -2,161 +2,111 @@
 //! dashboard are made from it.
 
 pub(crate) mod earlier_outages;
+pub(crate) mod finder;
 pub(crate) mod own;
 pub(crate) mod page;
 pub(crate) mod providers;
-pub(crate) mod response;
 pub(crate) mod setup;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use evenkeel_control::problems::{Problem, ProblemCode, Severity};
+use evenkeel_core::model::bounds::ALERT_NAMES_MAX;
+use evenkeel_core::model::{PoolName, RegionName};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
-use axum::extract::State;
-use axum::http::Uri;
-use axum::response::Response;
-use tokio::time::sleep;
-
-pub(crate) use own::{describe_missing_pool, describe_missing_role_check, is_serving};
-pub(crate) use response::ProblemResponse;
-
-use evenkeel_cluster::catalog::ManagedState;
-use evenkeel_control::alert::ActiveAlert;
-use evenkeel_control::problems::{self, Now, Problem, ProblemCode, StartTimes};
-use evenkeel_core::model::{AlertCondition, NodeId, PoolName, RegionName};
-use evenkeel_core::sys;
-
+use super::operation::endpoint::Endpoint;
 use super::operation::error::ApiError;
-use super::operation::list::{PageRequest, QueryParams};
-use crate::peer::Handles;
+use super::operation::input::{name_schema, parse_name};
+use super::operation::list::ListResponse;
+use super::operation::values::{Open, rfc3339_from_ms};
+use super::operation::{ApiRoute, Call, Operation};
 
-/// Interval at which problems are searched while nobody asks for them, in units of the interval for work that visits
-/// every node. A problem may have begun this much earlier than its time says.
-const SEARCH_INTERVALS: u32 = 3;
-/// Time after the start at which the history is read, for outages that are older than this peer. By then the other
-/// peers are connected.
-const HISTORY_AFTER: Duration = Duration::from_secs(20);
-
-/// Finds the problems of a peer, and remembers since when it has seen them.
-#[derive(Clone, Debug)]
-pub(crate) struct Problems {
-    handles: Handles,
-    times: Arc<Mutex<StartTimes>>,
+pub(crate) fn endpoints() -> Vec<Endpoint> {
+    vec![Endpoint::of::<ListProblems>()]
 }
 
-impl Problems {
-    pub(crate) fn new(handles: Handles) -> Self {
-        Self { handles, times: Arc::default() }
-    }
+#[derive(Deserialize, JsonSchema, Serialize)]
+pub(crate) struct ListProblems {
+    /// Only this pool.
+    #[serde(default)]
+    #[schemars(schema_with = "name_schema")]
+    pub(crate) pool: Option<String>,
+    /// Only this region.
+    #[serde(default)]
+    #[schemars(schema_with = "name_schema")]
+    pub(crate) region: Option<String>,
+}
 
-    pub(crate) fn handles(&self) -> &Handles {
-        &self.handles
-    }
+impl Operation for ListProblems {
+    const ROUTE: ApiRoute =
+        ApiRoute::list("/api/v1/problems", "List everything that is wrong, the most important first");
+    type Response = ListResponse<ProblemResponse>;
 
-    /// Returns all current problems, the most important first.
-    pub(crate) fn current(&self) -> Vec<Problem> {
-        self.current_with_alerts().0
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let (pool, region) = (
+            parse_name::<PoolName>("pool", self.pool.as_deref())?,
+            parse_name::<RegionName>("region", self.region.as_deref())?,
+        );
+        let mut found = call.api.problems.current();
+        found.retain(|found| (pool.is_none() || found.pool == pool) && (region.is_none() || found.region == region));
+        let order = |found: &Problem| format!("{}:{}", found.severity as u8, found.key());
+        Ok(call.paginate(found, order, |found| ProblemResponse::new(&found)))
     }
+}
 
-    /// Also returns the alerts that the problems are made from. A second reading might have other values.
-    pub(crate) fn current_with_alerts(&self) -> (Vec<Problem>, Vec<ActiveAlert>) {
-        // With the lock, a search that began earlier cannot end problems that a later one has found.
-        let mut times = self.times();
-        let (now, alerts) = (Now::read(), self.handles.alerts.raised());
-        let mut problems = find_problems(&self.handles, &alerts, now);
-        times.update(&mut problems, now.ms);
-        problems.sort_by_key(|problem| problem.severity);
-        (problems, alerts)
-    }
+/// Something that is wrong, or that an operator should know about.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[schemars(rename = "Reason")]
+pub(crate) struct ProblemResponse {
+    pub(crate) code: Open<ProblemCode>,
+    #[serde(default)]
+    pub(crate) severity: Open<Severity>,
+    /// Description of the problem and its cause.
+    pub(crate) message: String,
+    /// Advice on how to solve the problem.
+    #[serde(default)]
+    pub(crate) advice: String,
+    /// The time since which the peer that responds has seen the problem.
+    #[serde(default)]
+    pub(crate) since: String,
+    /// The time at which the problem ends by itself.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) until: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) pool: Option<PoolName>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) region: Option<RegionName>,
+    /// The first of the affected nodes or peers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) of: Vec<String>,
+    /// The name of the active alert that reports the problem.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) alert: Option<String>,
+    /// The time at which that alert was raised.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) alert_raised_at: Option<String>,
+}
 
-    /// Returns the time since which a node is down.
-    pub(crate) fn down_since_ms(&self, node: &NodeId) -> Option<u64> {
-        self.times().down_since_ms(node.as_str())
-    }
-
-    /// Looks for problems, for as long as the API runs.
-    pub(crate) async fn keep_updated(self) {
-        tokio::join!(self.note_start_times(), providers::keep_refreshed(&self.handles));
-    }
-
-    /// Notes the beginning of each problem.
-    async fn note_start_times(&self) {
-        let mut history_at = Some(sys::now() + HISTORY_AFTER);
-        loop {
-            let is_any_down = self.current().iter().any(|problem| problem.code == ProblemCode::NodesMissing);
-            if history_at.take_if(|at| *at <= sys::now()).is_some() && is_any_down {
-                let started_ms = Now::read().ms_at(self.handles.started);
-                let outages = earlier_outages::down_times(&self.handles).await.into_iter();
-                for (node, at_ms) in outages.filter(|(_, at_ms)| *at_ms < started_ms) {
-                    self.times().backdate_outage(node.as_str(), at_ms);
-                }
-            }
-            sleep(self.handles.view.load().pass_interval() * SEARCH_INTERVALS).await;
+impl ProblemResponse {
+    pub(crate) fn new(problem: &Problem) -> Self {
+        Self {
+            code: problem.code.into(),
+            severity: problem.severity.into(),
+            message: problem.message.clone(),
+            advice: problem.advice.clone(),
+            since: rfc3339_from_ms(problem.since_ms.unwrap_or_default()),
+            until: problem.until_ms.map(rfc3339_from_ms),
+            pool: problem.pool.clone(),
+            region: problem.region.clone(),
+            of: problem.of.iter().take(ALERT_NAMES_MAX).cloned().collect(),
+            alert: problem.alert.as_ref().map(|alert| alert.name.clone()),
+            alert_raised_at: problem.alert.as_ref().map(|alert| rfc3339_from_ms(alert.at_ms)),
         }
     }
-
-    fn times(&self) -> MutexGuard<'_, StartTimes> {
-        self.times.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
-fn find_problems(handles: &Handles, alerts: &[ActiveAlert], now: Now) -> Vec<Problem> {
-    let (view, state, nothing) = (handles.view.load(), handles.state(), ManagedState::default());
-    let managed = state.applied.managed().unwrap_or(&nothing);
-    let mut found = Vec::from_iter(own::not_ready(handles));
-    found.extend(own::pool_outages(handles, &view, managed));
-    for pool in view.pools() {
-        // If the whole pool is down, that alone is the reason for the health status.
-        let is_reason = is_serving(pool);
-        let of_nodes = problems::node_problems(&view, pool, managed, now).into_iter();
-        found.extend(of_nodes.map(|problem| Problem { health: problem.health.filter(|_| is_reason), ..problem }));
-        found.extend(problems::pool_full(pool));
-    }
-    found.extend(own::listener_problems(handles, &view, now));
-    found.extend(providers::provider_problems(handles));
-    found.extend(problems::peer_problems(&state, now));
-    if let Some(cluster) = &handles.cluster {
-        found.extend(state.leader().is_none().then(|| problems::no_leader(&state, now)));
-        let links = cluster.link.known().peers;
-        let farthest = links.iter().filter_map(|link| Some((link.min_rtt?, &link.id))).max();
-        found.extend(problems::unsuitable_preset(cluster.preset, &state.peers, farthest));
-    }
-    if !handles.listeners.now().is_empty() {
-        let cluster = handles.cluster.as_ref();
-        let obstacle = |peer: &_| cluster.and_then(|of| of.paths.as_ref()?.obstacle(&*of.link, peer));
-        found.extend(problems::path_problems(&view, &handles.path_statuses(), obstacle));
-    }
-    found.extend(handles.disk_error().map(|error| problems::disk_failing(&error)));
-    found.extend(handles.children.children().iter().filter_map(own::failed_child));
-    found.extend(handles.certificates.problems(now.ms));
-    found.extend(handles.addresses.problems());
-    found.extend(handles.discovery.problems());
-    found.extend(handles.limits.problems());
-    found.extend(setup::setup_problems(handles, &view));
-    found.extend(problems::region_problems(&view, managed, now.at));
-    for alert in alerts {
-        let subject = &alert.alert.alert.subject;
-        // This peer knows these conditions itself, and sees their end before the alert does.
-        let is_known_here = match subject.condition {
-            AlertCondition::NodeDown | AlertCondition::NoLeader | AlertCondition::CertificateLate => true,
-            AlertCondition::PoolDown => {
-                subject.pool.iter().filter_map(|pool| view.pool(pool)).all(|pool| is_serving(pool))
-            }
-            _ => false,
-        };
-        if !alert.mark_reported(&mut found) && !is_known_here {
-            found.extend(alert.to_problem(now.ms_at(handles.started)));
-        }
-    }
-    found
-}
-
-/// `GET /api/v1/problems?pool=&region=`: lists the problems, the most important first.
-pub(crate) async fn list(State(problems): State<Problems>, uri: Uri) -> Result<Response, ApiError> {
-    let params = QueryParams::from_uri(&uri, &[&["pool", "region"], &PageRequest::PARAMS[..]].concat())?;
-    let (pool, region) = (params.parse_name::<PoolName>("pool")?, params.parse_name::<RegionName>("region")?);
-    let mut found = problems.current();
-    found.retain(|found| (pool.is_none() || found.pool == pool) && (region.is_none() || found.region == region));
-    let ordered = found.into_iter().map(|found| (format!("{}:{}", found.severity as u8, found.key()), found)).collect();
-    let page = PageRequest::from_params(&params)?;
-    Ok(page.paginate(ordered, |(order, _)| order, |(_, found)| ProblemResponse::new(found), &problems.handles))
+/// Formats a problem as an indented line. Peers of earlier releases report no advice, and seldom the beginning.
+pub(crate) fn format_problem(ProblemResponse { message, advice, since, .. }: &ProblemResponse) -> String {
+    let since = if since.is_empty() { String::new() } else { format!(" This began at {since}.") };
+    format!("  {}{since}\n", format!("{message} {advice}").trim_end())
 }

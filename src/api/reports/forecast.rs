@@ -1,78 +1,82 @@
 //! Forecasts of the load of a region.
 
-use axum::Json;
-use axum::extract::{Path, State};
-use axum::http::Uri;
-use axum::response::{IntoResponse, Response};
+use clap::Args;
 use evenkeel_control::history::{HistoryFilter, HistoryKind, HistoryQuery, Resolution};
 use evenkeel_core::model::{NodeSample, PeerId, RegionName};
 use evenkeel_core::report::{Forecast, ForecastError, SeriesMetric, TimeSeries, forecast, round_hundredths};
 use evenkeel_core::sys::{self, spawn_blocking};
-use serde::Serialize;
-use serde_json::json;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
-use super::{HOUR_MS, parse_hours, query_with_largest_page, report_error};
-use crate::api::compat::region_names;
+use super::{HOUR_MS, query_with_largest_page, report_error};
 use crate::api::operation::error::ApiError;
-use crate::api::operation::list::QueryParams;
-use crate::api::operation::values::{rfc3339, rfc3339_from_ms};
+use crate::api::operation::lookup::{find_name, group_by_region};
+use crate::api::operation::values::{now_rfc3339, rfc3339_from_ms};
+use crate::api::operation::{ApiRoute, Call, Operation};
 use crate::peer::Handles;
 
-/// Maximum period of a forecast: a day.
-const AHEAD_HOURS_MAX: u64 = 24;
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[schemars(rename = "Forecast")]
+pub(crate) struct ForecastResponse {
+    region: RegionName,
+    /// The same as `region`.
+    country: RegionName,
+    hours: u64,
+    generated_at: String,
+    pub(super) connections: MetricForecast,
+    pub(super) requests_per_second: MetricForecast,
+    pub(super) missing_peers: Vec<PeerId>,
+}
 
-/// `GET /api/v1/regions/{region}/forecast?hours=`, and `/api/load-balancer/prediction/{country}?hours=`: forecasts the
-/// load of a region.
-pub(crate) async fn forecast_region(
-    State(handles): State<Handles>,
-    Path(region): Path<String>,
-    uri: Uri,
-) -> Result<Response, ApiError> {
-    let hours = parse_hours(&QueryParams::from_uri(&uri, &["hours"])?, 1, AHEAD_HOURS_MAX)?;
-    let view = handles.view.load();
-    let regions: Vec<&RegionName> = region_names(&view).collect();
-    let Some(region) = regions.iter().find(|name| name.as_str() == region).map(|name| RegionName::clone(name)) else {
-        return Err(ApiError::unknown("region", &region, regions.iter().map(|name| name.as_str())));
-    };
-    drop(view);
-    let now_ms = sys::wall_now_ms();
-    // Two weeks of hourly samples show the daily pattern; a day of five-minute samples shows the current trend.
-    let of_region = |hours: u64, resolution| HistoryQuery {
-        only: HistoryFilter { region: Some(region.clone()), ..HistoryFilter::default() },
-        ..query_with_largest_page(HistoryKind::Regions(resolution), now_ms.saturating_sub(hours * HOUR_MS), now_ms)
-    };
-    let (days, missing_peers) = region_samples(&handles, of_region(14 * 24, Resolution::Hour)).await;
-    let (today, _) = region_samples(&handles, of_region(24, Resolution::FiveMinutes)).await;
-    let view = handles.view.load();
-    let others_keep_one = view.members().others().any(|member| !missing_peers.contains(&member.id));
-    let has_history = handles.history.counts().is_some() || others_keep_one;
-    let found = spawn_blocking(move || {
-        let of = |metric| forecast_metric((&days, &today), has_history, metric, hours, now_ms);
-        (of(SeriesMetric::Connections), of(SeriesMetric::RequestsPerSecond))
-    });
-    let (connections, requests_per_second) = found.await.map_err(report_error)?;
-    let answer = json!({
-        "region": region,
-        "country": region,
-        "hours": hours,
-        "generated_at": rfc3339(sys::wall_now()),
-        "connections": connections,
-        "requests_per_second": requests_per_second,
-        "missing_peers": missing_peers,
-    });
-    Ok(Json(answer).into_response())
+#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+pub(crate) struct GetForecast {
+    /// The region.
+    region: String,
+    /// Number of hours to forecast, 1 to 24; default: 1.
+    #[arg(long, default_value = "1", hide_default_value = true)]
+    #[schemars(range(min = 1, max = 24))]
+    hours: Option<u16>,
+}
+
+impl Operation for GetForecast {
+    const ROUTE: ApiRoute = ApiRoute::get("/api/v1/regions/{region}/forecast", "Forecast the load of a region");
+    type Response = ForecastResponse;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let hours = self.hours.map_or(1, u64::from);
+        let region = find_name("region", &self.region, group_by_region(&call.handles.view.load(), None).into_keys())?;
+        let now_ms = sys::wall_now_ms();
+        // Two weeks of hourly samples show the daily pattern; a day of five-minute samples shows the current trend.
+        let of_region = |hours: u64, resolution| HistoryQuery {
+            only: HistoryFilter { region: Some(region.clone()), ..HistoryFilter::default() },
+            ..query_with_largest_page(HistoryKind::Regions(resolution), now_ms.saturating_sub(hours * HOUR_MS), now_ms)
+        };
+        let (days, missing_peers) = region_samples(&call.handles, of_region(14 * 24, Resolution::Hour)).await;
+        let (today, _) = region_samples(&call.handles, of_region(24, Resolution::FiveMinutes)).await;
+        let view = call.handles.view.load();
+        let others_keep_one = view.members().others().any(|member| !missing_peers.contains(&member.id));
+        let has_history = call.handles.history.counts().is_some() || others_keep_one;
+        let found = spawn_blocking(move || {
+            let of = |metric| forecast_metric(&days, &today, has_history, metric, hours, now_ms);
+            (of(SeriesMetric::Connections), of(SeriesMetric::RequestsPerSecond))
+        });
+        let (connections, requests_per_second) = found.await.map_err(report_error)?;
+        let (country, generated_at) = (region.clone(), now_rfc3339());
+        Ok(ForecastResponse { region, country, hours, generated_at, connections, requests_per_second, missing_peers })
+    }
 }
 
 /// Forecasts a metric from its daily pattern if the history has enough days, and otherwise from the trend of the last
 /// day. If there is no forecast, the result has the reason. `has_history`: a peer may store a history, so there will be
 /// values.
 fn forecast_metric(
-    (days, today): (&[NodeSample], &[NodeSample]),
+    days: &[NodeSample],
+    today: &[NodeSample],
     has_history: bool,
     metric: SeriesMetric,
     hours: u64,
     now_ms: u64,
-) -> ForecastResponse {
+) -> MetricForecast {
     const FIVE_MINUTES_MS: u64 = HOUR_MS / 12;
     let of = |samples: &[NodeSample], step_ms: u64| {
         let series = TimeSeries::from_samples(samples, metric, step_ms, now_ms)?;
@@ -86,40 +90,41 @@ fn forecast_metric(
     let found = daily.map(Ok).or_else(|| of(today, FIVE_MINUTES_MS));
     if found.is_none() && !has_history {
         let reason = "this peer keeps no history. Set \"enabled = true\" in [history] of its settings file.";
-        return ForecastResponse::Unknown { reason: reason.to_owned() };
+        return MetricForecast::Unknown { reason: reason.to_owned() };
     }
     let no_samples = Err(ForecastError::TooFewValues { values: 0, step_ms: FIVE_MINUTES_MS });
     match found.unwrap_or(no_samples) {
-        Ok(forecast) => ForecastResponse::Known(ForecastDetails::from_forecast(&forecast, now_ms)),
-        Err(error) => ForecastResponse::Unknown { reason: error.to_string() },
+        Ok(forecast) => MetricForecast::Known(ForecastDetails::from_forecast(&forecast, now_ms)),
+        Err(error) => MetricForecast::Unknown { reason: error.to_string() },
     }
 }
 
-#[derive(Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(untagged)]
-enum ForecastResponse {
+pub(crate) enum MetricForecast {
     Known(ForecastDetails),
     Unknown { reason: String },
 }
 
-#[derive(Serialize)]
-struct ForecastDetails {
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+pub(crate) struct ForecastDetails {
     /// Probability that the real value is between `low` and `high`, in percent.
-    level_percent: f64,
+    pub(crate) level_percent: f64,
     /// True if the forecast uses the daily pattern.
-    is_daily: bool,
+    pub(crate) is_daily: bool,
     /// Number of past values that the forecast uses, and the interval between them.
-    values: usize,
-    step_s: u64,
-    points: Vec<ForecastPointResponse>,
+    pub(crate) values: usize,
+    pub(crate) step_s: u64,
+    pub(crate) points: Vec<ForecastPointResponse>,
 }
 
-#[derive(Serialize)]
-struct ForecastPointResponse {
-    at: String,
-    value: f64,
-    low: f64,
-    high: f64,
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[schemars(rename = "ForecastPoint")]
+pub(crate) struct ForecastPointResponse {
+    pub(crate) at: String,
+    pub(crate) value: f64,
+    pub(crate) low: f64,
+    pub(crate) high: f64,
 }
 
 impl ForecastDetails {
@@ -151,6 +156,7 @@ async fn region_samples(handles: &Handles, query: HistoryQuery) -> (Vec<NodeSamp
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
     #[test]
     fn a_forecast_without_samples_says_what_it_needs() {
@@ -158,7 +164,7 @@ mod tests {
             (true, "it needs 12 consecutive samples of 5 minutes each, and has 0 so far. Try again in 60 minutes."),
             (false, "this peer keeps no history. Set \"enabled = true\" in [history] of its settings file."),
         ] {
-            let found = forecast_metric((&[], &[]), is_kept, SeriesMetric::Connections, 3, HOUR_MS);
+            let found = forecast_metric(&[], &[], is_kept, SeriesMetric::Connections, 3, HOUR_MS);
             assert_eq!(serde_json::to_value(found).unwrap(), json!({ "reason": expected }));
         }
     }

@@ -3,60 +3,53 @@
 pub(crate) mod command;
 pub(crate) mod forecast;
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashSet};
 
-use axum::Json;
-use axum::extract::State;
-use axum::http::Uri;
-use axum::response::{IntoResponse, Response};
+use clap::Args;
 use evenkeel_control::history::{HistoryFilter, HistoryKind, HistoryPage, HistoryQuery, Resolution};
 use evenkeel_core::model::bounds::HISTORY_ITEMS_MAX;
-use evenkeel_core::model::{Event, NodeId, NodeSample, PeerId, RegionName, SpeedTestResult};
-use evenkeel_core::report::{
-    NodeReport, RegionReport, Report, ReportInputs, ReportSummary, ReportedNode, Trend, TrendDirection, create_report,
-    nodes_lacking_values,
-};
+use evenkeel_core::model::{Event, NodeSample, PeerId, SpeedTestResult};
+use evenkeel_core::report::{Report, ReportInputs, ReportedNode, create_report, nodes_lacking_values};
 use evenkeel_core::sys::{self, spawn_blocking};
-use serde::Serialize;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use tokio::task::JoinError;
 
+use super::operation::endpoint::Endpoint;
 use super::operation::error::{ApiError, ServerErrorCode};
-use super::operation::list::QueryParams;
-use super::operation::values::rfc3339;
+use super::operation::values::now_rfc3339;
+use super::operation::{ApiRoute, Call, Operation};
 use crate::peer::Handles;
 
+pub(crate) fn endpoints() -> Vec<Endpoint> {
+    vec![Endpoint::of::<GetReport>(), Endpoint::of::<forecast::GetForecast>()]
+}
+
 pub(crate) const HOUR_MS: u64 = 3_600_000;
-/// Default and maximum period of a report: a day, and a month.
+/// Default period of a report: a day.
 const HOURS_DEFAULT: u64 = 24;
-const HOURS_MAX: u64 = 24 * 31;
 /// Maximum number of history pages that one response reads. This is enough for 10,000 nodes over a day, and limits the
 /// memory.
 const PAGES_MAX: usize = 64;
 
-/// `GET /api/v1/report?hours=`: returns a report about past traffic.
-pub(crate) async fn get(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
-    let (report, missing_peers) = build_report(&handles, &uri).await?;
-    let generated_at = rfc3339(sys::wall_now());
-    Ok(Json(ReportResponse { generated_at, report, missing_peers }).into_response())
+#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+pub(crate) struct GetReport {
+    /// Number of hours to look back, 1 to 744; default: 24.
+    #[arg(long, default_value = "24", hide_default_value = true)]
+    #[schemars(range(min = 1, max = 744))]
+    hours: Option<u16>,
 }
 
-/// `GET /api/load-balancer/report?hours=`: returns a report about past traffic, with the field names of the system that
-/// Evenkeel replaces.
-pub(crate) async fn report_by_country(State(handles): State<Handles>, uri: Uri) -> Result<Response, ApiError> {
-    let (report, missing_peers) = build_report(&handles, &uri).await?;
-    let performance_trends = report.nodes.iter().map(|(node, found)| (node, NodeTrends::from_report(found))).collect();
-    let Report { period_hours, summary, by_region: by_country, recommendations, .. } = &report;
-    let generated_at = rfc3339(sys::wall_now());
-    let shown = CountryReportResponse {
-        period_hours: *period_hours,
-        generated_at,
-        summary,
-        by_country,
-        performance_trends,
-        recommendations,
-        missing_peers,
-    };
-    Ok(Json(shown).into_response())
+impl Operation for GetReport {
+    const ROUTE: ApiRoute =
+        ApiRoute::get("/api/v1/report", "Get a summary of recent traffic and errors, with recommendations");
+    type Response = ReportResponse;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let (report, missing_peers) = build_report(&call.handles, self.hours).await?;
+        let generated_at = now_rfc3339();
+        Ok(ReportResponse { generated_at, report, missing_peers })
+    }
 }
 
 /// Returns metrics with shorter intervals for the nodes that have too few values in `samples` for a trend, because they
@@ -91,8 +84,8 @@ async fn fetch_samples_for_short_trends(handles: &Handles, samples: &[NodeSample
     finer
 }
 
-async fn build_report(handles: &Handles, uri: &Uri) -> Result<(Report, Vec<PeerId>), ApiError> {
-    let hours = parse_hours(&QueryParams::from_uri(uri, &["hours"])?, HOURS_DEFAULT, HOURS_MAX)?;
+pub(crate) async fn build_report(handles: &Handles, hours: Option<u16>) -> Result<(Report, Vec<PeerId>), ApiError> {
+    let hours = hours.map_or(HOURS_DEFAULT, u64::from);
     let until_ms = sys::wall_now_ms();
     let from_ms = until_ms.saturating_sub(hours * HOUR_MS);
     let ((samples, missing), (events, _), (mut speed_tests, _), (past, without)) = tokio::join!(
@@ -132,17 +125,6 @@ async fn build_report(handles: &Handles, uri: &Uri) -> Result<(Report, Vec<PeerI
         })
     });
     Ok((made.await.map_err(report_error)?, missing))
-}
-
-/// Parses the query parameter `hours`, which is at most `max`; returns `default` without it.
-pub(crate) fn parse_hours(params: &QueryParams, default: u64, max: u64) -> Result<u64, ApiError> {
-    let Some(text) = params.get("hours") else { return Ok(default) };
-    text.parse().ok().filter(|hours| (1..=max).contains(hours)).ok_or_else(|| {
-        ApiError::bad_query(
-            format!("Invalid value {text:?} for \"hours\""),
-            format!("Use a whole number from 1 to {max}."),
-        )
-    })
 }
 
 /// Creates a query for all items of one kind that the history has in a period, with the largest page size.
@@ -231,48 +213,12 @@ pub(crate) fn report_error(_: JoinError) -> ApiError {
     )
 }
 
-#[derive(Serialize)]
-struct ReportResponse {
-    generated_at: String,
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[schemars(rename = "TrafficReport")]
+pub(crate) struct ReportResponse {
+    pub(crate) generated_at: String,
     #[serde(flatten)]
-    report: Report,
+    pub(crate) report: Report,
     /// Peers that did not respond. Their data is missing in the report.
-    missing_peers: Vec<PeerId>,
-}
-
-#[derive(Serialize)]
-struct CountryReportResponse<'a> {
-    period_hours: f64,
-    generated_at: String,
-    summary: &'a ReportSummary,
-    by_country: &'a BTreeMap<RegionName, RegionReport>,
-    performance_trends: BTreeMap<&'a NodeId, NodeTrends>,
-    recommendations: &'a [String],
-    missing_peers: Vec<PeerId>,
-}
-
-/// Trends of a node, with the field names of the system that Evenkeel replaces.
-#[derive(Serialize)]
-struct NodeTrends {
-    speed_trend: &'static str,
-    latency_trend: &'static str,
-    avg_speed_mbps: Option<f64>,
-    avg_latency_ms: Option<f64>,
-}
-
-impl NodeTrends {
-    fn from_report(node: &NodeReport) -> Self {
-        let word = |trend: Option<Trend>, good: TrendDirection| match trend.map(|trend| trend.direction) {
-            None => "insufficient_data",
-            Some(TrendDirection::Steady) => "steady",
-            Some(direction) if direction == good => "improving",
-            Some(_) => "degrading",
-        };
-        Self {
-            speed_trend: word(node.speed_trend, TrendDirection::Rising),
-            latency_trend: word(node.latency_trend, TrendDirection::Falling),
-            avg_speed_mbps: node.avg_speed_mbps,
-            avg_latency_ms: node.avg_latency_ms,
-        }
-    }
+    pub(crate) missing_peers: Vec<PeerId>,
 }

@@ -13,7 +13,8 @@ use tokio::task::{AbortHandle, JoinHandle};
 use super::router::create_router;
 use super::{BoundApi, serve};
 use crate::api::access::Authenticator;
-use crate::api::problems::Problems;
+use crate::api::operation::ApiState;
+use crate::api::problems::finder::Problems;
 use crate::peer::Handles;
 
 /// Time that active API requests have to finish when the peer stops.
@@ -66,9 +67,9 @@ impl Actor for ApiActor {
         let (stop, stopped) = watch::channel(());
         let limiter = Arc::clone(&handles.limits.limiter);
         let gate = Authenticator::new(Arc::clone(bound.settings()), Arc::clone(&limiter));
-        let problems = Problems::new(handles.clone());
+        let problems = Problems::new(handles);
         let problem_search = service.spawn(problems.clone().keep_updated()).abort_handle();
-        let router = create_router(handles, gate, bound.shown_settings(), bound.restart_cell(), problems);
+        let router = create_router(ApiState::new(problems, bound.shown_settings(), bound.restart_cell()), gate);
         let answering = service.spawn(serve(listener, router, limiter, stopped));
         let accept_loop = answering.abort_handle();
         let watcher = tokio::spawn(async move {

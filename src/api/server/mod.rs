@@ -49,8 +49,8 @@ use self::command_socket::{CommandSocket, accept_command};
 use self::lingering_close::LingeringStream;
 use self::write_timeout::WriteTimeoutStream;
 use super::access::ApiClient;
-use super::operation::state::SettingsCell;
-use super::restart::{RestartCell, RestartControl};
+use super::operation::SettingsCell;
+use super::restart::control::{RestartCell, RestartControl};
 use crate::config::api_settings::{ApiSettings, InsecureSettingsError, ListenAddress};
 
 /// Time limit for a request head, which includes the wait for the next request on a connection.

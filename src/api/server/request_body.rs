@@ -62,11 +62,12 @@ mod tests {
     use tower::ServiceExt;
 
     use super::*;
-    use crate::api::operation::streaming::streaming_response;
+    use crate::api::operation::streaming::{stream_channel, streaming_response};
 
     /// Returns a body of `count` bytes with a pause before each. Without `has_end`, it stays open.
     fn slow_body(count: usize, pause: Duration, has_end: bool) -> Body {
-        let response = streaming_response("text/plain", move |out| async move {
+        let (out, parts) = stream_channel();
+        let response = streaming_response("text/plain", parts, async move {
             for _ in 0..count {
                 sleep(pause).await;
                 if out.send(Bytes::from_static(b"x")).await.is_err() {

@@ -5,67 +5,37 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::{DefaultBodyLimit, Request};
+use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::http::{HeaderValue, StatusCode, Uri, header};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::Response;
-use axum::routing::any;
-use evenkeel_core::model::bounds::{API_BODY_BYTES_MAX, API_STREAMS_MAX};
-use evenkeel_core::sys;
-use tokio::sync::Semaphore;
+use axum::routing::{MethodFilter, any, on};
+use evenkeel_core::model::bounds::API_BODY_BYTES_MAX;
 use tower::ServiceBuilder;
 use tower_http::limit::RequestBodyLimitLayer;
 use tower_http::timeout::TimeoutLayer;
 
 use super::request_body::read_body;
+use crate::api::access::gate::ApiClient;
 use crate::api::access::{Authenticator, RequiredAccess, UserRole, authorize, reject_cross_site_requests};
 use crate::api::dashboard::{Dashboard, add_pages, redirect_browser_to_dashboard, show_error_if_page};
-use crate::api::events::stream::EventBroadcaster;
-use crate::api::operation::ApiOperation;
+use crate::api::operation::endpoint::Endpoint;
 use crate::api::operation::error::{ApiError, unify_error_format};
-use crate::api::operation::state::{ApiState, SettingsCell};
-use crate::api::paths::operations;
-use crate::api::problems::Problems;
-use crate::api::restart::RestartCell;
-use crate::peer::Handles;
+use crate::api::operation::{ApiRoute, ApiState};
+use crate::api::subjects::{ACTIONS, endpoints, pages, public_endpoints};
 
 /// Time limit for a response, from the end of the request body.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Creates the router of the API and the dashboard. `gate` authenticates the callers.
-pub(crate) fn create_router(
-    handles: Handles,
-    gate: Authenticator,
-    settings: SettingsCell,
-    restarts: RestartCell,
-    problems: Problems,
-) -> Router {
-    let uptime = sys::now().saturating_duration_since(handles.started);
-    let wall_now = sys::wall_now();
-    let streams = Arc::new(Semaphore::new(API_STREAMS_MAX));
-    let state = ApiState {
-        handles: handles.clone(),
-        started: wall_now.checked_sub(uptime).unwrap_or(wall_now),
-        settings,
-        live: EventBroadcaster::default(),
-        streams,
-        problems: problems.clone(),
-        restarts,
-    };
-    let guarded = |needs: RequiredAccess| from_fn_with_state((gate.clone(), needs), authorize);
-    let in_time = TimeoutLayer::with_status_code(StatusCode::SERVICE_UNAVAILABLE, REQUEST_TIMEOUT);
-    let api = operations().into_iter().fold(Router::new(), |router, ApiOperation { path, needs, answer, .. }| {
-        // The body is read only after authentication, and only for methods that the path supports.
-        let layers = ServiceBuilder::new().layer(from_fn(read_body)).layer(in_time);
-        router.route(path, answer.route_layer(layers).layer(guarded(needs)))
-    });
-    let api: Router = api.with_state(state);
-    let dashboard = Dashboard::new(handles, gate.clone(), api.clone(), problems);
+pub(crate) fn create_router(api: ApiState, gate: Authenticator) -> Router {
+    let public = route_endpoints(endpoints(), &api, &gate);
+    let dashboard = Dashboard::new(api, gate.clone(), &ACTIONS);
     let no_path = any(path_not_found)
         // Clients that may not read anything do not learn which paths exist.
-        .layer(guarded(RequiredAccess::Role(UserRole::Viewer)))
+        .layer(from_fn_with_state((gate.clone(), RequiredAccess::Role(UserRole::Viewer)), authorize))
         .layer(from_fn(redirect_browser_to_dashboard));
-    let router = add_pages(api, dashboard)
+    let router = add_pages(public, pages(), dashboard)
         .fallback_service(no_path)
         // The framework has a lower limit of its own, which is too small for a catalog.
         .layer(DefaultBodyLimit::disable())
@@ -76,20 +46,43 @@ pub(crate) fn create_router(
     Router::new().fallback_service(router).layer(from_fn(finish_response))
 }
 
-/// Creates the router for a test.
-#[cfg(test)]
-pub(crate) fn router(handles: Handles, gate: Authenticator, settings: SettingsCell) -> Router {
-    create_router(handles.clone(), gate, settings, RestartCell::default(), Problems::new(handles))
+/// Creates the router for these operations.
+pub(crate) fn route_endpoints(endpoints: Vec<Endpoint>, api: &ApiState, gate: &Authenticator) -> Router {
+    let in_time = TimeoutLayer::with_status_code(StatusCode::SERVICE_UNAVAILABLE, REQUEST_TIMEOUT);
+    endpoints.into_iter().map(Arc::new).fold(Router::new(), |router, endpoint| {
+        let (ApiRoute { method, path, access, .. }, api) = (endpoint.route.clone(), api.clone());
+        let method = MethodFilter::try_from(method).expect("operations have the usual methods");
+        let handler = on(method, move |path, request| async move { endpoint.serve(api, path, request).await })
+            // The body is read only after authentication, and only for methods that the path supports.
+            .route_layer(ServiceBuilder::new().layer(from_fn(read_body)).layer(in_time))
+            .layer(from_fn_with_state((gate.clone(), access), authorize));
+        router.route(path, handler.layer(from_fn_with_state((gate.clone(), access), hide_from_other_sockets)))
+    })
 }
 
-/// Creates the router for a test of restarts.
+/// Responds as for a path that does not exist if an operation is only for the socket for commands.
+async fn hide_from_other_sockets(
+    State((gate, access)): State<(Authenticator, RequiredAccess)>,
+    request: Request,
+    next: Next,
+) -> Result<Response, ApiError> {
+    let client = ApiClient::from_extensions(request.extensions());
+    if access != RequiredAccess::CommandSocket || client == ApiClient::Owner {
+        return Ok(next.run(request).await);
+    }
+    let (head, _) = request.into_parts();
+    gate.authenticate(&head.headers, client).await?.require(RequiredAccess::Role(UserRole::Viewer))?;
+    Err(path_not_found(head.uri).await)
+}
+
+/// Creates the router for a test.
 #[cfg(test)]
-pub(crate) fn router_with_restarts(handles: Handles, gate: Authenticator, restarts: RestartCell) -> Router {
-    create_router(handles.clone(), gate, SettingsCell::default(), restarts, Problems::new(handles))
+pub(crate) fn router(handles: crate::peer::Handles, gate: Authenticator) -> Router {
+    create_router(crate::api::tests::api_state(handles), gate)
 }
 
 async fn path_not_found(uri: Uri) -> ApiError {
-    let paths: Vec<&str> = operations().iter().map(|operation| operation.path).collect();
+    let paths: Vec<&str> = public_endpoints().map(|endpoint| endpoint.route.path).collect();
     ApiError::unknown_path(uri.path(), &paths)
 }
 
@@ -108,4 +101,49 @@ async fn finish_response(request: Request, next: Next) -> Response {
         response.headers_mut().entry(name).or_insert(HeaderValue::from_static(value));
     }
     response
+}
+
+#[cfg(test)]
+mod tests {
+
+    use axum::body::Body;
+    use http_body_util::BodyExt;
+    use schemars::JsonSchema;
+    use serde::Deserialize;
+    use tower::ServiceExt;
+
+    use super::*;
+    use crate::api::access::UserList;
+    use crate::api::operation::{Call, Operation};
+    use crate::api::tests::{api_state, gate, handles};
+
+    #[derive(Deserialize, JsonSchema)]
+    struct ShowKey {}
+
+    impl Operation for ShowKey {
+        const ROUTE: ApiRoute = ApiRoute::get("/api/v1/key", "Get a key").with_access(RequiredAccess::CommandSocket);
+        type Response = &'static str;
+
+        async fn run(self, _: &mut Call) -> Result<Self::Response, ApiError> {
+            Ok("secret")
+        }
+    }
+
+    #[tokio::test]
+    async fn an_operation_for_the_command_socket_does_not_exist_elsewhere() {
+        let send = async |router: Router, method: &str, client: ApiClient| {
+            let request = Request::builder().method(method).uri("/api/v1/key").header(header::HOST, "localhost");
+            let response = router.oneshot(request.extension(client).body(Body::empty()).unwrap()).await.unwrap();
+            let allow = response.headers().get(header::ALLOW).cloned();
+            (response.status(), allow, response.into_body().collect().await.unwrap().to_bytes())
+        };
+        let gate = gate(UserList::default());
+        let with_key = route_endpoints(vec![Endpoint::of::<ShowKey>()], &api_state(handles()), &gate);
+        assert_eq!(send(with_key.clone(), "GET", ApiClient::Owner).await, (StatusCode::OK, None, "\"secret\"".into()));
+        for (method, client) in [("GET", ApiClient::LOCAL), ("GET", ApiClient::Unix), ("POST", ApiClient::LOCAL)] {
+            let unknown_path = send(router(handles(), gate.clone()), method, client).await;
+            assert_eq!(unknown_path.0, StatusCode::NOT_FOUND);
+            assert_eq!(send(with_key.clone(), method, client).await, unknown_path, "{method} from {client}");
+        }
+    }
 }

@@ -11,7 +11,8 @@ use tower::ServiceExt;
 
 use super::router::create_router;
 use crate::api::access::Authenticator;
-use crate::api::problems::Problems;
+use crate::api::operation::ApiState;
+use crate::api::problems::finder::Problems;
 use crate::config::api_settings::ApiSettings;
 use crate::peer::Handles;
 
@@ -24,7 +25,7 @@ impl SimulatedApi {
     pub fn new(handles: &Handles, settings: ApiSettings) -> Self {
         let gate = Authenticator::new(Arc::new(ArcSwap::from_pointee(settings)), Arc::clone(&handles.limits.limiter));
         let problems = Problems::new(handles.clone());
-        Self(create_router(handles.clone(), gate, Default::default(), Default::default(), problems))
+        Self(create_router(ApiState::new(problems, Default::default(), Default::default()), gate))
     }
 
     /// Sends a request, and returns the status and the body of its response. A `body` of `null` is left out.

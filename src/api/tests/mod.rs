@@ -31,12 +31,17 @@ use evenkeel_core::view::{self, Event, View, ViewCell, ViewChanges};
 use evenkeel_proxy::access_log::{AccessLog, AccessLogSettings, SamplingRate};
 use evenkeel_proxy::traces::{self, TraceSettings, Tracer};
 use http_body_util::BodyExt;
+use schemars::JsonSchema;
+use schemars::generate::SchemaSettings;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tower::ServiceExt;
 
 use self::cluster::in_cluster;
 use super::access::{Authenticator, UserList};
+use super::operation::ApiState;
+use super::problems::finder::Problems;
 use super::server::router::router;
 use crate::config::api_settings::ListenAddress;
 use crate::peer::testing::idle_handles;
@@ -213,7 +218,7 @@ fn child(name: &str, state: ChildState) -> ChildStatus {
 }
 
 async fn ask(handles: &Handles, request: Request<Body>) -> Response {
-    router(handles.clone(), gate(UserList::default()), Arc::default()).oneshot(request).await.unwrap()
+    router(handles.clone(), gate(UserList::default())).oneshot(request).await.unwrap()
 }
 
 fn get(path: &str) -> Request<Body> {
@@ -450,4 +455,43 @@ async fn head_gets_the_response_to_get_without_its_body() {
     let response = ask(&handles(), request).await;
     assert_eq!(response.status(), StatusCode::OK);
     assert_eq!(body(response).await, "");
+}
+
+/// Returns the state of the API of a peer that a program embeds.
+pub(crate) fn api_state(handles: Handles) -> ApiState {
+    ApiState::new(Problems::new(handles), Arc::default(), Arc::default())
+}
+
+/// Reads a response from the fields that matter in a test. The other required fields get the simplest valid value.
+pub(crate) fn complete<T: DeserializeOwned + JsonSchema>(fields: &Value) -> T {
+    fn fill(value: &mut Value, schema: &Value) {
+        let alternatives = schema["anyOf"].as_array().into_iter().flatten();
+        let schema = alternatives.into_iter().next().filter(|_| schema["properties"].is_null()).unwrap_or(schema);
+        match value {
+            Value::Array(items) => items.iter_mut().for_each(|item| fill(item, &schema["items"])),
+            Value::Object(fields) if schema["anyOf"].is_null() || !schema["properties"].is_null() => {
+                for name in schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+                    fields.entry(name).or_insert_with(|| simplest(&schema["properties"][name]));
+                }
+                fields.iter_mut().for_each(|(name, field)| fill(field, &schema["properties"][name]));
+            }
+            _ => {}
+        }
+    }
+    fn simplest(schema: &Value) -> Value {
+        let named =
+            [&schema["enum"][0], &schema["oneOf"][0]["const"], &schema["oneOf"][0]["enum"][0], &schema["examples"][0]];
+        named.into_iter().find(|value| !value.is_null()).cloned().unwrap_or_else(|| match schema["type"].as_str() {
+            Some("string") if schema["format"] == "ip" => json!("192.0.2.1"),
+            Some("string") => json!("x"),
+            Some("integer" | "number") => json!(0),
+            Some("boolean") => json!(false),
+            Some("array") => json!([]),
+            _ => json!({}),
+        })
+    }
+    let settings = SchemaSettings::draft2020_12().for_deserialize().with(|of| of.inline_subschemas = true);
+    let mut value = fields.clone();
+    fill(&mut value, T::json_schema(&mut settings.into_generator()).as_value());
+    serde_path_to_error::deserialize(&value).unwrap_or_else(|error| panic!("{error} in {value}"))
 }

@@ -40,7 +40,8 @@ async fn the_api_responds_again_after_it_was_killed_but_not_after_a_stop() {
 
 #[tokio::test(start_paused = true)]
 async fn a_change_with_an_incomplete_body_gets_408() {
-    let incomplete = crate::api::operation::streaming::streaming_response("application/json", |out| async move {
+    let (out, parts) = crate::api::operation::streaming::stream_channel();
+    let incomplete = crate::api::operation::streaming::streaming_response("application/json", parts, async move {
         out.send("{\"name\":".into()).await.unwrap();
         std::future::pending::<()>().await;
     });
@@ -81,7 +82,7 @@ async fn stalled_clients_block_neither_new_clients_nor_a_shutdown() {
     let (stop, stopped) = watch::channel(());
     let serving = tokio::spawn(crate::api::server::serve(
         bound.to_listener().unwrap(),
-        router(handles(), gate(UserList::default()), Arc::default()),
+        router(handles(), gate(UserList::default())),
         Arc::new(Limiter::new(std::hash::RandomState::new(), sys::now())),
         stopped,
     ));

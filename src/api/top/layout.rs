@@ -2,16 +2,18 @@
 
 use std::collections::HashMap;
 
+use evenkeel_core::model::ClusterName;
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::{Color, Modifier, Style};
 use ratatui::text::{Line, Span};
 use ratatui::widgets::{Cell, Paragraph, Row, Table};
-use serde_json::Value;
 
 use super::data::{ClusterSnapshot, request_rates};
 use crate::api::client::error::CliError;
-use crate::api::client::format::{format_number, format_value, join_values};
+use crate::api::client::format::{format_number, or_dash};
+use crate::api::nodes::{NodeResponse, NodeStateResponse};
+use crate::api::operation::values::join_values;
 
 /// Maximum number of alerts on the screen. The others are only counted.
 const ALERTS_MAX: usize = 3;
@@ -51,18 +53,18 @@ struct NodeColumn {
     head: &'static str,
     width: u16,
     from: u16,
-    text: fn(&Value, Option<f64>) -> String,
+    text: fn(&NodeResponse, Option<f64>) -> String,
 }
 
 const COLUMNS: [NodeColumn; 12] = [
-    NodeColumn { head: "NODE", width: 20, from: 0, text: |node, _| format_value(&node["id"]) },
-    NodeColumn { head: "POOL", width: 16, from: 110, text: |node, _| format_value(&node["pool"]) },
-    NodeColumn { head: "REGION", width: 12, from: 100, text: |node, _| format_value(&node["region"]) },
-    NodeColumn { head: "ADDRESS", width: 24, from: 140, text: |node, _| format_value(&node["address"]) },
-    NodeColumn { head: "SERVER", width: 16, from: 170, text: |node, _| format_value(&node["server"]) },
+    NodeColumn { head: "NODE", width: 20, from: 0, text: |node, _| node.id.to_string() },
+    NodeColumn { head: "POOL", width: 16, from: 110, text: |node, _| node.pool.to_string() },
+    NodeColumn { head: "REGION", width: 12, from: 100, text: |node, _| node.region.to_string() },
+    NodeColumn { head: "ADDRESS", width: 24, from: 140, text: |node, _| node.address.to_string() },
+    NodeColumn { head: "SERVER", width: 16, from: 170, text: |node, _| or_dash(node.server.as_ref()) },
     NodeColumn { head: "STATE", width: 10, from: 0, text: |node, _| node_state(node) },
-    NodeColumn { head: "SCORE", width: 6, from: 0, text: |node, _| format_number(&node["health_score"], "") },
-    NodeColumn { head: "CONN", width: 6, from: 0, text: |node, _| format_value(&node["connections"]) },
+    NodeColumn { head: "SCORE", width: 6, from: 0, text: |node, _| format_number(node.health_score, "") },
+    NodeColumn { head: "CONN", width: 6, from: 0, text: |node, _| node.connections.to_string() },
     NodeColumn {
         // This is the request rate of the contacted peer only.
         head: "LOCAL REQ/S",
@@ -70,17 +72,21 @@ const COLUMNS: [NodeColumn; 12] = [
         from: 0,
         text: |_, rate| rate.map_or_else(|| "-".to_owned(), |rate| format!("{rate:.1}")),
     },
-    NodeColumn { head: "LATENCY", width: 10, from: 0, text: |node, _| format_number(&node["latency_ms"], " ms") },
-    NodeColumn { head: "CPU", width: 7, from: 80, text: |node, _| format_number(&node["cpu_percent"], "%") },
-    NodeColumn { head: "MEMORY", width: 10, from: 120, text: |node, _| format_number(&node["memory_mb"], " MB") },
+    NodeColumn { head: "LATENCY", width: 10, from: 0, text: |node, _| format_number(node.latency_ms, " ms") },
+    NodeColumn { head: "CPU", width: 7, from: 80, text: |node, _| format_number(node.cpu_percent, "%") },
+    NodeColumn { head: "MEMORY", width: 10, from: 120, text: |node, _| format_number(node.memory_mb, " MB") },
 ];
 
 /// Returns the most important part of a node's state.
-fn node_state(node: &Value) -> String {
-    let of = &node["state"];
-    let unusual = |key: &str, usual: &str| of[key].as_str().filter(|word| *word != usual);
-    let first = unusual("admin", "enabled").or_else(|| unusual("run", "running")).or_else(|| unusual("verdict", "up"));
-    first.or_else(|| unusual("local", "admitted")).unwrap_or("up").to_owned()
+fn node_state(node: &NodeResponse) -> String {
+    let NodeStateResponse { admin, run, verdict, local } = &node.state;
+    let parts = [
+        (admin.as_str(), "enabled"),
+        (run.as_str(), "running"),
+        (verdict.as_str(), "up"),
+        (local.as_str(), "admitted"),
+    ];
+    parts.iter().find(|(word, usual)| word != usual).map_or("up", |(word, _)| word).to_owned()
 }
 
 /// The screen of `evenkeel top`, with its data and settings.
@@ -146,23 +152,19 @@ impl Screen {
 
     fn header_lines(&self) -> Vec<Line<'static>> {
         let ClusterSnapshot { cluster, leader, alerts, .. } = &self.seen;
-        let (peers, nodes) = (&cluster["peers"], &cluster["nodes"]);
-        let name = cluster["name"].as_str().unwrap_or("no cluster").to_owned();
+        let (peers, nodes) = (&cluster.peers, &cluster.nodes);
+        let name = cluster.name.as_ref().map_or("no cluster", ClusterName::as_str);
         let leader_text =
-            leader["leader"]["id"].as_str().map_or_else(|| "no leader".to_owned(), |id| format!("leader {id}"));
+            leader.leader.as_ref().map_or_else(|| "no leader".to_owned(), |of| format!("leader {}", of.id));
         let mut lines = vec![
-            Line::from(format!(
-                "{name}   connected to {}   {leader_text}, term {}",
-                format_value(&cluster["peer"]),
-                format_value(&leader["term"])
-            )),
+            Line::from(format!("{name}   connected to {}   {leader_text}, term {}", cluster.peer, leader.term)),
             Line::from(format!(
                 "peers {} of {} alive   nodes {} of {} usable, {} down   alerts {}",
-                format_value(&peers["alive"]),
-                format_value(&peers["total"]),
-                format_value(&nodes["usable"]),
-                format_value(&nodes["total"]),
-                format_value(&nodes["down"]),
+                peers.alive,
+                peers.total,
+                nodes.usable,
+                nodes.total,
+                nodes.down,
                 alerts.len(),
             )),
         ];
@@ -171,13 +173,13 @@ impl Screen {
             Line::styled(text, color)
         };
         lines.extend(alerts.iter().take(ALERTS_MAX).map(|alert| {
-            let silenced = if alert["silence"].is_null() { "" } else { " (silenced)" };
-            loud(format!("! {}{silenced}", format_value(&alert["summary"])))
+            let silenced = if alert.silence.is_none() { "" } else { " (silenced)" };
+            loud(format!("! {}{silenced}", alert.alert.summary))
         }));
         if alerts.len() > ALERTS_MAX {
             lines.push(loud(format!("! and {} more, see `evenkeel alerts`", alerts.len() - ALERTS_MAX)));
         }
-        let missing = join_values(&cluster["missing_peers"]);
+        let missing = join_values(&cluster.missing_peers);
         if !missing.is_empty() {
             lines.push(loud(format!("no response from {missing}")));
         }
@@ -188,19 +190,19 @@ impl Screen {
 
     fn draw_nodes(&self, frame: &mut Frame<'_>, area: Rect) {
         let columns: Vec<&NodeColumn> = COLUMNS.iter().filter(|column| column.from <= area.width).collect();
-        let rate = |node: &Value| self.rates.get(node["id"].as_str().unwrap_or_default()).copied();
-        let mut nodes: Vec<&Value> = self.seen.nodes.iter().collect();
-        let greatest = |of: &dyn Fn(&Value) -> f64, a: &Value, b: &Value| of(b).total_cmp(&of(a));
+        let rate = |node: &NodeResponse| self.rates.get(node.id.as_str()).copied();
+        let mut nodes: Vec<&NodeResponse> = self.seen.nodes.iter().collect();
+        let greatest = |of: &dyn Fn(&NodeResponse) -> f64, a: &NodeResponse, b: &NodeResponse| of(b).total_cmp(&of(a));
         match self.sort {
             // The API returns the nodes sorted by name.
             SortOrder::Name => {}
             SortOrder::Connections => {
-                nodes.sort_by(|a, b| greatest(&|node| node["connections"].as_f64().unwrap_or(0.0), a, b));
+                nodes.sort_by(|a, b| greatest(&|node| node.connections.into(), a, b));
             }
             SortOrder::Requests => nodes.sort_by(|a, b| greatest(&|node| rate(node).unwrap_or(0.0), a, b)),
             // The lowest scores come first.
             SortOrder::Score => {
-                nodes.sort_by(|a, b| greatest(&|node| -node["health_score"].as_f64().unwrap_or(0.0), a, b));
+                nodes.sort_by(|a, b| greatest(&|node| -node.health_score, a, b));
             }
         }
         let shown = nodes.iter().skip(self.first).take(area.height.into());
@@ -225,6 +227,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::api::tests::complete;
 
     fn snapshot(requests: u64) -> ClusterSnapshot {
         let node = |id: &str, verdict: &str, connections: u32| {
@@ -237,13 +240,13 @@ mod tests {
         };
         ClusterSnapshot {
             at: sys::now(),
-            cluster: json!({
+            cluster: complete(&json!({
                 "name": "prod", "peer": "ams-1", "peers": { "alive": 2, "total": 3 },
                 "nodes": { "usable": 1, "total": 2, "down": 1 }, "missing_peers": ["waw-1"],
-            }),
-            leader: json!({ "leader": { "id": "fra-1" }, "term": 4 }),
-            alerts: vec![json!({ "summary": "node web-2 is down" })],
-            nodes: vec![node("web-1", "up", 3), node("web-2", "down", 9)],
+            })),
+            leader: complete(&json!({ "leader": { "id": "fra-1" }, "term": 4 })),
+            alerts: vec![complete(&json!({ "summary": "node web-2 is down" }))],
+            nodes: complete(&json!([node("web-1", "up", 3), node("web-2", "down", 9)])),
         }
     }
 

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use self::data::{ClusterSnapshot, fetch_snapshot};
 use self::layout::Screen;
 use super::client::RequestArgs;
-use super::client::error::{CliError, print_result};
+use super::client::error::CliError;
 use super::client::transport::block_on;
 
 #[derive(Clone, Debug, Args)]
@@ -36,8 +36,7 @@ const KEY_WAITED_FOR: Duration = Duration::from_millis(100);
 
 pub(crate) fn top(args: &TopArgs, color: bool) -> Result<(), CliError> {
     if args.request.json {
-        let seen = block_on(fetch_snapshot(&args.request.api))?;
-        return print_result(&args.request, &seen.to_json(), String::new);
+        return args.request.print(&block_on(fetch_snapshot(&args.request.api))?.1, "");
     }
     if !io::stdout().is_terminal() || !io::stdin().is_terminal() {
         let hint =
@@ -49,13 +48,13 @@ pub(crate) fn top(args: &TopArgs, color: bool) -> Result<(), CliError> {
     let runtime = runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let runtime =
         runtime.map_err(|error| CliError::new(error, "The system may be out of memory or file descriptors."))?;
-    let first = runtime.block_on(fetch_snapshot(&args.request.api))?;
+    let (first, _) = runtime.block_on(fetch_snapshot(&args.request.api))?;
     let (sender, snapshots) = sync_channel(1);
     let (api, every) = (args.request.api.clone(), Duration::from_secs(args.every.into()));
     runtime.spawn(async move {
         loop {
             sleep(every).await;
-            if sender.send(fetch_snapshot(&api).await).is_err() {
+            if sender.send(fetch_snapshot(&api).await.map(|(seen, _)| seen)).is_err() {
                 return;
             }
         }

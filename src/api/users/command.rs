@@ -6,16 +6,13 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use evenkeel_core::login::UserLine;
 use evenkeel_core::sys::{decode_text, read_bounded};
-use hyper::Method;
-use serde_json::{Value, json};
 
+use super::{ListUsers, RemoveUser, SetUsers, UserResponse, UsersChangeResponse};
 use crate::api::client::RequestArgs;
-use crate::api::client::call::send_change;
-use crate::api::client::error::{CliError, print_result};
-use crate::api::client::format::{as_rows, format_value};
+use crate::api::client::error::CliError;
 use crate::api::client::table::{Column, format_list};
 use crate::api::client::terminal::hash_new_password;
-use crate::api::client::transport::{RequestContent, block_on, get_all_pages, percent_encode};
+use crate::api::operation::values::join_values;
 
 const FILE_BYTES_MAX: usize = 1024 * 1024;
 
@@ -66,53 +63,47 @@ struct OneUserArgs {
     list: UserListArgs,
 }
 
-const COLUMNS: [Column<Value>; 2] =
-    [("USER", |user| format_value(&user["name"])), ("PASSWORD SET", |user| format_value(&user["changed"]))];
+const COLUMNS: [Column<UserResponse>; 2] =
+    [("USER", |user| user.name.to_string()), ("PASSWORD SET", |user| user.changed.to_string())];
 
 /// Runs `evenkeel users` and its subcommands.
-pub(crate) fn users(args: &UsersArgs, color: bool) -> Result<(), CliError> {
+pub(crate) async fn users(args: &UsersArgs, color: bool) -> Result<(), CliError> {
     match &args.command {
         None => {
-            let list = block_on(get_all_pages(&args.list.request.api, args.list.path(), ""))?;
             let option = if args.list.proxy { " --proxy" } else { "" };
             let none = format!("No users. Add one with `evenkeel users set NAME{option}`.");
-            print_result(&args.list.request, &list, || format_list(&COLUMNS, as_rows(&list["items"]), &none, color))
+            let operation = ListUsers { of_proxies: args.list.proxy };
+            args.list.request.show(&operation, |list| format_list(&COLUMNS, &list.items, &none, color)).await
         }
         Some(UsersCommand::Set(OneUserArgs { name, list })) => {
             UserLine::check_name(name)
                 .map_err(|error| CliError::new(format!("Invalid name: {error}"), "Example: ada"))?;
             let user = UserLine { name: name.clone(), hash: hash_new_password(name)? };
-            list.print_change(&list.set(&[user])?, &format!("Set the password of {name}"))
+            list.set(&[user], &format!("Set the password of {name}")).await
         }
         Some(UsersCommand::Import { file, list }) => {
             let users = read_htpasswd(file)?;
             let plural = if users.len() == 1 { "" } else { "s" };
-            list.print_change(&list.set(&users)?, &format!("Imported {} user{plural}", users.len()))
+            list.set(&users, &format!("Imported {} user{plural}", users.len())).await
         }
         Some(UsersCommand::Remove(OneUserArgs { name, list })) => {
-            let path = format!("{}/{}", list.path(), percent_encode(name));
-            let change = send_change(&list.request, Method::DELETE, &path, RequestContent::default())?;
-            list.print_change(&change, &format!("Removed {name}"))
+            let operation = RemoveUser { name: name.clone(), of_proxies: list.proxy };
+            list.request.show(&operation, |change| change_text(&change, &format!("Removed {name}"))).await
         }
     }
 }
 
 impl UserListArgs {
-    fn path(&self) -> &'static str {
-        if self.proxy { "/api/v1/proxy-users" } else { "/api/v1/site-users" }
+    async fn set(&self, users: &[UserLine], done: &str) -> Result<(), CliError> {
+        let operation = SetUsers { users: users.iter().map(UserLine::to_string).collect(), of_proxies: self.proxy };
+        self.request.show(&operation, |change| change_text(&change, done)).await
     }
+}
 
-    fn set(&self, users: &[UserLine]) -> Result<Value, CliError> {
-        let body = json!({ "users": users.iter().map(UserLine::to_string).collect::<Vec<_>>() });
-        send_change(&self.request, Method::POST, self.path(), RequestContent::from_json(&body))
-    }
-
-    fn print_change(&self, change: &Value, done: &str) -> Result<(), CliError> {
-        let unreached: Vec<String> = as_rows(&change["unreached"]).iter().map(format_value).collect();
-        print_result(&self.request, change, || match unreached.join(", ").as_str() {
-            "" => format!("{done}\n"),
-            peers => format!("{done}. These peers did not respond, and get the change when they are back: {peers}\n"),
-        })
+fn change_text(change: &UsersChangeResponse, done: &str) -> String {
+    match join_values(&change.unreached).as_str() {
+        "" => format!("{done}\n"),
+        peers => format!("{done}. These peers did not respond, and get the change when they are back: {peers}\n"),
     }
 }
 

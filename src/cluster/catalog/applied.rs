@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use evenkeel_core::model::{AlertSubject, Catalog, Revision};
+use evenkeel_core::model::{AlertSubject, Catalog, NodeId, Revision};
 use evenkeel_core::settings::Warning;
 
 use super::json::{Etag, JsonObject};
@@ -124,6 +124,11 @@ impl AppliedCatalog {
             CatalogSource::File { .. } => None,
             CatalogSource::Committed { body, .. } => Some(&body.managed),
         }
+    }
+
+    /// Returns true if scaling has started the node, so that it is not among those that users have written.
+    pub fn is_started(&self, node: &NodeId) -> bool {
+        self.managed().is_some_and(|managed| managed.started.contains_key(node))
     }
 
     /// Returns true if alerts for this subject are silenced at this time.

@@ -6,6 +6,7 @@ use std::fmt;
 
 use evenkeel_core::model::Route;
 use evenkeel_core::settings::NOT_SHOWN;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -15,7 +16,7 @@ use super::resource::{ResourceKind, ResourceName, list_resources};
 use super::secret::is_secret;
 
 /// Difference between two catalog documents.
-#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 pub struct CatalogDiff {
     /// Changed resources, pools first.
     pub changes: Vec<ResourceDiff>,
@@ -28,7 +29,7 @@ pub struct CatalogDiff {
 }
 
 /// Kind of change to a resource of the catalog, such as a pool.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DiffOperation {
     /// The resource is new.
@@ -40,7 +41,7 @@ pub enum DiffOperation {
 }
 
 /// A resource of the catalog, such as a pool, that differs between two documents.
-#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
 pub struct ResourceDiff {
     /// Kind of change to the resource: added, changed or removed.
     pub operation: DiffOperation,
@@ -55,7 +56,7 @@ pub struct ResourceDiff {
 }
 
 /// A key of the catalog whose value differs between two documents. Values that may be secrets are not shown.
-#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
 pub struct KeyDiff {
     /// Name of the key. For a key of a nested table, its path: `health.path`.
     pub key: String,
@@ -68,7 +69,7 @@ pub struct KeyDiff {
 }
 
 /// A node that an operator drains, or that was moved. The new document does not change that.
-#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
 pub struct NodeOverride {
     /// ID of the drained or moved node.
     pub node: String,

@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use evenkeel_core::model::ValueHash;
 use evenkeel_core::model::bounds::VALUE_BODY_BYTES_MAX;
+use schemars::JsonSchema;
 use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Number, Value};
@@ -75,7 +76,8 @@ impl Serialize for SortedValue<'_> {
 }
 
 /// ETag of a catalog document or of a part of it: the first 16 bytes of the SHA-256 of its canonical form.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Eq, Hash, JsonSchema, Ord, PartialEq, PartialOrd)]
+#[schemars(with = "String")]
 pub struct Etag([u8; 16]);
 
 impl Etag {

@@ -2,13 +2,13 @@
 //! and writes.
 //!
 //! [`CatalogBody`] is the document that the cluster agrees on; a write results in the next body, in pure code.
-//! `part.rs` applies committed documents, and on the leader turns writes into proposed ones. [`CatalogHandle`]
+//! `part/` applies committed documents, and on the leader turns writes into proposed ones. [`CatalogHandle`]
 //! is the interface for the other parts of a peer. `schema/` reads the document as a whole, by the sections in
 //! `model/`. `managed/` has the changes of operators and of the leader, such as drains, plans, shifts and alerts.
 //!
 //! The path of a write:
 //!
-//! 1. A handler in `api/` creates a [`CatalogChange`]. `api/write.rs` adds the author, the idempotency id and
+//! 1. A handler in `api/` creates a [`CatalogChange`]. `api/operation/write.rs` adds the author, the idempotency id and
 //!    `If-Match`.
 //! 2. [`CatalogHandle::write`] finds the leader, or waits for one. It sends the write to the part of this peer, or as
 //!    `Query::Write` to the leader, where `peer/rpc_server.rs` receives it.

@@ -3,13 +3,14 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::json::{Etag, JsonObject};
 
 /// Kind of a resource in the catalog.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ResourceKind {
     /// A pool, with its nodes.
@@ -55,7 +56,7 @@ impl fmt::Display for ResourceKind {
 }
 
 /// Kind and name of a resource in the catalog, such as a pool.
-#[derive(Clone, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct ResourceName {
     /// Kind of the resource.
     pub kind: ResourceKind,

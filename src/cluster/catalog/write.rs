@@ -6,6 +6,7 @@ use std::time::Duration;
 use evenkeel_core::model::bounds::AUTHOR_BYTES_MAX;
 use evenkeel_core::model::{Electors, NodeId, PeerId, ServerId};
 use evenkeel_core::settings::DocumentError;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::json::{Etag, JsonObject};
@@ -267,12 +268,14 @@ impl<'de> Deserialize<'de> for Author {
 }
 
 /// Result of a successful write to the catalog.
-#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
+#[schemars(rename = "Written")]
 pub struct WriteReceipt {
     /// Revision that contains the change.
     pub revision: u64,
     /// Number of that revision for users. `None` if the leader runs an earlier release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
     pub change_number: Option<u64>,
     /// ETag of the desired state in that revision. `None` if the write was sent again.
     pub etag: Option<Etag>,
@@ -288,6 +291,7 @@ pub struct WriteReceipt {
     #[serde(default)]
     pub applied: bool,
     /// Idempotency ID of the write.
+    #[schemars(with = "String")]
     pub id: IdempotencyId,
     /// Warnings about the catalog after the write.
     #[serde(default)]

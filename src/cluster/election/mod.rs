@@ -20,7 +20,7 @@
 //!    nothing proves that nothing was committed, and peers that lost their disks meanwhile may start again with it.
 //!
 //! Time and random numbers are arguments, and nothing is executed here: the input is an [`Event`], the result an
-//! [`Output`]. `part.rs` executes the outputs.
+//! [`Output`]. `part/` executes the outputs.
 //!
 //! `machine.rs` has the state and passes each event on: to `follower.rs`, `voter.rs`, `candidate.rs` or `leader.rs` by
 //! role, to `recovery.rs` if the peer has no ballot (a lost disk, a new peer or a new cluster), and to

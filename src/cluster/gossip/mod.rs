@@ -3,7 +3,7 @@
 //!
 //! A peer writes only its own keys. Its reports about nodes are on pages (`observation_pages.rs`), its load is one
 //! short value (`load.rs`). `reader.rs` turns the state of other peers into events, and `membership.rs` decides which
-//! peers are alive. `guard.rs` filters messages before chitchat reads them. Only `guard` and `transport` use the
+//! peers are alive. `guard/` filters messages before chitchat reads them. Only `guard` and `transport` use the
 //! message types of chitchat, and only `part` has effects. `announcer.rs` selects what this peer publishes.
 
 mod announcer;

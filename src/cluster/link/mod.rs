@@ -6,7 +6,7 @@
 //! is not guaranteed. `call.rs` encodes requests and decodes their responses: each type of request is a [`PeerCall`].
 //!
 //! The link is a trait with two implementations: [`QuicLink`], and [`memory::SimulatedNetwork`] for simulations in
-//! virtual time. Both use the same pure state machine (`machine.rs`: dialing, the choice between two connections,
+//! virtual time. Both use the same pure state machine (`machine/`: dialing, the choice between two connections,
 //! rejections) and pass the same test suite. All queues are bounded, and [`Link::send`] never waits: a message that
 //! cannot be sent is dropped and counted.
 

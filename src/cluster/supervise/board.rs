@@ -1,9 +1,13 @@
 //! The status of every supervised child of a peer, for display. Only the supervisor writes it.
 
 use std::fmt;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 /// The status of all supervised children, in the order in which they were added. Cheap to clone; all clones share the
 /// same data.
@@ -13,7 +17,8 @@ pub struct ChildStatusBoard(Arc<Mutex<Vec<BoardRow>>>);
 type BoardRow = (ChildStatus, Option<Arc<ChildMeter>>);
 
 /// The status of one child.
-#[derive(Clone, Debug, PartialEq, serde::Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
+#[schemars(rename = "Component")]
 pub struct ChildStatus {
     /// Name of the child, such as `health`, `view` or `proxy-0`.
     pub name: String,
@@ -87,8 +92,9 @@ impl fmt::Debug for ChildMeter {
 }
 
 /// The state of a child.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, serde::Serialize)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "ComponentState")]
 pub enum ChildState {
     /// The child is being started for the first time.
     Starting,

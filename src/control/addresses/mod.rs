@@ -3,7 +3,7 @@
 //!
 //! Peers with the same address send each other their [`Claim`] five times a second. They need no leader.
 //!
-//! - `machine.rs` decides when this peer takes, hands over and releases one address, and `choice.rs` which peer should
+//! - `machine/` decides when this peer takes, hands over and releases one address, and `choice.rs` which peer should
 //!   hold it. Both are pure.
 //! - `kernel.rs` carries out the decisions, with `netlink.rs` for the addresses of interfaces and `frame.rs` for ARP
 //!   and neighbor discovery.

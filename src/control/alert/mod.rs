@@ -1,23 +1,23 @@
 //! Alerts about conditions that last too long. The leader sends the notifications.
 //!
-//! Every elector evaluates the conditions (`conditions.rs`) and keeps their timers (`machine.rs`), so that a new leader
+//! Every elector evaluates the conditions (`conditions/`) and keeps their timers (`machine.rs`), so that a new leader
 //! does not begin to wait again. Both are pure. The leader also knows the traffic of all peers, which it requests from
 //! them (`traffic.rs`).
 //!
-//! Only the leader acts (`notifier.rs`). It commits an alert to the catalog before it notifies anybody
+//! Only the leader acts (`notifier/`). It commits an alert to the catalog before it notifies anybody
 //! ([`evenkeel_cluster::catalog::ManagedAlert`]), and commits which receivers were notified. So the next leader continues there.
 //! If a leader is lost after it has sent a notification and before it has committed that, the next one sends it again.
 //! All peers read the same catalog, so each shows the same alerts and records the same events. Only the measured values
 //! are newer than the catalog (`current.rs`). A missing leader is an alert too: one of the remaining peers sends it by
 //! itself.
 //!
-//! `summary.rs` has the texts for people.
+//! `summary/` has the texts for people.
 //!
 //! `receiver.rs` sends notifications to webhooks (`webhook.rs`) and commands, in the format of each service
-//! (`format.rs`). If the leader cannot deliver one, other peers try (`notifier/senders.rs`). `secret.rs` removes
+//! (`format/`). If the leader cannot deliver one, other peers try (`notifier/senders.rs`). `secret.rs` removes
 //! secrets from all messages about webhooks. `resend.rs` sends active alerts again to services that need that; each
-//! peer does this by itself. Silences are in the catalog (`catalog/managed/silence.rs`). `remedies.rs` starts the
-//! remedies.
+//! peer does this by itself. Silences are in the catalog (`catalog/managed/silence.rs`).
+//! `notifier/leader_tasks.rs` starts the remedies.
 
 mod changes;
 mod conditions;

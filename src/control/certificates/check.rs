@@ -12,7 +12,7 @@ use http_body_util::Full;
 use hyper::Request;
 use hyper::header::{HOST, USER_AGENT};
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -25,7 +25,7 @@ use super::handle::CertificateHandle;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The result of one part of a check.
-#[derive(Clone, Debug, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 pub struct CheckFinding {
     /// False if this would make an order fail.
     pub ok: bool,

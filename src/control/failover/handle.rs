@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 use super::facts::RequestCounts;
-use super::operation::{Operation, OperationError, OperationResponse};
+use super::operation::{ManualOperation, OperationError, OperationResponse};
 use super::report::{PeerReport, ReportRequest, own_region_healthy_for};
 
 /// Timeout of an operator's request to the leader, which probes servers first and commits the plan.
@@ -46,7 +46,7 @@ pub struct FailoverHandle {
     pub(super) executor: Executor,
     /// TLS configurations for checks of addresses.
     pub(super) tls: NodeTlsCell,
-    pub(super) requests: mpsc::Sender<(Operation, oneshot::Sender<OperationResponse>)>,
+    pub(super) requests: mpsc::Sender<(ManualOperation, oneshot::Sender<OperationResponse>)>,
 }
 
 impl FailoverHandle {
@@ -65,7 +65,7 @@ impl FailoverHandle {
     }
 
     /// Sends an operator's request to the leader, and returns the response.
-    pub async fn operate(&self, operation: Operation) -> OperationResponse {
+    pub async fn operate(&self, operation: ManualOperation) -> OperationResponse {
         let unavailable =
             |message: &str| OperationResponse::Refused(OperationError::Unavailable { message: message.to_owned() });
         let here = async { Some(self.operate_as_leader(operation.clone()).await) };
@@ -82,7 +82,7 @@ impl FailoverHandle {
     }
 
     /// Carries out an operator's request, if this peer is the leader.
-    pub async fn operate_as_leader(&self, operation: Operation) -> OperationResponse {
+    pub async fn operate_as_leader(&self, operation: ManualOperation) -> OperationResponse {
         let (reply, answered) = oneshot::channel();
         if self.requests.send((operation, reply)).await.is_err() {
             return OperationResponse::Refused(OperationError::NotLeading);

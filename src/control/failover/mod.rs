@@ -3,13 +3,13 @@
 //! Only the leader decides, with one [`Machine`] that does no IO: it gets facts, the time and results, and returns
 //! [`Output`]s. A plan is committed to the catalog before anything is done for it, and each step is committed before
 //! the next one begins, so that the next leader can continue where the last one stopped. Executors act outside of the
-//! cluster (see [`evenkeel_driver`]). They reject orders of earlier terms, and do nothing twice. `part.rs` runs the
+//! cluster (see [`evenkeel_driver`]). They reject orders of earlier terms, and do nothing twice. `part/` runs the
 //! machine and carries out its outputs.
 //!
 //! `trigger.rs` has the reasons to move a node, and `constraint.rs` the constraints for plans, each as a row of a
 //! table. `plan_preparation.rs` checks and writes a plan, `server_ranking.rs` ranks the servers for it, and
 //! `plan_steps.rs` carries it out. `shift.rs` and `drill.rs` are about regions, and `scale.rs` about the number of
-//! nodes. `part.rs` collects the facts (`facts.rs`), `effect_runner.rs` carries out the outputs, and `handle.rs`
+//! nodes. `part/` collects the facts (`facts.rs`), `effect_runner.rs` carries out the outputs, and `handle.rs`
 //! forwards requests of operators to the leader. Everything that outlasts a leader is in the catalog
 //! (`catalog/managed/`). `view/shifts.rs` keeps the traffic away from a shifted region.
 
@@ -62,7 +62,7 @@ pub use events::events_between;
 pub use facts::{ExecutorFacts, Facts, NodeFacts, RegionFacts, RequestCounts};
 pub use handle::{FailoverHandle, OrderRequest};
 pub use machine::Machine;
-pub use operation::{Operation, OperationAction, OperationError, OperationResponse};
+pub use operation::{ManualOperation, OperationAction, OperationError, OperationResponse};
 pub use output::{FailoverWrite, FailoverWriteError, Input, Output, ProbeMethod, ProbeResults, ServerProbe};
 pub use part::wake_child;
 pub use report::{PeerReport, ReportRequest};

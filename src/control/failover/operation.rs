@@ -9,7 +9,7 @@ use super::constraint::ONE_PLAN_IN_A_REGION;
 
 /// A request of an operator, or of an alert with a remedy, for a failover action.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Operation {
+pub struct ManualOperation {
     /// Action that the operator, or the remedy of an alert, requests.
     pub what: OperationAction,
     /// Name of the operator, as given with the request.
@@ -20,7 +20,7 @@ pub struct Operation {
     pub evidence: Option<String>,
 }
 
-impl PeerCall for Operation {
+impl PeerCall for ManualOperation {
     type Response = OperationResponse;
 
     fn query(&self) -> serde_json::Result<Query> {

@@ -8,7 +8,7 @@ use evenkeel_core::model::{FailoverMode, PlanKind, PlanOutcome, PlanStep};
 use super::constraint::{HOUR_MS, ONE_PLAN_IN_A_REGION, is_only_usable_node};
 use super::facts::{Facts, scaled_regions};
 use super::machine::Machine;
-use super::operation::{Operation, OperationAction, OperationError, OperationResponse};
+use super::operation::{ManualOperation, OperationAction, OperationError, OperationResponse};
 use super::output::{FailoverWrite, Output};
 use super::pending_plan::{PlanRequest, sanitize_text};
 use super::scale::scaling_request;
@@ -18,12 +18,12 @@ impl Machine {
     pub(super) fn on_operation(
         &mut self,
         ticket: u64,
-        operation: Operation,
+        operation: ManualOperation,
         facts: &Facts<'_>,
         now: Instant,
         out: &mut Vec<Output>,
     ) {
-        let Operation { what: action, by, evidence } = operation;
+        let ManualOperation { what: action, by, evidence } = operation;
         let reason = match evidence {
             Some(evidence) => PlanReason::new(REMEDY, evidence),
             None => PlanReason::new(FORCED, "requested by an operator".to_owned()),

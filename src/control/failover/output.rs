@@ -8,7 +8,7 @@ use evenkeel_core::model::{
 };
 use evenkeel_driver::{DriverAction, Effect, ExecutorResponse};
 
-use super::operation::{Operation, OperationResponse};
+use super::operation::{ManualOperation, OperationResponse};
 
 /// An action of the failover machine that the leader has to carry out. Each one leads to an [`Input`], except events,
 /// responses and stops of copies.
@@ -227,7 +227,7 @@ pub enum Input {
     Operate {
         /// Number of the operator's request, for the response.
         ticket: u64,
-        /// Operation that the operator requests.
-        operation: Operation,
+        /// ManualOperation that the operator requests.
+        operation: ManualOperation,
     },
 }

@@ -14,6 +14,7 @@ use evenkeel_core::probe::ProbeReport;
 use evenkeel_core::sys::{self, NameResolver};
 use evenkeel_core::view::View;
 use evenkeel_core::view::observers::ObservedNode;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tokio::time::timeout_at;
@@ -85,13 +86,14 @@ pub struct ManualCheckReport {
 }
 
 /// Result of one check at one address.
-#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
 pub struct ManualCheckResult {
     /// Pool of the checked node.
     pub pool: PoolName,
     /// Id of the checked node.
     pub node: NodeId,
     /// Name of the health check that was run.
+    #[schemars(with = "String")]
     pub check: CheckName,
     /// Address that was checked; `None`: the host name does not resolve.
     pub address: Option<SocketAddr>,
@@ -120,7 +122,7 @@ pub struct ManualCheckResult {
 }
 
 /// Replication role that a PostgreSQL server reports.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct RoleReport {
     /// True if the server accepts writes.
     pub primary: bool,

@@ -1,7 +1,7 @@
 //! The history of a peer: events, and metrics of its nodes, so that operators can find out what happened at three in
 //! the morning.
 //!
-//! `sampler.rs` samples the view, and `writer.rs` writes the samples and the events on a thread of its own. `store.rs`
+//! `sampler.rs` samples the view, and `writer/` writes the samples and the events on a thread of its own. `store/`
 //! manages the files on disk, `db.rs` one of their databases, and `encoding.rs` the format of the records. `reader.rs`
 //! responds to queries, `peer/history.rs` sends them to all peers, and `timeline.rs` merges the responses. Nothing
 //! waits for the history: neither a start, nor a request, nor the thread that keeps time.
@@ -13,12 +13,12 @@
 //! | --- | --- |
 //! | plans, shifts and drills | `failover/events.rs` |
 //! | rejected plans and orders | `failover/machine.rs`, `failover/handle.rs` |
-//! | alerts | `alert/events.rs` |
+//! | alerts | `alert/notifier/` |
 //! | verdicts about nodes | `view/change_log.rs` |
 //! | roles of PostgreSQL servers | `health/role_changes.rs` |
 //! | moves of floating addresses | `addresses/part.rs` |
 //! | the leader, peers and the catalog | `cluster_events.rs` |
-//! | errors of the history itself | `writer.rs` |
+//! | errors of the history itself | `writer/` |
 //!
 //! An event that several peers record needs the same id at all of them, for example made of a revision, a term or an
 //! incarnation. If each peer detects the event by itself, `EventKind::deduplication_key` returns its subject instead,

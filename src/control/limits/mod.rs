@@ -7,7 +7,7 @@
 //!                      '--> view
 //! ```
 //!
-//! `ledger.rs` decides what a report says and does, and `places.rs` divides the places of a node. `client_table.rs` has
+//! `ledger/` decides what a report says and does, and divides the places of a node. `client_table.rs` has
 //! the bans and lists, `list_source.rs` reads a list, and `list_format.rs` parses it.
 
 mod client_table;

@@ -1,13 +1,13 @@
 //! Speed tests: latency, download and upload speed of nodes, directly or through them, and of the links between peers.
 //!
-//! A peer runs one test at a time (`queue.rs`), on a thread of its own (`thread.rs`). The leader ensures that no two
+//! A peer runs one test at a time (`queue.rs`), on a thread of its own. The leader ensures that no two
 //! peers measure the same node at the same time (`slots.rs`).
 //!
 //! The catalog names the targets of tests, and the settings of each peer limit the addresses that tests may reach
 //! (`address.rs`). A request for a test names nodes and never an address. Modules that make decisions do no I/O.
 //!
 //! `assignment.rs` lists the regular tests of this peer and plans how a node is measured, and `schedule.rs` determines
-//! when the tests are due. `node_test.rs` tests a node with `connect.rs`, `transfer.rs` and `statistics.rs`.
+//! when the tests are due. `node_test/` tests a node with `connect.rs`, `transfer.rs` and `statistics.rs`.
 //! `peer_link.rs` tests the link to a peer, at the rate that `congestion.rs` permits. `job.rs` runs the tests that an
 //! operator requests. `messages.rs` has the messages between peers. Each peer publishes the latest results of its nodes
 //! by gossip.

@@ -117,7 +117,7 @@ impl PoolActivity {
 
     /// Releases a slot and wakes the first request in the queue that may use it. This is sequentially consistent with
     /// the queue: either this call sees a request that enters the queue meanwhile, or that request sees the free slot
-    /// (see `queue.rs`).
+    /// (see `queue/`).
     pub fn release_slot(&self, node: &NodeActivity) {
         node.slot_counter().fetch_sub(1, SeqCst);
         self.in_flight.here.fetch_sub(SLOT_RELEASED, Relaxed);

@@ -2,12 +2,13 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::model::{PoolName, RegionName};
 
 /// A problem that can cause an alert.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, JsonSchema, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AlertCondition {
     /// Nodes are down, according to the cluster's verdict.
@@ -122,7 +123,7 @@ impl AlertCondition {
 }
 
 /// The severity of an alert.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, JsonSchema, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AlertLevel {
     /// An operator should look at it, but it can wait until the morning.
@@ -142,7 +143,7 @@ impl AlertLevel {
 }
 
 /// The subject of an alert. All affected nodes of a pool in a region belong to one alert.
-#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, JsonSchema, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct AlertSubject {
     /// The condition that causes the alert.
     pub condition: AlertCondition,
@@ -168,7 +169,7 @@ impl fmt::Display for AlertSubject {
 }
 
 /// An alert, as shown to users and sent to receivers.
-#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
 pub struct Alert {
     /// The subject of the alert.
     #[serde(flatten)]

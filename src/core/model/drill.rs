@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::time::DailyTime;
@@ -49,7 +50,7 @@ section! {
 }
 
 /// The result of a failover drill.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DrillOutcome {
     /// The drill ran for its full time, and the error rate of the other regions stayed within its limit.
@@ -80,7 +81,7 @@ impl DrillOutcome {
 }
 
 /// Responses and errors during a failover drill, over all peers.
-#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct DrillCounts {
     /// Responses of the region's nodes, and requests to them that failed.
     pub answers_here: u64,

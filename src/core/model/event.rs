@@ -3,6 +3,7 @@
 use std::fmt;
 use std::net::IpAddr;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::alert::Alert;
@@ -14,7 +15,7 @@ use super::plan::{PlanKind, PlanOutcome, PlanStep, PlanStepRecord, ServerCandida
 use super::verdict_change::VerdictChange;
 
 /// The reason why traffic is shifted away from a region.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ShiftKind {
     /// The region failed. Its traffic returns after it has been healthy for a while.

@@ -1,9 +1,9 @@
 //! The state of a peer, as seen by another peer.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// The state of a peer, as seen by another peer.
-#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PeerState {
     /// The peer is reachable.

@@ -1,11 +1,12 @@
 //! The leader's plans to move, start or stop nodes: their types, steps and results.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::id::ServerId;
 
 /// The type of a leader's plan: to move, start or stop a node.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PlanKind {
     /// Moves a node to another server.
@@ -32,7 +33,7 @@ impl PlanKind {
 }
 
 /// A step of a plan to move, start or stop a node.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PlanStep {
     /// The node finishes its active requests.
@@ -69,7 +70,7 @@ impl PlanStep {
 }
 
 /// The result of a plan to move, start or stop a node.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PlanOutcome {
     /// The plan succeeded.
@@ -102,7 +103,7 @@ impl PlanOutcome {
 }
 
 /// A server that was considered as the place for a node.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct ServerCandidate {
     /// Id of the server that was considered.
     pub server: ServerId,

@@ -1,5 +1,6 @@
 //! Measurements of a node over an interval.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::id::{NodeId, PoolName, RegionName};
@@ -8,7 +9,7 @@ use super::id::{NodeId, PoolName, RegionName};
 ///
 /// Intervals begin at multiples of their length since 1970, on every peer. Values that were not measured are `None`,
 /// never 0.
-#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
 pub struct NodeSample {
     /// Id of the measured node.
     pub node: NodeId,

@@ -6,9 +6,9 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
 use super::bounds::ID_BYTES_MAX;
 use super::{
-    AdminState, Alert, ClusterName, EventKind, FailoverMode, Health, ListenerName, NodeAddress, NodeId, NodeSample,
-    PeerId, PeerState, PoolName, Preset, ReceiverName, RegionName, RegionStrategy, Revision, RunState, ServerId,
-    SpeedTestPath, SpeedTestSize, Strategy, Term, Verdict,
+    AdminState, ClusterName, EventKind, FailoverMode, Health, ListenerName, NodeAddress, NodeId, PeerId, PeerState,
+    PlanId, PoolName, Preset, ReceiverName, RegionName, RegionStrategy, Revision, RunState, ServerId, SpeedTestPath,
+    SpeedTestSize, Strategy, Term, Verdict,
 };
 
 /// Implements `JsonSchema` for types: `Type: "name in the document" = schema;`.
@@ -39,11 +39,6 @@ pub fn enum_schema(words: &[&str]) -> Schema {
     json_schema!({ "type": "string", "enum": words })
 }
 
-/// Returns the schema of a struct from another module, without its fields.
-pub fn object_schema(description: &str) -> Schema {
-    json_schema!({ "type": "object", "description": description })
-}
-
 fn count_schema() -> Schema {
     json_schema!({ "type": "integer", "minimum": 0 })
 }
@@ -61,6 +56,7 @@ schemas! {
         "type": "string",
         "examples": ["10.0.1.10:8000", "https://eu.example.com:443"],
     });
+    PlanId: "PlanId" = json_schema!({ "type": "string", "examples": ["i42"] });
     Term: "Term" = count_schema();
     Revision: "Revision" = count_schema();
     Strategy: "Strategy" = enum_schema(&Strategy::ALL.map(|(name, _)| name));
@@ -79,8 +75,6 @@ schemas! {
     });
     SpeedTestSize: "SpeedSize" = json_schema!({ "type": "string", "description": "Maximum amount of data in each \
         direction: `1MB`, `10MB` or `100MB`." });
-    Alert: "Alert" = object_schema("An active condition, with the nodes or peers that it affects.");
-    NodeSample: "Sample" = object_schema("Metrics of a node in one interval.");
     EventKind: "Happened" = json_schema!({
         "type": "object",
         "properties": { "kind": { "type": "string", "enum": EventKind::KINDS } },

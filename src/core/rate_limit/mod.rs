@@ -10,7 +10,7 @@
 //! and the bucket: there the odds are 1 in 9 million. Two keys with the same hash share their limit, which is the only
 //! effect of a collision.
 //!
-//! `gcra.rs` has the arithmetic of rates. `rate_table.rs` and `concurrency.rs` have the counters, and `bucket_table.rs`
+//! `gcra.rs` has the arithmetic of rates. `rate_table/` and `concurrency.rs` have the counters, and `bucket_table.rs`
 //! their memory. `shared.rs` counts over all peers.
 
 mod bucket_table;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::fairness::fairness_over_time;
@@ -72,7 +73,7 @@ pub struct ReportedNode {
 }
 
 /// Report on the traffic of a period.
-#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
 pub struct Report {
     /// Length of the period in hours.
     pub period_hours: f64,
@@ -89,7 +90,7 @@ pub struct Report {
 }
 
 /// Totals of all nodes in a report.
-#[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 pub struct ReportSummary {
     /// Number of nodes in the catalog.
     pub node_count: usize,
@@ -108,7 +109,7 @@ pub struct ReportSummary {
 }
 
 /// Results of one region in a report.
-#[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 pub struct RegionReport {
     /// Number of nodes in the catalog that are in this region.
     pub node_count: usize,
@@ -127,7 +128,7 @@ pub struct RegionReport {
 }
 
 /// Results of one pool in a report.
-#[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 pub struct PoolReport {
     /// Number of requests and relayed connections.
     pub requests: u64,
@@ -137,7 +138,7 @@ pub struct PoolReport {
 }
 
 /// Results of one node in a report.
-#[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 pub struct NodeReport {
     /// Number of requests and relayed connections.
     pub requests: u64,

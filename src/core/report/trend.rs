@@ -1,5 +1,6 @@
 //! Finds the trend of a measured value: the slope of a line through its measurements.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of measurements from which a trend is calculated; more are averaged in groups first. Limits the work,
@@ -11,7 +12,7 @@ pub(super) const POINTS_MIN: usize = 3;
 const STEADY_SHARE: f64 = 0.10;
 
 /// Direction in which a measured value changes.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TrendDirection {
     /// The value increases.
@@ -23,7 +24,7 @@ pub enum TrendDirection {
 }
 
 /// Trend of a measured value: direction and speed of its change.
-#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
 pub struct Trend {
     /// Direction of the change.
     pub direction: TrendDirection,

@@ -4,8 +4,8 @@
 //! Both the data plane and `explain` call [`Table::find`]. The properties of a request are read through
 //! [`RequestFacts`], one at a time and only if a route needs them.
 //!
-//! `table.rs` finds routes by listener, host and path (`trie.rs`), and `checks.rs` checks the other conditions.
-//! `compare.rs` compares the conditions of two routes, and `table/unreachable.rs` uses it to find routes that never
+//! `table/` finds routes by listener, host and path (`trie.rs`), and `checks.rs` checks the other conditions.
+//! `compare/` compares the conditions of two routes, and `table/unreachable.rs` uses it to find routes that never
 //! match. `config/routes.rs` warns about these. `earlier.rs` determines which routes earlier connections may have
 //! taken.
 

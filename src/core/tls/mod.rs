@@ -2,7 +2,7 @@
 //! reads the files, and `proxy/handshake.rs` performs the handshakes with clients.
 //!
 //! `certificate.rs` reads certificates and keys (`pem.rs`). `server.rs` has the configurations of a listener. It
-//! selects one by the name that a client requests, and by the keys that the client supports (`offer.rs`). `nodes.rs`
+//! selects one by the name that a client requests, and by the keys that the client supports. `nodes.rs`
 //! has the configurations for nodes. `verify.rs` verifies the certificates of nodes and clients with the trusted
 //! authorities (`issuers.rs`). `missing_name.rs` has the errors about certificates without the requested name, and
 //! `validity.rs` decides when to warn that a certificate expires. `shared.rs` has what all peers share: ordered

@@ -2,7 +2,7 @@
 //! of it is pure, except for `writer.rs`, which publishes each [`View`] in the [`ViewCell`].
 //!
 //! `builder.rs` builds each view from the previous one and the events since then (`pending_changes.rs`), which
-//! `apply_observations.rs` and `apply_catalog.rs` apply first, and `pool_builder.rs` lets `assessment.rs` judge the
+//! `apply_observations.rs` and `apply_catalog/` apply first. Then it lets `assessment.rs` judge the
 //! nodes of each pool. `pick.rs` picks a node for a request: region by region in the order of preference, and then in
 //! any region, among the nodes that `tiers.rs` has prepared.
 //!

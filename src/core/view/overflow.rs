@@ -5,7 +5,7 @@
 //! nodes. It accepts guests only until it is nine tenths full. Each peer measures the demand for each region and
 //! reports it to the others; each then gets its share of every region's capacity. Pure.
 //!
-//! `within_capacity.rs` leads a request through the regions by these limits. The writer of the view measures the demand
+//! `within_capacity/` leads a request through the regions by these limits. The writer of the view measures the demand
 //! and updates the shares (`peer_load.rs`). The demand of the other peers arrives by gossip, as `Event::Demand`. If no
 //! region has a configured capacity, none of this runs.
 

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
+use serde::{Deserialize, Serialize};
+
 use super::node_view::NodeView;
 use super::peer_reports::NodePosition;
 use super::region_strategy::RegionChooser;
@@ -113,7 +115,8 @@ pub struct AttemptedNodes {
 }
 
 /// Reason why no node was picked for a request.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "snake_case")]
 pub enum UnavailableError {
     /// No node may be used, or every allowed node was already tried.
     NoNode,

@@ -11,6 +11,7 @@ use evenkeel_core::sys::{self, ServiceManager, SharedSockets};
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
+use self::restart::RETRY_INTERVAL;
 use super::earlier_peers::EarlierPeers;
 use super::predecessor::Predecessor;
 use super::print_now;
@@ -22,8 +23,6 @@ use crate::peer::EarlierRequests;
 use crate::signals::{RequestSignals, StopSignals};
 use crate::start::BoundSockets;
 use crate::{RunningPeer, StartError};
-
-use self::restart::RETRY_INTERVAL;
 
 /// Time for systemd to close stored sockets.
 const REMOVAL_MAX: Duration = Duration::from_secs(2);

@@ -14,6 +14,7 @@ use evenkeel_core::rate_limit::Limiter;
 use evenkeel_core::route::{Destination, RouteEntry};
 use evenkeel_core::sys::{self, Rng};
 use evenkeel_core::view::{PickContext, PickRequest, UnavailableError, View, ViewCell};
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use self::request::explain_request;
@@ -122,7 +123,8 @@ pub enum ExplainedAction {
 }
 
 /// The reason why a request is not sent to another node if its node does not respond.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "snake_case")]
 pub enum NoRetryReason {
     /// The pool has `avoid_silent_nodes = false`.
     Disabled,

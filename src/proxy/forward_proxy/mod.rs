@@ -1,7 +1,7 @@
 //! Proxy listeners: one port for HTTP CONNECT, plain proxy requests and SOCKS5, whose nodes are exits.
 //!
 //! ```text
-//! request.rs (http.rs, socks.rs) --> login.rs --> routes, limits --> exits.rs or direct.rs --> relay or plain.rs
+//! request.rs (http.rs, socks.rs) --> login.rs --> routes, limits --> exits.rs or directly --> relay or plain.rs
 //! ```
 //!
 //! The client gets its response only when the destination is reached, so that any number of exits can be tried before.

@@ -5,21 +5,21 @@
 //!
 //! 1. `h1/` or `h2/` reads its head into the common model in `message.rs`.
 //! 2. `handle_request.rs` runs the steps in `request_steps.rs`. Each one lets the request go on, or returns its reply.
-//! 3. The last step is `fallback.rs`. With `upstream.rs` it picks nodes until one responds or `retry.rs` permits no
-//!    more attempts. `send.rs` sends the request (`upload.rs`) and waits for the head of the response.
-//!    `silent_nodes.rs` detects nodes that respond to no request, and `hedging.rs` keeps the request open there while
-//!    another node has it too. `hang_probe.rs` finds out when a node that hangs responds again.
-//! 4. `reply.rs` sends the reply: one of `local_reply.rs`, a static file, or with `response.rs` the response of the
+//! 3. In the last step, `upstream/` picks nodes until one responds or `retry.rs` permits no
+//!    more attempts. `send/` sends the request (`upload.rs`) and waits for the head of the response.
+//!    `silent_nodes/` detects nodes that respond to no request, and `hedging.rs` keeps the request open there while
+//!    another node has it too. A probe finds out when a node that hangs responds again.
+//! 4. `reply.rs` sends the reply: one of `local_reply.rs`, a static file, or with `response/` the response of the
 //!    node, while the rest of the request may still be on its way there. After a change of protocol, `tunnel.rs` relays
 //!    the bytes.
 //! 5. `access_log_record.rs` records the request in the access log and in traces.
 //!
-//! Only `head_writer.rs`, `body.rs` and the codecs know how a version of HTTP frames a message. `forward.rs` decides
+//! Only `head_writer.rs`, `body/` and the codecs know how a version of HTTP frames a message. `forward.rs` decides
 //! which fields the other side gets.
 //!
 //! `client_connection.rs` has the state of the connection, and `exchange.rs` that of the current request. A step that
 //! needs only parts of them gets these parts. Requests that the peer sends by itself, for external authorization,
-//! `mirror.rs` and `hang_probe.rs`, are sent by `subrequest.rs`.
+//! `mirror.rs` and those probes, are sent by `subrequest.rs`.
 
 pub(crate) mod access_log_record;
 pub(crate) mod body;

@@ -1,6 +1,6 @@
 //! Sticky sessions: the signed cookie that names the node, and other parts of a request that identify the session.
 //!
-//! The result is an `Affinity`, with which `view/sessions.rs` finds the node of the session. For MQTT, the session is
+//! The result is an `Affinity`, with which `view/sessions/` finds the node of the session. For MQTT, the session is
 //! identified by the client id (`proxy/mqtt.rs`). `peer/session_cookie_keys.rs` provides the keys for cookies.
 
 mod cookie;

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use super::super::traffic::{PeerStatusReport, TrafficWindow};
 use super::delivery::record_notifications;
 use super::{AlertEvent, AlertRunner, AlertStep};
-use crate::failover::{FailoverHandle, Operation, OperationAction, OperationResponse};
+use crate::failover::{FailoverHandle, ManualOperation, OperationAction, OperationResponse};
 
 /// The interval at which the leader requests the status reports of all peers.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
@@ -131,7 +131,7 @@ async fn start_remedy(failover: FailoverHandle, remedy: Remedy, alert: Alert) ->
     };
     let by = format!("alert {subject}");
     let evidence = Some(format!("{by}: {}", alert.summary));
-    let operation = Operation { what: action, by, evidence };
+    let operation = ManualOperation { what: action, by, evidence };
     loop {
         let refused = match failover.operate(operation.clone()).await {
             OperationResponse::Planned { intent, node, .. } => return Ok(format!("plan {intent} of node {node}")),

@@ -28,7 +28,7 @@ use super::events::events_between;
 use super::facts::Facts;
 use super::handle::FailoverHandle;
 use super::machine::Machine;
-use super::operation::{Operation, OperationAction, OperationError, OperationResponse};
+use super::operation::{ManualOperation, OperationAction, OperationError, OperationResponse};
 use super::output::{Input, Output};
 use super::report::{container_locations, executor_facts, node_facts, region_facts};
 
@@ -72,13 +72,13 @@ struct LeaderContext {
     tickets: BTreeMap<u64, oneshot::Sender<OperationResponse>>,
     /// Requests of operators that wait for the reports of a new leader or a new peer. Without them, a request would be
     /// refused because no peer seems to have the driver.
-    waiting: Vec<(u64, Operation)>,
+    waiting: Vec<(u64, ManualOperation)>,
     evaluate_at: Instant,
 }
 
 pub(super) enum FailoverEvent {
     /// A request of an operator. A peer that is not the leader responds with [`OperationError::NotLeading`] at once.
-    Operate((Operation, oneshot::Sender<OperationResponse>)),
+    Operate((ManualOperation, oneshot::Sender<OperationResponse>)),
     /// The result of an output of the machine.
     Done(Input),
     Reported(ReportResponse),
@@ -195,7 +195,7 @@ impl Failover {
         }
     }
 
-    fn on_operation(&mut self, operation: Operation, reply: oneshot::Sender<OperationResponse>) {
+    fn on_operation(&mut self, operation: ManualOperation, reply: oneshot::Sender<OperationResponse>) {
         let Some(leading) = &mut self.leading else {
             let _ = reply.send(OperationResponse::Refused(OperationError::NotLeading));
             return;
@@ -345,8 +345,9 @@ pub fn wake_child(handle: &FailoverHandle) -> ChildSpec {
                 let what = OperationAction::Wake { pool: pool.pool.name.clone(), region: region.clone() };
                 let handle = handle.clone();
                 // After a refusal, the waiting requests ask again.
-                requests
-                    .spawn(async move { handle.operate(Operation { what, by: String::new(), evidence: None }).await });
+                requests.spawn(async move {
+                    handle.operate(ManualOperation { what, by: String::new(), evidence: None }).await
+                });
             }
             requests.join_all().await;
             if asleep.is_empty() { next_change(&mut catalogs).await } else { sleep(WAKE_INTERVAL).await }

@@ -130,7 +130,7 @@ async fn a_new_leader_asks_for_the_drivers_before_it_answers_an_operator() {
     let (context, handle, supervisor) = start(json!({ "pool": [pool], "server": [server] })).await;
     elect(&context, Leadership::Own { term: Term::new(1).unwrap(), first: false });
     let what = OperationAction::Move { node: "us-1".parse().unwrap(), to: None, mode: None, ignores_limits: true };
-    let response = handle.operate_as_leader(Operation { what, by: String::new(), evidence: None }).await;
+    let response = handle.operate_as_leader(ManualOperation { what, by: String::new(), evidence: None }).await;
     // The driver is known, so the leader gets as far as the servers. No election confirms it to those that check them.
     let OperationResponse::Refused(OperationError::Against { constraint, .. }) = &response else {
         panic!("{response:?}")

@@ -3,7 +3,7 @@
 use evenkeel_core::model::FailoverMode;
 use evenkeel_testing::{Rewrite, Sample, check, rewrite};
 
-use super::{Operation, OperationAction, OperationResponse, PeerReport};
+use super::{ManualOperation, OperationAction, OperationResponse, PeerReport};
 
 #[test]
 fn released_operations_and_reports_keep_their_keys() {
@@ -13,9 +13,10 @@ fn released_operations_and_reports_keep_their_keys() {
         mode: Some(FailoverMode::Graceful),
         ignores_limits: true,
     };
-    let operation = Sample::json("operation/move/graceful", Operation { what, by: "ada".to_owned(), evidence: None });
+    let operation =
+        Sample::json("operation/move/graceful", ManualOperation { what, by: "ada".to_owned(), evidence: None });
     let json: &[(&str, Rewrite)] = &[
-        ("operation", rewrite::<Operation>),
+        ("operation", rewrite::<ManualOperation>),
         ("answer", rewrite::<OperationResponse>),
         ("report", rewrite::<PeerReport>),
     ];

@@ -8,7 +8,7 @@ use evenkeel_driver::DriverAction;
 use serde_json::{Value, json};
 
 use super::world::{World, node};
-use crate::failover::operation::{Operation, OperationAction, OperationError, OperationResponse};
+use crate::failover::operation::{ManualOperation, OperationAction, OperationError, OperationResponse};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -114,7 +114,7 @@ fn operators_and_alerts_can_replace_a_lost_node() {
         let scaling = json!({ "driver": "vpn", "max_nodes": 2, "enabled": false });
         let (mut world, _) = start_world_with_lost_node(&scaling);
         let start = |world: &mut World| {
-            let operation = Operation { what: scale_up(), by: "operator".to_owned(), evidence: evidence.clone() };
+            let operation = ManualOperation { what: scale_up(), by: "operator".to_owned(), evidence: evidence.clone() };
             world.ask_operation(operation);
             world.replies.pop().expect("a response")
         };

@@ -6,7 +6,7 @@ use evenkeel_driver::{ContainerAddresses, DriverAction, NetworkAddress};
 use serde_json::{Value, json};
 
 use super::world::{World, node};
-use crate::failover::operation::{Operation, OperationAction, OperationError, OperationResponse};
+use crate::failover::operation::{ManualOperation, OperationAction, OperationError, OperationResponse};
 
 /// Two nodes on servers of their own, and three more servers, one of them in another region.
 pub(super) fn start_world(failover: &Value) -> World {
@@ -182,7 +182,7 @@ fn a_plan_requested_by_an_alert_names_the_alert() {
         let action = OperationAction::Move { node: node("us-1"), to: None, mode: None, ignores_limits: true };
         let by = evidence.map_or("ada", |_| "alert memory:exits:us").to_owned();
         let before = outcomes(&world).len();
-        world.ask_operation(Operation { what: action, by, evidence: evidence.map(str::to_owned) });
+        world.ask_operation(ManualOperation { what: action, by, evidence: evidence.map(str::to_owned) });
         world.until("the node is moved", |world| outcomes(world).len() > before);
     }
     let reported: Vec<&str> = (world.events.iter())
@@ -200,7 +200,7 @@ fn only_an_operator_moves_a_drained_node() {
     world.write(CatalogChange::Drain { node: node("us-1"), timeout_ms: None }).unwrap();
     let what = || OperationAction::Move { node: node("us-1"), to: None, mode: None, ignores_limits: false };
     let evidence = Some("alert latency:exits:us: us-1".to_owned());
-    world.ask_operation(Operation { what: what(), by: "alert latency:exits:us".to_owned(), evidence });
+    world.ask_operation(ManualOperation { what: what(), by: "alert latency:exits:us".to_owned(), evidence });
     let Some(OperationResponse::Refused(OperationError::Against { constraint, .. })) = world.replies.pop() else {
         panic!()
     };
@@ -347,7 +347,7 @@ fn a_region_runs_one_plan_at_a_time() {
     assert_eq!(constraint, "one_plan_in_a_region");
     // The remedy of an alert is requested again and again, so its rejection is no event.
     let (refusals, by) = (world.refusals().len(), "alert cpu:exits:us".to_owned());
-    world.ask_operation(Operation { what: move_action("us-2"), evidence: Some(by.clone()), by });
+    world.ask_operation(ManualOperation { what: move_action("us-2"), evidence: Some(by.clone()), by });
     let Some(OperationResponse::Refused(refused)) = world.replies.last() else { panic!() };
     assert!(refused.is_region_busy(), "{refused}");
     assert_eq!(world.refusals().len(), refusals);

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::moves::{outcomes, start_world};
 use super::world::{World, node};
-use crate::failover::operation::{Operation, OperationAction, OperationError, OperationResponse};
+use crate::failover::operation::{ManualOperation, OperationAction, OperationError, OperationResponse};
 
 const MISPLACED: &str = "server \"s-3\" is in region \"uk\", and the node in region \"us\"";
 
@@ -45,7 +45,7 @@ fn a_peer_of_another_region_starts_no_node_without_a_server() {
     assert!(reason.starts_with("region \"us\" has no [[server]], and all peers with a working driver"), "{reason}");
     for evidence in [None, Some("too many connections".to_owned())] {
         let what = OperationAction::Scale { pool: "exits".parse().unwrap(), region: "us".parse().unwrap(), up: true };
-        world.ask_operation(Operation { what, by: String::new(), evidence });
+        world.ask_operation(ManualOperation { what, by: String::new(), evidence });
         let Some(OperationResponse::Refused(OperationError::Against { constraint, .. })) = world.replies.pop() else {
             panic!("a peer in Singapore starts a node for the US")
         };

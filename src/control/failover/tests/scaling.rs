@@ -6,7 +6,7 @@ use evenkeel_driver::DriverAction;
 use serde_json::{Value, json};
 
 use super::world::{World, node};
-use crate::failover::operation::{Operation, OperationAction, OperationError, OperationResponse};
+use crate::failover::operation::{ManualOperation, OperationAction, OperationError, OperationResponse};
 
 fn start_world(scaling: &Value) -> World {
     World::new(&catalog(scaling))
@@ -649,7 +649,7 @@ fn a_dead_node_that_cannot_be_stopped_does_not_block_its_region() {
 fn run_failover_remedy(world: &mut World, id: &str) -> OperationResponse {
     let what = OperationAction::Move { node: node(id), to: None, mode: None, ignores_limits: false };
     let evidence = Some(format!("alert speed:exits:us: node {id} is slow"));
-    let operation = Operation { what, by: "alert speed:exits:us".to_owned(), evidence };
+    let operation = ManualOperation { what, by: "alert speed:exits:us".to_owned(), evidence };
     for _ in 0..30 {
         world.ask_operation(operation.clone());
         let response = world.replies.pop().expect("a response");

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::moves::{outcomes, start_world};
 use super::world::{World, node};
-use crate::failover::operation::{Operation, OperationAction, OperationError, OperationResponse};
+use crate::failover::operation::{ManualOperation, OperationAction, OperationError, OperationResponse};
 
 #[test]
 fn a_node_does_not_return_to_a_server_that_it_left_as_a_remedy() {
@@ -17,7 +17,7 @@ fn a_node_does_not_return_to_a_server_that_it_left_as_a_remedy() {
         let servers: Vec<String> = (1..=2)
             .map(|number| {
                 let what = OperationAction::Move { node: node("us-1"), to: None, mode: None, ignores_limits: false };
-                world.ask_operation(Operation { what, by: String::new(), evidence: evidence.map(str::to_owned) });
+                world.ask_operation(ManualOperation { what, by: String::new(), evidence: evidence.map(str::to_owned) });
                 world.until("the node is moved", |world| outcomes(world).len() == number);
                 world.server("us-1").unwrap().to_string()
             })

@@ -12,7 +12,7 @@ use evenkeel_driver::DriverAction;
 use serde_json::{Value, json};
 
 use super::world::{TICK_INTERVAL, World};
-use crate::failover::operation::{Operation, OperationAction};
+use crate::failover::operation::{ManualOperation, OperationAction};
 use crate::failover::trigger::REMEDY;
 
 /// Time between two evaluations.
@@ -149,7 +149,7 @@ impl TestAlert {
         let (pool, region) = ("exits".parse().unwrap(), "us".parse().unwrap());
         let what = OperationAction::Scale { pool, region, up: true };
         let by = format!("alert {}", self.subject);
-        world.ask_operation(Operation { what, evidence: Some(by.clone()), by });
+        world.ask_operation(ManualOperation { what, evidence: Some(by.clone()), by });
         begun
     }
 }

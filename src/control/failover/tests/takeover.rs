@@ -35,8 +35,11 @@ fn run_move(leader_failure: Option<(u32, bool)>, inject_fault: impl Fn(&mut Worl
     world.hand.slow = 2;
     // An operator repeats the request if the leader failed before it made a plan.
     for _ in 0..3 {
-        let operation =
-            super::super::operation::Operation { what: operation.clone(), by: "operator".to_owned(), evidence: None };
+        let operation = super::super::operation::ManualOperation {
+            what: operation.clone(),
+            by: "operator".to_owned(),
+            evidence: None,
+        };
         world.ask_operation(operation);
         world.run(Duration::from_secs(30));
         if !world.body.managed.attempts.is_empty() {

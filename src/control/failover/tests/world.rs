@@ -17,7 +17,7 @@ use serde_json::Value;
 
 use crate::failover::facts::{ExecutorFacts, Facts, NodeFacts, RegionFacts, RequestCounts};
 use crate::failover::machine::Machine;
-use crate::failover::operation::{Operation, OperationAction, OperationResponse};
+use crate::failover::operation::{ManualOperation, OperationAction, OperationResponse};
 use crate::failover::output::{FailoverWrite, FailoverWriteError, Input, Output, ProbeMethod};
 
 /// The time between two ticks of the leader.
@@ -297,14 +297,14 @@ impl World {
     }
 
     pub(super) fn operate(&mut self, action: OperationAction) -> OperationResponse {
-        let operation = Operation { what: action, by: "operator".to_owned(), evidence: None };
+        let operation = ManualOperation { what: action, by: "operator".to_owned(), evidence: None };
         let before = self.replies.len();
         self.handle_input(Input::Operate { ticket: 1, operation });
         self.replies.get(before).cloned().expect("a response")
     }
 
     /// Sends an operation without waiting for its response.
-    pub(super) fn ask_operation(&mut self, operation: Operation) {
+    pub(super) fn ask_operation(&mut self, operation: ManualOperation) {
         self.handle_input(Input::Operate { ticket: 1, operation });
     }
 

@@ -13,7 +13,7 @@ pub(super) const PAUSE_MIN: Duration = Duration::from_millis(100);
 
 /// Timeout of a check that follows a hint about a node without responses: this multiple of the connect time, but at
 /// least [`RESPONSE_MIN`]. The peer that sent the hint gives up on its own check after the same time, see
-/// `proxy/http/silent_nodes.rs`.
+/// `proxy/http/silent_nodes/`.
 const RESPONSE_TIMES: u32 = 10;
 pub(super) const RESPONSE_MIN: Duration = Duration::from_millis(200);
 

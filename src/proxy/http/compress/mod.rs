@@ -1,5 +1,5 @@
 //! Compresses responses on their way to the client: decides whether and how, and adapts the head (RFC 9110 section
-//! 8.4). The pump that moves the body (`proxy/copy.rs`) runs the compressor.
+//! 8.4). The pump that moves the body (`proxy/copy/`) runs the compressor.
 //!
 //! Event streams are compressed without a delay: whenever the node pauses, the client gets everything that the node has
 //! sent. Local replies other than files, and responses to HTTP/1.0 clients, are not compressed.

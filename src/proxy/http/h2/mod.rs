@@ -1,6 +1,6 @@
 //! HTTP/2 (RFC 9113). Each stream is handled as one request, by the same code as an HTTP/1.1 request.
 //!
-//! The codec does no I/O: `session.rs` has the state of a connection, `frame.rs` and `hpack.rs` the formats, `block.rs`
+//! The codec does no I/O: `session/` has the state of a connection, `frame.rs` and `hpack/` the formats, `block.rs`
 //! the checks of heads, and `floods.rs` a limit for frames without content. `transport.rs` connects a session to its
 //! socket, and `stream.rs` to a request.
 //!

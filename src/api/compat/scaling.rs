@@ -1,0 +1,74 @@
+//! Starts and stops nodes by country.
+
+use evenkeel_control::failover::OperationError;
+use evenkeel_core::model::{Pool, RegionName};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use crate::api::failover::find_region;
+use crate::api::failover::plans::{PlanResponse, ScaleDirection, ScalePool, plan_error};
+use crate::api::operation::error::ApiError;
+use crate::api::operation::input::name_schema;
+use crate::api::operation::{ApiRoute, Call, Operation};
+use crate::config::api_users::UserRole;
+use crate::peer::Handles;
+
+/// Without a pool, it is the only one with scaling in the country, never one that is only scaled elsewhere.
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct ScaleCountry {
+    country: String,
+    /// Pool to use. Default: all pools, or the only one that is possible.
+    #[serde(default)]
+    #[schemars(schema_with = "name_schema")]
+    pool: Option<String>,
+    #[serde(skip)]
+    pub(super) is_down: bool,
+}
+
+impl Operation for ScaleCountry {
+    const ROUTE: ApiRoute =
+        ApiRoute::post("/api/load-balancer/scale-up/{country}", UserRole::Operator, "Start a node in a country")
+            .with_query(&["pool"])
+            .with_statuses(&[202]);
+    type Response = PlanResponse;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let region = find_region(&call.handles, &self.country)?;
+        let pool = self.pool.map_or_else(|| find_scaled_pool(&call.handles, &region), Ok)?;
+        let direction = if self.is_down { ScaleDirection::Down } else { ScaleDirection::Up };
+        ScalePool { pool, region: self.country, direction }.run(call).await
+    }
+}
+
+fn find_scaled_pool(handles: &Handles, region: &RegionName) -> Result<String, ApiError> {
+    let (applied, view) = (handles.catalog.applied(), handles.view.load());
+    let has_node = |pool: &&Pool| pool.nodes.iter().any(|node| view.region_of(node) == region);
+    let is_scaled_there = |pool: &&Pool| match pool.scaling.as_ref().map(|scaling| &scaling.regions) {
+        Some(Some(named)) => named.contains(region),
+        Some(None) => has_node(pool),
+        None => false,
+    };
+    let pools = || applied.catalog.pools().iter();
+    match &Vec::from_iter(pools().filter(is_scaled_there).map(|pool| pool.name.as_str()))[..] {
+        [pool] => Ok((*pool).to_owned()),
+        [] => {
+            let serving: Vec<&str> = pools().filter(has_node).map(|pool| pool.name.as_str()).collect();
+            Err(plan_error(no_scaled_pool(region, &serving)))
+        }
+        names => {
+            let hint = format!("Add ?pool= with one of {}.", names.join(", "));
+            Err(ApiError::bad_query("More than one pool is scaled in this region", hint))
+        }
+    }
+}
+
+fn no_scaled_pool(region: &RegionName, serving: &[&str]) -> OperationError {
+    let reason = match serving {
+        [] => format!("No pool has a node in region \"{region}\""),
+        [pool] => format!(
+            "Pool \"{pool}\", which serves region \"{region}\", has no `scaling` with a driver that can start nodes"
+        ),
+        pools => format!("The pools that serve region \"{region}\" ({}) have no `scaling` for it", pools.join(", ")),
+    };
+    OperationError::Against { constraint: "enabled".to_owned(), reason, candidates: Vec::new() }
+}

@@ -1,0 +1,369 @@
+//! The explanation of a routing decision, as the API sends it.
+
+use std::net::IpAddr;
+
+use evenkeel_core::balance::score::HealthRating;
+use evenkeel_core::model::{ListenerName, NodeId, PeerId, PoolName, RegionName};
+use evenkeel_core::view::{NodeRank, RankReason, RankedNode, UnavailableError};
+use evenkeel_proxy::explain::{ExplainedAction, Explanation, NoRetryReason};
+use evenkeel_proxy::request_limits::{LimitUsage, RouteLimitStatus};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::api::operation::values::{Open, join_values, to_ms};
+
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[schemars(rename = "Explanation")]
+pub(crate) struct ExplainResponse {
+    /// The peer whose state was used.
+    pub(crate) peer: PeerId,
+    pub(crate) listener: ListenerName,
+    pub(crate) client: IpAddr,
+    pub(crate) client_region: RegionName,
+    /// The routes that apply, in order.
+    pub(crate) routes: Vec<MatchedRouteResponse>,
+    /// The route that decides what happens to the request: the one whose limit rejects it, or else the last one. `null`
+    /// if the listener decides.
+    pub(crate) ended_by: Option<String>,
+    /// The limits of these routes, in the order in which they are checked. This request does not count toward them.
+    pub(crate) limits: Vec<LimitResponse>,
+    /// Result of routing the request. If a limit rejects the request, `action` is `refuse` with the `status` of the
+    /// limit, or `reset` if it is not HTTP, and `node` is `null`. The other fields show where it would go otherwise.
+    pub(crate) end: ExplainedEnd,
+    /// The version of the PROXY header that the node gets, `v1` or `v2`; `null` if it gets none.
+    pub(crate) proxy_protocol: Option<String>,
+    /// The nodes of the pool; empty if the request is not forwarded to a node.
+    pub(crate) candidates: Vec<CandidateResponse>,
+    /// The reasons why the client fails although the routes are right, such as a missing certificate.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) warnings: Vec<String>,
+}
+
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[schemars(rename = "RouteTaken")]
+pub(crate) struct MatchedRouteResponse {
+    pub(crate) name: String,
+    pub(crate) priority: u16,
+    /// True if the user has to log in first. No login was checked.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) login: bool,
+    /// The pool and path that must authorize the request first. No request was sent there.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) check: Option<AuthorizationCheck>,
+    /// The pool that gets a copy of the request. No copy was sent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) mirror: Option<PoolName>,
+}
+
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[schemars(rename = "Candidate")]
+pub(crate) struct CandidateResponse {
+    pub(crate) id: NodeId,
+    pub(crate) region: RegionName,
+    pub(crate) rank: Open<NodeRank>,
+    pub(crate) picked: bool,
+    pub(crate) health_score: f64,
+    pub(crate) band: Open<HealthRating>,
+    pub(crate) weight: u16,
+    pub(crate) effective_weight: f64,
+    pub(crate) latency_ms: Option<f64>,
+    pub(crate) in_flight: u32,
+    pub(crate) max_connections: u32,
+    /// The peer through which the next connection to the node would lead; `null` if there is none in between.
+    pub(crate) through: Option<PeerId>,
+    /// The reasons why the node is not a first choice; empty if there are none.
+    pub(crate) excluded: Vec<NodeIssue>,
+}
+
+impl ExplainResponse {
+    pub(super) fn from_explanation(answer: &Explanation, peer: &PeerId) -> Self {
+        let (pool, picked, role) = match &answer.end {
+            ExplainedAction::Forward { pool, pick, role, .. } => (answer.view.pool(pool), pick.as_ref().ok(), *role),
+            _ => (None, None, None),
+        };
+        let (limited_by, end) = match answer.rejection() {
+            Some((route, action)) => (Some(route), ExplainedEnd::new(&answer.end).rejected(&action)),
+            None => (None, ExplainedEnd::new(&answer.end)),
+        };
+        let picked = picked.filter(|_| limited_by.is_none());
+        let chances = pool.map(|pool| answer.view.rank_nodes(pool, role)).unwrap_or_default();
+        let route = |route: &evenkeel_core::model::Route| MatchedRouteResponse {
+            name: route.name.to_string(),
+            priority: route.priority,
+            login: route.then.login.is_some(),
+            check: route
+                .then
+                .check
+                .as_ref()
+                .map(|check| AuthorizationCheck { pool: check.pool.clone(), path: check.path.to_string() }),
+            mirror: route.then.mirror.as_ref().map(|mirror| mirror.pool.clone()),
+        };
+        Self {
+            peer: peer.clone(),
+            listener: answer.listener.clone(),
+            client: answer.client,
+            client_region: answer.client_region.clone(),
+            routes: answer.routes.iter().map(|entry| route(&entry.route)).collect(),
+            ended_by: limited_by.or_else(|| answer.ending_route()).map(ToString::to_string),
+            limits: answer.limits.iter().map(LimitResponse::new).collect(),
+            end,
+            proxy_protocol: pool.and_then(|pool| pool.pool.proxy_protocol).map(|version| version.name().to_owned()),
+            candidates: chances.into_iter().map(|chance| CandidateResponse::from_candidate(chance, picked)).collect(),
+            warnings: Vec::new(),
+        }
+    }
+}
+
+impl CandidateResponse {
+    fn from_candidate(RankedNode { node, region, rank, against }: RankedNode<'_>, picked: Option<&NodeId>) -> Self {
+        Self {
+            id: node.node.id.clone(),
+            region: region.clone(),
+            rank: rank.into(),
+            picked: picked == Some(&node.node.id),
+            health_score: node.health_score(),
+            band: node.band().into(),
+            weight: node.node.weight.get(),
+            effective_weight: node.effective_weight,
+            latency_ms: node.latency.map(to_ms),
+            in_flight: node.live.in_flight_everywhere(),
+            max_connections: node.node.max_connections.get(),
+            through: node.live.best_path().map(|path| path.peer().clone()),
+            excluded: against.into_iter().map(NodeIssue::from).collect(),
+        }
+    }
+}
+
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+pub(crate) struct AuthorizationCheck {
+    pub(crate) pool: PoolName,
+    pub(crate) path: String,
+}
+
+/// A reason why a node is not a first choice.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+pub(crate) struct NodeIssue {
+    pub(crate) reason: String,
+    /// The peers that have reported it.
+    pub(crate) by: Vec<PeerId>,
+}
+
+impl From<RankReason> for NodeIssue {
+    fn from(RankReason { reason, by }: RankReason) -> Self {
+        Self { reason: reason.to_owned(), by }
+    }
+}
+
+/// Describes the reasons why a node is not a first choice; `None` if there are none.
+pub(crate) fn describe_issues(issues: &[NodeIssue]) -> Option<String> {
+    let describe = |NodeIssue { reason, by }: &NodeIssue| match (reason.replace('_', " "), join_values(by)) {
+        (reason, by) if by.is_empty() => reason,
+        (reason, by) => format!("{reason} (reported by {by})"),
+    };
+    issues.iter().map(describe).reduce(|all, next| format!("{all}; {next}"))
+}
+
+/// A limit of a route, and how much of it the client has left.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[schemars(rename = "RouteLimit")]
+pub(crate) struct LimitResponse {
+    /// `rate` or `connections`.
+    pub(crate) limit: String,
+    pub(crate) route: String,
+    pub(crate) per: String,
+    #[serde(flatten)]
+    pub(crate) rate: Option<RateUsage>,
+    #[serde(flatten)]
+    pub(crate) connections: Option<ConnectionUsage>,
+    /// The status with which the limit rejects the request; `null` if it does not.
+    pub(crate) refuses: Option<u16>,
+}
+
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+pub(crate) struct RateUsage {
+    pub(crate) rate: String,
+    pub(crate) burst: u32,
+    pub(crate) left: u64,
+    pub(crate) wait_ms: f64,
+}
+
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+pub(crate) struct ConnectionUsage {
+    pub(crate) max: u32,
+    pub(crate) in_flight: u64,
+}
+
+impl LimitResponse {
+    fn new(RouteLimitStatus { route, per, limit, refuses }: &RouteLimitStatus) -> Self {
+        let (limit, rate, connections) = match *limit {
+            LimitUsage::Rate { rate, burst, left, wait } => (
+                "rate",
+                Some(RateUsage { rate: rate.to_string(), burst: burst.get(), left, wait_ms: to_ms(wait) }),
+                None,
+            ),
+            LimitUsage::Connections { max, in_flight } => {
+                ("connections", None, Some(ConnectionUsage { max: max.get(), in_flight }))
+            }
+        };
+        Self {
+            limit: limit.to_owned(),
+            route: route.to_string(),
+            per: per.clone(),
+            rate,
+            connections,
+            refuses: *refuses,
+        }
+    }
+}
+
+/// What happens to a request. Each action has only the fields that it needs.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
+pub(crate) struct ExplainedEnd {
+    /// Such as `forward`, `redirect`, `answer`, `refuse` or `file`.
+    pub(crate) action: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) status: Option<u16>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) reason: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) location: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) folder: Option<String>,
+    #[serde(flatten)]
+    pub(crate) forward: Option<Forwarding>,
+}
+
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+pub(crate) struct Forwarding {
+    pub(crate) pool: PoolName,
+    pub(crate) role: Option<String>,
+    #[serde(default)]
+    pub(crate) passthrough: bool,
+    pub(crate) target: Option<String>,
+    pub(crate) node: Option<NodeId>,
+    /// The reason why no node gets the request: `no_node`, `full`, `over_capacity` or `no_primary`.
+    #[schemars(with = "Option<String>")]
+    pub(crate) none_because: Option<Open<UnavailableError>>,
+    /// The regions that are tried, in order.
+    pub(crate) regions: Vec<RegionName>,
+    /// The node of the session.
+    pub(crate) home: Option<NodeId>,
+    pub(crate) fallback: Option<PoolName>,
+    pub(crate) retry_node: Option<NodeId>,
+    #[schemars(with = "Option<String>")]
+    pub(crate) no_retry_because: Option<Open<NoRetryReason>>,
+}
+
+impl ExplainedEnd {
+    fn new(end: &ExplainedAction) -> Self {
+        let of = |action: &str, status: Option<u16>| Self { action: action.to_owned(), status, ..Self::default() };
+        match end {
+            ExplainedAction::Malformed(status, reason) => {
+                Self { reason: Some((*reason).to_owned()), ..of("malformed", Some(*status)) }
+            }
+            ExplainedAction::Redirect(status, to) => {
+                Self { location: Some(to.clone()), ..of("redirect", Some(*status)) }
+            }
+            ExplainedAction::Answer(status) => of("answer", Some(*status)),
+            ExplainedAction::Health => of("health", None),
+            ExplainedAction::Refuse(status) => of("refuse", Some(*status)),
+            ExplainedAction::Reset => of("reset", None),
+            ExplainedAction::Close(error) => Self { reason: Some(error.to_string()), ..of("close", None) },
+            ExplainedAction::Banned => of("banned", None),
+            ExplainedAction::Direct => of("direct", None),
+            ExplainedAction::Decrypt => of("decrypt", None),
+            ExplainedAction::File(folder) => Self { folder: Some(folder.to_string()), ..of("file", None) },
+            ExplainedAction::Forward { pool, role, is_passthrough, target, pick, regions, home, fallback, retry } => {
+                let forward = Forwarding {
+                    pool: pool.clone(),
+                    role: role.map(|role| role.name().to_owned()),
+                    passthrough: *is_passthrough,
+                    target: target.clone(),
+                    node: pick.clone().ok(),
+                    none_because: pick.clone().err().map(Open::from),
+                    regions: regions.clone(),
+                    home: home.clone(),
+                    fallback: fallback.clone(),
+                    retry_node: retry.clone().and_then(Result::ok),
+                    no_retry_because: retry.clone().and_then(Result::err).map(Open::from),
+                };
+                Self { forward: Some(forward), ..of("forward", None) }
+            }
+        }
+    }
+
+    /// Returns the result for a request that a limit rejects. It keeps the fields of the result that the request would
+    /// have otherwise, so that programs find them in both cases, but no node gets the request.
+    fn rejected(self, rejection: &ExplainedAction) -> Self {
+        let Self { action, status, .. } = Self::new(rejection);
+        let forward = self.forward.map(|of| Forwarding { node: None, retry_node: None, no_retry_because: None, ..of });
+        Self { action, status: status.or(self.status), forward, ..self }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::num::NonZeroU32;
+    use std::sync::Arc;
+
+    use evenkeel_core::model::{Catalog, Member, Members, Node, Pool};
+    use evenkeel_core::sys;
+    use evenkeel_core::view::first_view;
+
+    use super::*;
+
+    use serde_json::{Value, json};
+    use std::net::Ipv4Addr;
+
+    /// Returns the explanation of a request to `target`, or of a connection, to a pool with one node. `refuses` is the
+    /// status with which the limit of the route rejects it.
+    fn explain_json(target: Option<&str>, refuses: Option<u16>) -> Value {
+        let mut pool = Pool::new("web".parse().unwrap());
+        pool.nodes = vec![Node::new("web-1".parse().unwrap(), "192.0.2.1:80".parse().unwrap())];
+        let own = Member { id: "ams-1".parse().unwrap(), region: RegionName::default() };
+        let catalog = Catalog::new(vec![pool]).unwrap();
+        let limit = LimitUsage::Connections { max: NonZeroU32::MIN, in_flight: 1 };
+        let explanation = Explanation {
+            view: Arc::new(first_view(&catalog, Arc::new(Members::alone(own.clone())), sys::now())),
+            listener: "front".parse().unwrap(),
+            client: IpAddr::V4(Ipv4Addr::LOCALHOST),
+            client_region: RegionName::default(),
+            routes: Vec::new(),
+            limits: vec![RouteLimitStatus { route: "api".parse().unwrap(), per: "route".to_owned(), limit, refuses }],
+            end: ExplainedAction::Forward {
+                pool: "web".parse().unwrap(),
+                role: None,
+                is_passthrough: false,
+                target: target.map(str::to_owned),
+                pick: Ok("web-1".parse().unwrap()),
+                regions: Vec::new(),
+                home: None,
+                fallback: None,
+                retry: Some(Ok("web-2".parse().unwrap())),
+            },
+        };
+        serde_json::to_value(ExplainResponse::from_explanation(&explanation, &own.id)).unwrap()
+    }
+
+    #[test]
+    fn a_request_over_a_limit_is_rejected_and_goes_to_no_node() {
+        let forwarded = explain_json(Some("/"), None);
+        let expected = json!({
+            "action": "forward", "pool": "web", "role": null, "target": "/", "node": "web-1", "none_because": null,
+            "regions": [], "home": null, "fallback": null, "retry_node": "web-2", "no_retry_because": null,
+            "passthrough": false,
+        });
+        assert_eq!((&forwarded["end"], &forwarded["ended_by"]), (&expected, &Value::Null));
+        assert_eq!(forwarded["candidates"][0]["picked"], true);
+
+        let limited = explain_json(Some("/"), Some(429));
+        let mut expected = expected;
+        (expected["action"], expected["status"]) = (json!("refuse"), json!(429));
+        (expected["node"], expected["retry_node"]) = (Value::Null, Value::Null);
+        assert_eq!((&limited["end"], &limited["ended_by"]), (&expected, &json!("api")));
+        assert_eq!(limited["candidates"][0]["picked"], false);
+
+        let connection = explain_json(None, Some(429));
+        assert_eq!((&connection["end"]["action"], &connection["end"]["node"]), (&json!("reset"), &Value::Null));
+    }
+}

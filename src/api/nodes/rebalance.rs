@@ -1,0 +1,86 @@
+//! Closing long-lived connections on overloaded nodes, and the command `evenkeel rebalance`.
+
+use clap::Args;
+use evenkeel_core::model::{PeerId, PoolName, RegionName};
+use evenkeel_core::view::RebalanceScope;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::api::client::OperationArgs;
+use crate::api::client::error::CliError;
+use crate::api::operation::error::ApiError;
+use crate::api::operation::input::name_schema;
+use crate::api::operation::lookup::{find_name, find_pool, group_by_region};
+use crate::api::operation::values::join_values;
+use crate::api::operation::{ApiRoute, Call, Operation};
+use crate::config::api_users::UserRole;
+
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[schemars(rename = "Rebalanced")]
+pub(crate) struct RebalanceResponse {
+    country: RegionName,
+    rebalanced_connections: u32,
+    missing_peers: Vec<PeerId>,
+    #[serde(default)]
+    skipped_pools: Vec<SkippedPool>,
+}
+
+/// A pool whose clients would return to the same nodes.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+struct SkippedPool {
+    pool: PoolName,
+    reason: String,
+}
+
+#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+pub(crate) struct Rebalance {
+    /// Region of the nodes.
+    region: String,
+    /// Only this pool; default: all pools with nodes in the region.
+    #[arg(long)]
+    #[serde(default)]
+    #[schemars(schema_with = "name_schema")]
+    pool: Option<String>,
+}
+
+impl Operation for Rebalance {
+    const ROUTE: ApiRoute = ApiRoute::post(
+        "/api/load-balancer/rebalance/{country}",
+        UserRole::Operator,
+        "Close long-lived connections on overloaded nodes so that clients reconnect elsewhere",
+    )
+    .with_query(&["pool"]);
+    type Response = RebalanceResponse;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let view = call.handles.view.load();
+        let pool = find_pool(&view, self.pool.as_deref())?;
+        let region = find_name("region", &self.region, group_by_region(&view, pool.as_ref()).into_keys())?;
+        let scope = RebalanceScope { region: region.clone(), pool };
+        let in_region = view.pools().filter(|pool| pool.nodes.iter().any(|node| *view.region_of(&node.node) == region));
+        let skipped_pools = in_region
+            .filter(|pool| scope.includes(&pool.pool))
+            .filter_map(|pool| {
+                Some(SkippedPool { pool: pool.pool.name.clone(), reason: scope.skip_reason(&pool.pool)?.to_owned() })
+            })
+            .collect();
+        drop(view);
+        let (rebalanced_connections, missing_peers) = call.handles.context().rebalance(&scope).await;
+        Ok(RebalanceResponse { country: region, rebalanced_connections, missing_peers, skipped_pools })
+    }
+}
+
+/// Runs `evenkeel rebalance`.
+pub(crate) async fn rebalance(args: &OperationArgs<Rebalance>) -> Result<(), CliError> {
+    let text = |_: &_, RebalanceResponse { rebalanced_connections: closed, missing_peers, skipped_pools, .. }| {
+        let missing = match join_values(missing_peers) {
+            missing if missing.is_empty() => missing,
+            missing => format!("; no response from {missing}"),
+        };
+        let skipped = skipped_pools.iter().map(|SkippedPool { pool, reason }| {
+            format!("Skipped pool {pool}: with {reason}, its clients would return to the same nodes\n")
+        });
+        format!("Connections closed for rebalancing: {closed}{missing}\n{}", skipped.collect::<String>())
+    };
+    args.show(text).await
+}

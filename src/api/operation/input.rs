@@ -1,0 +1,262 @@
+//! Assigns the fields of an operation to the path, the query and the body of a request, in both directions.
+
+use std::fmt::Display;
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
+use std::str::FromStr;
+use std::time::Duration;
+
+use axum::body::Bytes;
+use axum::extract::Query;
+use axum::http::Uri;
+use evenkeel_cluster::catalog::JsonObject;
+use evenkeel_core::http_client::percent_encode;
+use evenkeel_core::model::bounds::REASON_BYTES_MAX;
+use evenkeel_core::settings::parse_duration;
+use hyper::Method;
+use schemars::generate::SchemaSettings;
+use schemars::{Schema, SchemaGenerator, json_schema};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::body_error::{describe_body_error, describe_unknown_field};
+use super::endpoint::SchemaBuilder;
+use super::error::ApiError;
+use super::list::PageRequest;
+use super::write::parse_object;
+use super::{ApiRoute, Operation};
+
+/// Name of a field that is the whole body of the request.
+const BODY: &str = "body";
+/// Pattern of the names that users choose.
+const NAME: &str = "^[a-z0-9][a-z0-9._-]{0,62}$";
+
+/// The place of each field of an operation in a request.
+///
+/// If the path has a parameter, it is the first field. The other fields of a `GET` or `DELETE` are query parameters.
+/// Those of a `POST` or `PUT` are the body, except for [`ApiRoute::query`]. A field with the name `body` is all of it.
+#[derive(Debug)]
+pub(crate) struct InputLayout {
+    path: Option<String>,
+    /// The schema of each query parameter.
+    pub(crate) query: JsonObject,
+    /// The schema of the body; `None`: a body is ignored.
+    pub(crate) body: Option<Value>,
+    /// True if one field is the whole body.
+    pub(crate) is_whole_body: bool,
+    pub(crate) needs_body: bool,
+    is_paged: bool,
+}
+
+impl InputLayout {
+    /// Creates the layout of an operation with this route and schema. Its schemas refer to no others.
+    pub(crate) fn new(route: &ApiRoute, schema: SchemaBuilder) -> Self {
+        let settings = SchemaSettings::draft2020_12().for_deserialize().with(|of| of.inline_subschemas = true);
+        Self::from_schema(route, schema(&mut settings.into_generator()).to_value())
+    }
+
+    pub(crate) fn from_schema(route: &ApiRoute, mut schema: Value) -> Self {
+        let mut fields = schema["properties"].as_object().cloned().unwrap_or_default().into_iter();
+        let path = route.path.contains('{').then(|| fields.next()).flatten().map(|(name, _)| name);
+        let may_have_body = [Method::POST, Method::PUT].contains(&route.method);
+        let (body, mut query): (JsonObject, JsonObject) =
+            fields.partition(|(name, _)| may_have_body && !route.query.contains(&name.as_str()));
+        if route.has_body_in_query {
+            let as_name =
+                |field: &Value| json!({ "description": field["description"], "type": "string", "pattern": NAME });
+            query.extend(body.iter().map(|(name, field)| (name.clone(), as_name(field))));
+        }
+        query.values_mut().for_each(simplify_parameter);
+        if route.is_paged {
+            query.extend(PageRequest::parameters());
+        }
+        let mut required = schema["required"].as_array().cloned().unwrap_or_default();
+        required.retain(|name| name.as_str().is_some_and(|name| body.contains_key(name)));
+        let (needs_body, mut whole) = (!required.is_empty(), body.get(BODY).cloned());
+        whole.iter_mut().filter_map(Value::as_object_mut).for_each(|whole| drop(whole.shift_remove("default")));
+        let (is_whole_body, has_body) = (whole.is_some(), !body.is_empty());
+        (schema["properties"], schema["required"]) = (body.into(), required.into());
+        let body = whole.or(has_body.then_some(schema));
+        Self { path, query, body, is_whole_body, needs_body, is_paged: route.is_paged }
+    }
+
+    /// Returns the fields in a request as one JSON object, and the requested page.
+    pub(crate) fn read(&self, path: Option<String>, uri: &Uri, body: &Bytes) -> Result<(Value, PageRequest), ApiError> {
+        let mut fields = self.read_query(uri)?;
+        let page = if self.is_paged { PageRequest::take_from(&mut fields) } else { PageRequest::default() };
+        if let Some(schema) = self.body.as_ref().filter(|_| !body.is_empty() || self.is_whole_body && self.needs_body) {
+            let object = parse_object(body)?;
+            if self.is_whole_body {
+                fields.insert(BODY.to_owned(), object.into());
+            } else if let Some(name) = object.keys().find(|name| schema["properties"].get(name).is_none()) {
+                return Err(ApiError::bad_body(describe_unknown_field(name, name, Some(schema))));
+            } else {
+                fields.extend(
+                    object.into_iter().filter(|(name, value)| !value.is_null() || !self.query.contains_key(name)),
+                );
+            }
+        }
+        fields.extend(self.path.clone().zip(path.map(Value::from)));
+        Ok((fields.into(), page))
+    }
+
+    /// Rejects parameters that are unknown, repeated or empty: a script with an unset variable must get an error, and
+    /// not an unfiltered list.
+    fn read_query(&self, uri: &Uri) -> Result<JsonObject, ApiError> {
+        let Query(pairs) = Query::<Vec<(String, String)>>::try_from_uri(uri)
+            .map_err(|_| ApiError::bad_query("Invalid query string", "Use the form ?name=value&name=value."))?;
+        let mut fields = JsonObject::new();
+        for (name, text) in pairs {
+            let Some(schema) = self.query.get(&name) else {
+                return Err(ApiError::unknown_parameter(&name, &Vec::from_iter(self.query.keys().map(String::as_str))));
+            };
+            if text.is_empty() {
+                let message = format!("Query parameter \"{name}\" has no value");
+                return Err(ApiError::bad_query(message, "Set a value, or omit the parameter."));
+            }
+            let value = convert_parameter(&name, text, schema)?;
+            match (fields.get_mut(&name), value) {
+                (None, value) => drop(fields.insert(name, value)),
+                (Some(Value::Array(earlier)), Value::Array(more)) => earlier.extend(more),
+                _ => {
+                    return Err(ApiError::bad_query(
+                        format!("Query parameter \"{name}\" is repeated"),
+                        "Send it once.",
+                    ));
+                }
+            }
+        }
+        Ok(fields)
+    }
+
+    /// Converts the fields of a request to its operation. The error names the first invalid or missing one.
+    pub(crate) fn convert<O: DeserializeOwned>(&self, fields: &Value) -> Result<O, ApiError> {
+        serde_path_to_error::deserialize(fields).map_err(|error| self.describe_error(fields, &error))
+    }
+
+    fn is_in_body(&self, name: &str) -> bool {
+        !self.is_whole_body && self.body.as_ref().is_some_and(|body| body["properties"].get(name).is_some())
+    }
+
+    fn describe_error(&self, fields: &Value, error: &serde_path_to_error::Error<serde_json::Error>) -> ApiError {
+        let (path, reason) = (Vec::from_iter(error.path()), error.inner().to_string());
+        // The message about a missing field has its name.
+        let name =
+            path.first().map_or_else(|| reason.split('`').nth(1).unwrap_or_default().into(), ToString::to_string);
+        if let Some(schema) = self.query.get(&name).filter(|_| !self.is_in_body(&name)) {
+            let hint = schema["description"].as_str().unwrap_or(&reason);
+            return match fields[&name].as_str() {
+                Some(text) => ApiError::bad_parameter(&name, text, hint),
+                None => ApiError::bad_query(format!("Query parameter \"{name}\" is missing"), hint),
+            };
+        }
+        let (body, path) = if self.is_whole_body { (&fields[BODY], path.get(1..)) } else { (fields, path.get(..)) };
+        ApiError::bad_body(describe_body_error(body, self.body.as_ref(), path.unwrap_or_default(), &reason))
+    }
+
+    /// Returns the target and the body of the request for an operation.
+    pub(crate) fn write_operation<O: Operation + Serialize>(operation: &O) -> (String, Option<Value>) {
+        let fields = serde_json::from_value(json!(operation)).unwrap_or_default();
+        Self::new(&O::ROUTE, O::json_schema).write(operation.path(), fields)
+    }
+
+    fn write(&self, path: &str, mut fields: JsonObject) -> (String, Option<Value>) {
+        let encode = |value: &Value| percent_encode(&value.as_str().map_or_else(|| value.to_string(), str::to_owned));
+        fields.retain(|_, value| !value.is_null());
+        let parameter = self.path.as_ref().and_then(|name| fields.shift_remove(name));
+        let mut target = match (path.split_once('{'), path.split_once('}'), parameter) {
+            (Some((before, _)), Some((_, after)), Some(value)) => format!("{before}{}{after}?", encode(&value)),
+            _ => format!("{path}?"),
+        };
+        for (name, value) in self
+            .query
+            .keys()
+            .filter(|name| !self.is_in_body(name))
+            .filter_map(|name| Some((name, fields.shift_remove(name)?)))
+        {
+            for value in value.as_array().map_or(std::slice::from_ref(&value), Vec::as_slice) {
+                target += &format!("{name}={}&", encode(value));
+            }
+        }
+        // It ends in `?` or `&`.
+        target.pop();
+        let body = if self.is_whole_body { fields.shift_remove(BODY) } else { Some(fields.into()) };
+        (target, body.filter(|_| self.body.is_some()))
+    }
+}
+
+/// Removes from the schema of a field what does not apply in a query: `null`, and the size of a number in Rust.
+fn simplify_parameter(schema: &mut Value) {
+    let Some(schema) = schema.as_object_mut() else { return };
+    if let Some(kind) = schema.get_mut("type").filter(|kind| kind.is_array()) {
+        *kind = kind[0].take();
+    }
+    let is_number = schema.get("type").is_some_and(|kind| kind == "integer");
+    schema.retain(|key, _| key != "default" && !(is_number && key == "format"));
+}
+
+/// Converts the text of a query parameter to the type in its schema.
+fn convert_parameter(name: &str, text: String, schema: &Value) -> Result<Value, ApiError> {
+    let invalid = |hint: String| ApiError::bad_parameter(name, &text, hint);
+    match schema["type"].as_str() {
+        Some("boolean") => text.parse().map(Value::Bool).map_err(|_| invalid("Use true or false.".to_owned())),
+        Some("integer") => {
+            let (min, max) = (schema["minimum"].as_u64().unwrap_or(0), schema["maximum"].as_u64().unwrap_or(u64::MAX));
+            let number = text.parse::<u64>().ok().filter(|number| (min..=max).contains(number));
+            number.map(Value::from).ok_or_else(|| invalid(format!("Use a whole number from {min} to {max}.")))
+        }
+        Some("array") => Ok(json!([text])),
+        _ => Ok(text.into()),
+    }
+}
+
+/// Parses the value of a query parameter as a name or id. The item with this name may have been deleted.
+pub(crate) fn parse_name<T: FromStr<Err: Display>>(name: &str, text: Option<&str>) -> Result<Option<T>, ApiError> {
+    let parse = |text: &str| text.parse().map_err(|error| ApiError::bad_parameter(name, text, format!("{error}")));
+    text.map(parse).transpose()
+}
+
+/// Parses the value of a query parameter as the IP address of a client.
+pub(crate) fn parse_client_ip(name: &str, text: Option<&str>) -> Result<Option<IpAddr>, ApiError> {
+    let hint = "Use an IP address without a port, such as 203.0.113.7.";
+    text.map(|text| text.parse().map_err(|_| ApiError::bad_parameter(name, text, hint))).transpose()
+}
+
+/// Parses the value of a field in a request body as a duration in the range `within`.
+pub(crate) fn parse_duration_field(
+    name: &str,
+    text: Option<&str>,
+    within: RangeInclusive<Duration>,
+) -> Result<Option<Duration>, ApiError> {
+    let parse =
+        |text| parse_duration(text, *within.start(), *within.end()).map_err(|why| ApiError::bad_field(name, why));
+    text.map(parse).transpose()
+}
+
+/// Checks the reason that an operator has written against the limits of the catalog.
+pub(crate) fn check_reason(reason: Option<String>) -> Result<String, ApiError> {
+    let reason = reason.unwrap_or_default();
+    if reason.len() > REASON_BYTES_MAX || reason.chars().any(char::is_control) {
+        return Err(ApiError::bad_field("reason", format!("use a single line of at most {REASON_BYTES_MAX} bytes")));
+    }
+    Ok(reason)
+}
+
+/// Returns the schema of a query parameter with a name that users choose.
+pub(crate) fn name_schema(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({ "type": "string", "pattern": NAME })
+}
+
+/// Returns the schema of a query parameter with a time. The first alternative is the easiest to generate.
+pub(crate) fn time_schema(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({ "anyOf": [
+        { "type": "string", "pattern": "^(-[1-9][0-9]{0,3}(ms|s|m|h|d)|[0-9]{1,14})$" },
+        { "type": "string", "format": "date-time" },
+    ], "examples": ["-2h"] })
+}
+
+/// Returns the schema of a query parameter with an IP address.
+pub(crate) fn ip_schema(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({ "anyOf": [{ "type": "string", "format": "ipv4" }, { "type": "string", "format": "ipv6" }] })
+}

@@ -1,0 +1,78 @@
+//! Finds what a request names, or returns an error that suggests a similar name.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::sync::Arc;
+
+use evenkeel_core::model::{NodeId, PeerId, PoolName, RegionName};
+use evenkeel_core::view::{NodeView, PoolView, View};
+
+use super::error::ApiError;
+use crate::peer::Handles;
+
+/// Returns the error for a node that does not exist.
+pub(crate) fn unknown_node(view: &View, id: &str) -> ApiError {
+    ApiError::unknown("node", id, view.pools().flat_map(|pool| pool.nodes.iter().map(|node| node.node.id.as_str())))
+}
+
+/// Parses the id of a node that this peer may not know yet, or not any more.
+pub(crate) fn parse_node_id(handles: &Handles, id: &str) -> Result<NodeId, ApiError> {
+    id.parse().map_err(|_| unknown_node(&handles.view.load(), id))
+}
+
+/// Returns a node with its pool.
+pub(crate) fn find_node<'v>(view: &'v View, id: &str) -> Result<(&'v PoolView, &'v NodeView), ApiError> {
+    let found = id.parse().ok().and_then(|id| view.node(&id));
+    found.map(|(pool, node)| (&**pool, &**node)).ok_or_else(|| unknown_node(view, id))
+}
+
+/// Returns the one of `names` that is written as `text`. `kind` is what they name, such as `pool`.
+pub(crate) fn find_name<'n, T: Clone + Display + 'n>(
+    kind: &'static str,
+    text: &str,
+    names: impl IntoIterator<Item = &'n T>,
+) -> Result<T, ApiError> {
+    let names: Vec<(String, &T)> = names.into_iter().map(|name| (name.to_string(), name)).collect();
+    let found = names.iter().find(|(name, _)| name == text).map(|(_, name)| T::clone(name));
+    found.ok_or_else(|| ApiError::unknown(kind, text, names.iter().map(|(name, _)| name.as_str())))
+}
+
+/// Returns the name of a pool in the view; `None` without a name.
+pub(crate) fn find_pool(view: &View, name: Option<&str>) -> Result<Option<PoolName>, ApiError> {
+    name.map(|name| find_name("pool", name, view.pools().map(|pool| &pool.pool.name))).transpose()
+}
+
+/// Returns the name of a pool in the catalog, which the view may not have yet.
+pub(crate) fn find_catalog_pool(handles: &Handles, name: &str) -> Result<PoolName, ApiError> {
+    find_name("pool", name, handles.catalog.applied().catalog.pools().iter().map(|pool| &pool.name))
+}
+
+/// Returns the id of this peer, or of one that it knows.
+pub(crate) fn find_peer(handles: &Handles, id: &str) -> Result<PeerId, ApiError> {
+    find_name("peer", id, handles.state().peers.iter().map(|peer| &peer.id).chain([&handles.id]))
+}
+
+/// Nodes with their pools, by region. Contains only one pool if a request names one.
+pub(crate) type NodesByRegion<'v> = BTreeMap<&'v RegionName, Vec<PoolNode<'v>>>;
+
+pub(crate) type PoolNode<'v> = (&'v Arc<PoolView>, &'v Arc<NodeView>);
+
+/// Groups the nodes by region. A region in which a pool is scaled is known before its first node has started.
+pub(crate) fn group_by_region<'v>(view: &'v View, pool: Option<&PoolName>) -> NodesByRegion<'v> {
+    let mut found = NodesByRegion::new();
+    for of in view.pools().filter(|of| pool.is_none_or(|pool| of.pool.name == *pool)) {
+        for region in scaled_regions(of) {
+            found.entry(region).or_default();
+        }
+        for node in &of.nodes {
+            let region = view.region_of(&node.node);
+            found.entry(region).or_default().push((of, node));
+        }
+    }
+    found
+}
+
+/// Returns the regions that the settings for scaling a pool name.
+pub(crate) fn scaled_regions(pool: &PoolView) -> impl Iterator<Item = &RegionName> {
+    pool.pool.scaling.as_ref().and_then(|scaling| scaling.regions.as_ref()).into_iter().flatten()
+}

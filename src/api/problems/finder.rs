@@ -1,0 +1,137 @@
+//! Finds the problems of a peer, and notes when each has begun.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use evenkeel_cluster::catalog::ManagedState;
+use evenkeel_control::alert::ActiveAlert;
+use evenkeel_control::problems::{self, Now, Problem, ProblemCode, StartTimes};
+use evenkeel_core::model::{AlertCondition, NodeId};
+use evenkeel_core::sys;
+use tokio::time::sleep;
+
+use super::own::{self, is_serving};
+use super::{earlier_outages, providers, setup};
+use crate::peer::Handles;
+
+/// Interval at which problems are searched while nobody asks for them, in units of the interval for work that visits
+/// every node. A problem may have begun this much earlier than its time says.
+const SEARCH_INTERVALS: u32 = 3;
+
+/// Time after the start at which the history is read, for outages that are older than this peer. By then the other
+/// peers are connected.
+const HISTORY_AFTER: Duration = Duration::from_secs(20);
+
+/// Finds the problems of a peer, and remembers since when it has seen them.
+#[derive(Clone, Debug)]
+pub(crate) struct Problems {
+    handles: Handles,
+    times: Arc<Mutex<StartTimes>>,
+}
+
+impl Problems {
+    pub(crate) fn new(handles: Handles) -> Self {
+        Self { handles, times: Arc::default() }
+    }
+
+    pub(crate) fn handles(&self) -> &Handles {
+        &self.handles
+    }
+
+    /// Returns all current problems, the most important first.
+    pub(crate) fn current(&self) -> Vec<Problem> {
+        self.current_with_alerts().0
+    }
+
+    /// Also returns the alerts that the problems are made from. A second reading might have other values.
+    pub(crate) fn current_with_alerts(&self) -> (Vec<Problem>, Vec<ActiveAlert>) {
+        // With the lock, a search that began earlier cannot end problems that a later one has found.
+        let mut times = self.times();
+        let (now, alerts) = (Now::read(), self.handles.alerts.raised());
+        let mut problems = find_problems(&self.handles, &alerts, now);
+        times.update(&mut problems, now.ms);
+        problems.sort_by_key(|problem| problem.severity);
+        (problems, alerts)
+    }
+
+    /// Returns the time since which a node is down.
+    pub(crate) fn down_since_ms(&self, node: &NodeId) -> Option<u64> {
+        self.times().down_since_ms(node.as_str())
+    }
+
+    /// Looks for problems, for as long as the API runs.
+    pub(crate) async fn keep_updated(self) {
+        tokio::join!(self.note_start_times(), providers::keep_refreshed(&self.handles));
+    }
+
+    /// Notes the beginning of each problem.
+    async fn note_start_times(&self) {
+        let mut history_at = Some(sys::now() + HISTORY_AFTER);
+        loop {
+            let is_any_down = self.current().iter().any(|problem| problem.code == ProblemCode::NodesMissing);
+            if history_at.take_if(|at| *at <= sys::now()).is_some() && is_any_down {
+                let started_ms = Now::read().ms_at(self.handles.started);
+                let outages = earlier_outages::down_times(&self.handles).await.into_iter();
+                for (node, at_ms) in outages.filter(|(_, at_ms)| *at_ms < started_ms) {
+                    self.times().backdate_outage(node.as_str(), at_ms);
+                }
+            }
+            sleep(self.handles.view.load().pass_interval() * SEARCH_INTERVALS).await;
+        }
+    }
+
+    fn times(&self) -> MutexGuard<'_, StartTimes> {
+        self.times.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn find_problems(handles: &Handles, alerts: &[ActiveAlert], now: Now) -> Vec<Problem> {
+    let (view, state, nothing) = (handles.view.load(), handles.state(), ManagedState::default());
+    let managed = state.applied.managed().unwrap_or(&nothing);
+    let mut found = Vec::from_iter(own::not_ready(handles));
+    found.extend(own::pool_outages(handles, &view, managed));
+    for pool in view.pools() {
+        // If the whole pool is down, that alone is the reason for the health status.
+        let is_reason = is_serving(pool);
+        let of_nodes = problems::node_problems(&view, pool, managed, now).into_iter();
+        found.extend(of_nodes.map(|problem| Problem { health: problem.health.filter(|_| is_reason), ..problem }));
+        found.extend(problems::pool_full(pool));
+    }
+    found.extend(own::listener_problems(handles, &view, now));
+    found.extend(providers::provider_problems(handles));
+    found.extend(problems::peer_problems(&state, now));
+    if let Some(cluster) = &handles.cluster {
+        found.extend(state.leader().is_none().then(|| problems::no_leader(&state, now)));
+        let links = cluster.link.known().peers;
+        let farthest = links.iter().filter_map(|link| Some((link.min_rtt?, &link.id))).max();
+        found.extend(problems::unsuitable_preset(cluster.preset, &state.peers, farthest));
+    }
+    if !handles.listeners.now().is_empty() {
+        let cluster = handles.cluster.as_ref();
+        let obstacle = |peer: &_| cluster.and_then(|of| of.paths.as_ref()?.obstacle(&*of.link, peer));
+        found.extend(problems::path_problems(&view, &handles.path_statuses(), obstacle));
+    }
+    found.extend(handles.disk_error().map(|error| problems::disk_failing(&error)));
+    found.extend(handles.children.children().iter().filter_map(own::failed_child));
+    found.extend(handles.certificates.problems(now.ms));
+    found.extend(handles.addresses.problems());
+    found.extend(handles.discovery.problems());
+    found.extend(handles.limits.problems());
+    found.extend(setup::setup_problems(handles, &view));
+    found.extend(problems::region_problems(&view, managed, now.at));
+    for alert in alerts {
+        let subject = &alert.alert.alert.subject;
+        // This peer knows these conditions itself, and sees their end before the alert does.
+        let is_known_here = match subject.condition {
+            AlertCondition::NodeDown | AlertCondition::NoLeader | AlertCondition::CertificateLate => true,
+            AlertCondition::PoolDown => {
+                subject.pool.iter().filter_map(|pool| view.pool(pool)).all(|pool| is_serving(pool))
+            }
+            _ => false,
+        };
+        if !alert.mark_reported(&mut found) && !is_known_here {
+            found.extend(alert.to_problem(now.ms_at(handles.started)));
+        }
+    }
+    found
+}
