@@ -184,7 +184,7 @@ pub(crate) async fn reuse_or_connect(
     let mut connecting = Box::pin(async {
         let within = picked.pool().pool.connect_timeout;
         if is_http2 {
-            let opening = open_http2_connection(worker, node, within, (tls.as_ref(), header), may_share);
+            let opening = open_http2_connection(worker, node, within, tls.as_ref(), header, may_share);
             return timeout(opening_timeout(node, within), opening).await.unwrap_or(Err(ConnectError::Timeout(within)));
         }
         increment(&node.live.counts.connections);
@@ -206,7 +206,8 @@ async fn open_http2_connection(
     worker: &Rc<Worker>,
     node: &NodeView,
     connect_timeout: Duration,
-    (tls, proxy_header): (Option<&UpstreamTls>, Option<&[u8]>),
+    tls: Option<&UpstreamTls>,
+    proxy_header: Option<&[u8]>,
     may_share: bool,
 ) -> Result<NodeConnection, ConnectError> {
     let mut waits = 0;
@@ -303,7 +304,7 @@ pub(crate) async fn begin_connection(
     if let Some(&address) = node.addresses.first().filter(|_| node.node.is_carried) {
         let convert = |error| ConnectError::from_carrier(error, connect_timeout);
         let (carrier, stream) = Carrier::open(node.live.best_path(), node.key, connect_timeout).map_err(convert)?;
-        let greeting = Box::pin(greet_node(Stream::Carried(stream), (tls, proxy_header), scratch));
+        let greeting = Box::pin(greet_node(Stream::Carried(stream), tls, proxy_header, scratch));
         return match timeout(opening_timeout(node, connect_timeout), greeting).await {
             Ok(Ok(stream)) => Ok(opened(stream, address, Some(carrier))),
             Ok(Err(error)) => Err(carrier.error().map_or(error, convert)),
@@ -317,7 +318,7 @@ pub(crate) async fn begin_connection(
         let remaining = u32::try_from(node.addresses.len() - index - 1).unwrap_or(u32::MAX);
         let share = time_left / (remaining + 1);
         let began = sys::now();
-        match timeout(share, connect_to_address(&node.node.address.host, address, (tls, proxy_header), scratch)).await {
+        match timeout(share, connect_to_address(&node.node.address.host, address, tls, proxy_header, scratch)).await {
             // The address may have passed to another container since the attempt began.
             Ok(Ok(_)) if node.live.is_address_stale() => return Err(ConnectError::NoAddress),
             Ok(Ok(stream)) => return Ok(opened(stream, address, None)),
@@ -332,7 +333,8 @@ pub(crate) async fn begin_connection(
 async fn connect_to_address(
     host: &Host,
     address: SocketAddr,
-    (tls, proxy_header): (Option<&UpstreamTls>, Option<&[u8]>),
+    tls: Option<&UpstreamTls>,
+    proxy_header: Option<&[u8]>,
     scratch: &ScratchBuffer,
 ) -> Result<Stream, ConnectError> {
     let stream = sys::connect_with_delayed_ack(host, address).await.map_err(|error| {
@@ -343,13 +345,14 @@ async fn connect_to_address(
         }
     })?;
     sys::tune_connection(&stream);
-    greet_node(Stream::Plain(stream), (tls, proxy_header), scratch).await
+    greet_node(Stream::Plain(stream), tls, proxy_header, scratch).await
 }
 
 /// Sends the PROXY header on a new connection, and performs the TLS handshake.
 async fn greet_node(
     mut stream: Stream,
-    (tls, proxy_header): (Option<&UpstreamTls>, Option<&[u8]>),
+    tls: Option<&UpstreamTls>,
+    proxy_header: Option<&[u8]>,
     scratch: &ScratchBuffer,
 ) -> Result<Stream, ConnectError> {
     if let Some(header) = proxy_header {
@@ -444,7 +447,7 @@ mod tests {
             let reserved = reserve_port(ip);
             // Many containers have no IPv6. Then there is no port to reserve, and no local address for a connection.
             let address = reserved.as_ref().map_or(SocketAddr::new(ip, 1), |(_, address)| *address);
-            let connected = connect_to_address(&Host::Ip(ip), address, (None, None), &ScratchBuffer::default()).await;
+            let connected = connect_to_address(&Host::Ip(ip), address, None, None, &ScratchBuffer::default()).await;
             assert!(matches!(connected, Err(ConnectError::Failed(_))), "{address}: {connected:?}");
         }
     }

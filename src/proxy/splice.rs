@@ -20,7 +20,8 @@ pub(crate) struct SplicePipe(Cell<Option<(PipeReader, PipeWriter)>>);
 /// Moves up to `bytes_max` bytes that have arrived at `from`, whose `input` is empty, and returns the number that `to`
 /// has accepted. An error is one of reading. The caller finds all other conditions with its next read or write.
 pub(crate) fn splice_bytes(
-    (from, input): (&TcpStream, &mut InputBuffer),
+    from: &TcpStream,
+    input: &mut InputBuffer,
     to: &TcpStream,
     bytes_max: u64,
     buffers: &BufferPool,
@@ -72,11 +73,11 @@ mod tests {
         closed.shutdown().await.unwrap();
         sender.write_all(b"first second next").await.unwrap();
         from.readable().await.unwrap();
-        assert_eq!(splice_bytes((&from, &mut input), &closed, 6, &buffers).unwrap(), 0);
+        assert_eq!(splice_bytes(&from, &mut input, &closed, 6, &buffers).unwrap(), 0);
         assert_eq!(input.filled(), b"first ");
 
         let ((to, mut receiver), mut input) = (connected().await, InputBuffer::default());
-        assert_eq!(splice_bytes((&from, &mut input), &to, 6, &buffers).unwrap(), 6);
+        assert_eq!(splice_bytes(&from, &mut input, &to, 6, &buffers).unwrap(), 6);
         drop(to);
         let mut received = String::new();
         receiver.read_to_string(&mut received).await.unwrap();

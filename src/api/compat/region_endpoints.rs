@@ -89,7 +89,7 @@ pub(crate) fn remove_endpoints(
 ) -> Result<usize, ApiError> {
     let pools = list_pools_in_region(desired, region);
     if !pools.contains(&pool_name) {
-        return Err(missing_endpoint_error(desired, region, (pool_name, &pools)));
+        return Err(missing_endpoint_error(desired, region, pool_name, &pools));
     }
     let pool = find_resource_mut(desired, ResourceKind::Pool, pool_name)?;
     let nodes = resource_list_mut(pool, ResourceKind::Node)?;
@@ -116,7 +116,7 @@ fn list_pools_in_region<'d>(desired: &'d JsonObject, region: &str) -> BTreeSet<&
 }
 
 /// Creates the error for a region in which a pool has no endpoints. `others`: the pools that have some.
-fn missing_endpoint_error(desired: &JsonObject, region: &str, (pool, others): (&str, &BTreeSet<&str>)) -> ApiError {
+fn missing_endpoint_error(desired: &JsonObject, region: &str, pool: &str, others: &BTreeSet<&str>) -> ApiError {
     if others.is_empty() {
         let nodes = list_resources(desired, ResourceKind::Node).into_iter();
         return ApiError::unknown("region", region, nodes.filter_map(|(.., node)| node.get("region")?.as_str()));

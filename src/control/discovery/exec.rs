@@ -41,7 +41,7 @@ impl ExecSource {
     pub(super) async fn run(self, source: Source, handle: DiscoveryHandle, commands: Commands) {
         loop {
             let output = self.run_command(&commands).await;
-            let listing = output.and_then(|output| self.read_output((&source, handle.private_region()), &output));
+            let listing = output.and_then(|output| self.read_output(&source, handle.private_region(), &output));
             // An API that has lost its login may well respond with an empty list.
             let is_credible = |listing: &Listing| listing.size() > 0 || !has_working_entries(listing, &handle);
             let listing = listing.and_then(|listing| {
@@ -62,7 +62,7 @@ impl ExecSource {
         Err(format!("{}; {}", result.status, result.last_stderr_line()).trim_end_matches("; ").to_owned())
     }
 
-    fn read_output(&self, (source, region): (&Source, Option<&RegionName>), output: &[u8]) -> Result<Listing, String> {
+    fn read_output(&self, source: &Source, region: Option<&RegionName>, output: &[u8]) -> Result<Listing, String> {
         let entries: Vec<Value> = serde_json::from_slice(output.strip_prefix(b"\xef\xbb\xbf").unwrap_or(output))
             .map_err(|error| format!("its output is not a complete JSON array ({error})"))?;
         let listing = Listing::new(source.clone(), Vec::new(), sys::wall_now_ms());
@@ -134,7 +134,7 @@ mod tests {
             (r#"["10.0.0.1"]"#, Err("address")),
             (r#"[{"address": "10.0.0.1:80", "weight": 0}]"#, Err("weight")),
         ] {
-            let listing = source.read_output((&Source::Exec(command.clone()), None), output.as_bytes());
+            let listing = source.read_output(&Source::Exec(command.clone()), None, output.as_bytes());
             let ids = listing.map(|of| of.instances.iter().map(|one| one.id.as_str()).collect::<Vec<_>>().join(" "));
             match (ids, expected) {
                 (Ok(ids), Ok(expected)) => assert_eq!(ids, expected),

@@ -73,7 +73,7 @@ impl Responder {
                 return write_error_response(bytes, error, out);
             }
         };
-        let answer = self.find_answer(&directory, &query, (from, transport), rng);
+        let answer = self.find_answer(&directory, &query, from, transport, rng);
         self.counters.count(match &answer {
             DnsAnswer::Addresses(..) | DnsAnswer::Texts(..) | DnsAnswer::Authority(..) => QueryResult::Answered,
             DnsAnswer::NoData(..) => QueryResult::NoData,
@@ -89,7 +89,8 @@ impl Responder {
         &self,
         directory: &Directory,
         query: &DnsQuery<'_>,
-        (from, transport): (IpAddr, DnsTransport),
+        from: IpAddr,
+        transport: DnsTransport,
         rng: &mut Rng,
     ) -> DnsAnswer {
         if query.edns.as_ref().is_some_and(|edns| edns.version > 0) {

@@ -107,7 +107,8 @@ pub(super) fn read_samples(
     scan_samples(
         store,
         query,
-        (resolution.sample_interval(query.range_ms()), NodeNameMode::Each),
+        resolution.sample_interval(query.range_ms()),
+        NodeNameMode::Each,
         from_ms,
         &mut |sample| {
             if after.is_some_and(|after| sample.position() <= *after) {
@@ -144,7 +145,7 @@ fn read_range_totals(
     let interval_s = u32::try_from(until_ms.saturating_sub(from_ms) / 1_000).unwrap_or(u32::MAX);
     let mut nodes: BTreeMap<NodeId, SampleMerger> = BTreeMap::new();
     let mut more = false;
-    scan_samples(store, query, (interval, NodeNameMode::Each), from_ms, &mut |sample| {
+    scan_samples(store, query, interval, NodeNameMode::Each, from_ms, &mut |sample| {
         if after.as_ref().is_some_and(|after| sample.node <= *after) {
             return ControlFlow::Continue(());
         }
@@ -194,7 +195,8 @@ pub(super) fn read_region_samples(
     scan_samples(
         store,
         query,
-        (resolution.sample_interval(query.range_ms()), NodeNameMode::First),
+        resolution.sample_interval(query.range_ms()),
+        NodeNameMode::First,
         from_ms,
         &mut |sample| {
             if sample.at_ms != at_ms {
@@ -226,17 +228,18 @@ type SampleVisitor<'a> = &'a mut dyn FnMut(NodeSample) -> ControlFlow<()>;
 fn scan_samples(
     store: &HistoryStore,
     query: &HistoryQuery,
-    (grain, names): (SampleInterval, NodeNameMode),
+    grain: SampleInterval,
+    names: NodeNameMode,
     from_ms: u64,
     take: SampleVisitor<'_>,
 ) -> Result<(), DbError> {
     let Some(interval_ms) = grain.interval_ms() else {
-        return scan_stored_samples(store, &query.only, (grain, names), from_ms..query.until_ms, take);
+        return scan_stored_samples(store, &query.only, grain, names, from_ms..query.until_ms, take);
     };
     // The first interval may begin before the requested time.
     let mut begin = from_ms / interval_ms * interval_ms;
     let mut is_over = false;
-    scan_stored_samples(store, &query.only, (grain, names), begin..query.until_ms, &mut |sample| {
+    scan_stored_samples(store, &query.only, grain, names, begin..query.until_ms, &mut |sample| {
         begin = sample.at_ms + interval_ms;
         let next = take(sample);
         is_over = next.is_break();
@@ -287,7 +290,7 @@ pub(super) fn compute_samples(
     };
     if range.start < range.end {
         let query = HistoryQuery { only: only.clone(), ..HistoryQuery::all_samples(range) };
-        scan_samples(store, &query, (finer, NodeNameMode::Each), query.from_ms, &mut gather)?;
+        scan_samples(store, &query, finer, NodeNameMode::Each, query.from_ms, &mut gather)?;
     }
     for gathered in nodes.into_values().take_while(|_| !is_over) {
         if take(gathered.into_interval_sample(covered_s)).is_break() {
@@ -301,7 +304,8 @@ pub(super) fn compute_samples(
 fn scan_stored_samples(
     store: &HistoryStore,
     only: &HistoryFilter,
-    (grain, names): (SampleInterval, NodeNameMode),
+    grain: SampleInterval,
+    names: NodeNameMode,
     range: Range<u64>,
     take: SampleVisitor<'_>,
 ) -> Result<(), DbError> {

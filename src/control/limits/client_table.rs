@@ -312,7 +312,7 @@ mod tests {
     }
 
     /// Sends a table what it lacks, and returns the number of bans that this takes.
-    fn repair((from, from_ms): (&ClientTable, u64), (to, to_ms): (&mut ClientTable, u64)) -> usize {
+    fn repair(from: &ClientTable, from_ms: u64, to: &mut ClientTable, to_ms: u64) -> usize {
         let updates = from.updates_for(&to.summarize(Some(from.digest()), to_ms), 0, from_ms);
         let count = updates.iter().map(|of| if let ClientUpdate::Bans(bans) = of { bans.len() } else { 0 }).sum();
         updates.into_iter().for_each(|update| to.add(update, false));
@@ -322,9 +322,9 @@ mod tests {
     #[test]
     fn a_repair_sends_one_group_for_one_difference_with_ends_by_the_clock_of_the_receiver() {
         let [all, mut lacking] = [0, 1].map(|first| table_with((first..10_000).map(|client| (client, 1, 60_000))));
-        assert!((1..80).contains(&repair((&all, 0), (&mut lacking, 3_600_000))));
+        assert!((1..80).contains(&repair(&all, 0, &mut lacking, 3_600_000)));
         assert_eq!(lacking.bans().next().map(|ban| ban.until_ms), Some(3_660_000));
-        assert_eq!(repair((&all, 0), (&mut lacking, 3_600_000)), 0);
+        assert_eq!(repair(&all, 0, &mut lacking, 3_600_000), 0);
     }
 
     #[test]
@@ -343,8 +343,8 @@ mod tests {
         let (mut away, mut table) =
             (table_with([(1, 1, 900)].into_iter()), table_with([(1, 1, 900), (1, 2, 50)].into_iter()));
         assert!(table.expire(50));
-        repair((&away, 50), (&mut table, 50));
-        repair((&table, 50), (&mut away, 50));
+        repair(&away, 50, &mut table, 50);
+        repair(&table, 50, &mut away, 50);
         assert_eq!((table.bans().count(), away.bans().count(), table.expire(900)), (0, 0, false));
     }
 

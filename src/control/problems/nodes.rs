@@ -97,7 +97,7 @@ pub fn nodes_down(
         if down.iter().any(is_unknown) { "unavailable" } else { "down" },
         join_names(down.iter().map(with_reason), down.len())
     );
-    outage(ProblemCode::NodesMissing, message, (pool, region), down)
+    outage(ProblemCode::NodesMissing, message, pool, region, down)
 }
 
 /// Describes the addresses that are down although their node is usable, because its host name has others.
@@ -111,13 +111,14 @@ pub fn addresses_down(pool: &PoolView, region: Option<&RegionName>, down: &[&Nod
         is_or_are(down),
         join_names(down.iter().map(|machine| machine_name(machine)), down.len())
     );
-    outage(ProblemCode::AddressesMissing, message, (pool, region), down)
+    outage(ProblemCode::AddressesMissing, message, pool, region, down)
 }
 
 fn outage(
     code: ProblemCode,
     message: String,
-    (pool, region): (&PoolView, Option<&RegionName>),
+    pool: &PoolView,
+    region: Option<&RegionName>,
     down: &[&NodeView],
 ) -> Problem {
     let advice = down.first().map(|node| advise_check(&node.node.id)).unwrap_or_default();

@@ -47,11 +47,11 @@ pub fn region_problems(view: &View, managed: &ManagedState, now: Instant) -> Vec
     };
     let others = |region: &RegionName| OtherRegionsStatus::from_view(view, region);
     let full = view.region_loads(now).into_iter().filter(|(region, load)| !load.accepts_guests && is_served(region));
-    let full = full.map(|(region, load)| region_full(&region, (load.demand, load.capacity), others(&region)));
+    let full = full.map(|(region, load)| region_full(&region, load.demand, load.capacity, others(&region)));
     full.chain(managed.shifts.iter().map(|(region, shift)| region_shifted(region, shift, others(region)))).collect()
 }
 
-fn region_full(region: &RegionName, (demand, capacity): (f64, f64), others: OtherRegionsStatus) -> Problem {
+fn region_full(region: &RegionName, demand: f64, capacity: f64, others: OtherRegionsStatus) -> Problem {
     let is_over = demand > capacity;
     let (severity, state) = if is_over { (Severity::Warning, "full") } else { (Severity::Notice, "nearly full") };
     let effect = match (is_over, others) {
@@ -97,7 +97,7 @@ mod tests {
             (110.0, OtherRegionsStatus::Usable, "It takes no requests of other regions. Add nodes"),
             (110.0, OtherRegionsStatus::Missing, "Add nodes"),
         ] {
-            let advice = region_full(&region, (demand, 120.0), others).advice;
+            let advice = region_full(&region, demand, 120.0, others).advice;
             assert!(advice.starts_with(expected), "{demand} {others:?}: {advice}");
         }
         let shift = json!({

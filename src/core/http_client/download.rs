@@ -30,7 +30,7 @@ async fn try_download(first: &SecretUrl, tls: Trust<'_>, bytes_max: usize) -> Re
     let (mut url, mut before) = (first.clone(), first.address.clone());
     for _ in 0..=REDIRECTS_MAX {
         let ips = resolve(&url.address.host, &NameResolver::from_system_files()).await?;
-        check_redirect((&first.address, &before), &url.address, &ips)?;
+        check_redirect(&first.address, &before, &url.address, &ips)?;
         let response = send(&url, ips, tls, (Request::builder(), Bytes::new())).await?;
         let location = match (response.status(), response.headers().get(LOCATION)) {
             (StatusCode::OK, _) => return response.into_body().read_to_end(bytes_max).await,
@@ -49,11 +49,7 @@ async fn try_download(first: &SecretUrl, tls: Trust<'_>, bytes_max: usize) -> Re
 }
 
 /// Checks that a download that began at the server `first` may go on from `before` to a server with these addresses.
-fn check_redirect(
-    (first, before): (&NodeAddress, &NodeAddress),
-    to: &NodeAddress,
-    ips: &[IpAddr],
-) -> Result<(), String> {
+fn check_redirect(first: &NodeAddress, before: &NodeAddress, to: &NodeAddress, ips: &[IpAddr]) -> Result<(), String> {
     let mut kinds = ips.iter().map(|ip| AddressKind::from_ip(*ip));
     match kinds.find(|kind| !matches!(kind, AddressKind::Public | AddressKind::Private)) {
         _ if before.tls && !to.tls => Err("a redirect leads from HTTPS to HTTP".to_owned()),
@@ -114,7 +110,7 @@ mod tests {
             ("http://a.test", "http://b.test", "0.0.0.0", Some("to the unspecified address")),
         ] {
             let ips: Vec<IpAddr> = ips.split(' ').map(|ip| ip.parse().unwrap()).collect();
-            let result = check_redirect((&server("http://a.test"), &server(before)), &server(to), &ips);
+            let result = check_redirect(&server("http://a.test"), &server(before), &server(to), &ips);
             assert_eq!(result.err(), expected.map(|why| format!("a redirect leads {why}")), "{to} {ips:?}");
         }
     }

@@ -94,7 +94,8 @@ impl Logins {
     /// Checks the password that a client has sent for a user, and returns its hash.
     pub async fn check_password(
         &self,
-        (kind, name): (UserKind, &str),
+        kind: UserKind,
+        name: &str,
         password: Zeroizing<String>,
         client: IpAddr,
     ) -> Result<PasswordHash, PasswordError> {

@@ -91,7 +91,7 @@ pub(super) async fn check(
         if let Ok(json) = &json {
             (measurements.usage, measurements.refused) = reported_health::read_usage(json, &check.usage);
         }
-        check_body(&body, json, (&check.body, &target.node), outcome)
+        check_body(&body, json, &check.body, &target.node, outcome)
     })
     .await;
     let (outcome, at) = last_outcome.unwrap_or_else(|| (outcome, sys::now()));
@@ -170,7 +170,8 @@ fn check_header(
 fn check_body(
     body: &[u8],
     json: Result<Value, serde_json::Error>,
-    (check, node): (&BodyCheck, &NodeId),
+    check: &BodyCheck,
+    node: &NodeId,
     outcome: Result<ProbeSuccess, ProbeError>,
 ) -> Result<ProbeSuccess, ProbeError> {
     match check {

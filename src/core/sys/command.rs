@@ -290,7 +290,7 @@ async fn wait_with_limits(mut child: Child, limit: Duration) -> Result<CommandRe
             return Ok(CommandResult { status, stdout: stdout.read, stderr: stderr.read });
         }
     };
-    terminate_group(&mut child, group, (stdout, stderr)).await;
+    terminate_group(&mut child, group, stdout, stderr).await;
     Err(why)
 }
 
@@ -302,7 +302,8 @@ fn output_limit_error(stream: &str) -> CommandError {
 async fn terminate_group(
     child: &mut Child,
     group: Option<Pid>,
-    (mut stdout, mut stderr): (OutputReader<ChildStdout>, OutputReader<ChildStderr>),
+    mut stdout: OutputReader<ChildStdout>,
+    mut stderr: OutputReader<ChildStderr>,
 ) {
     let Some(group) = group else { return };
     let _ = kill_process_group(group, Signal::TERM);

@@ -223,7 +223,7 @@ impl TierBuilder<'_> {
         let nearer = nearer_regions(&usable, |name| regions.distances.get(name).copied().or_else(|| latency(name)));
         let residents = nodes.iter().filter(|node| !node.node.backup).map(|node| self.region_of(node));
         let all: Vec<RegionName> = residents.collect::<BTreeSet<_>>().into_iter().cloned().collect();
-        let intended = self.chooser_if_all_usable(&all, (&usable, &chooser), previous.map(Arc::as_ref));
+        let intended = self.chooser_if_all_usable(&all, &usable, &chooser, previous.map(Arc::as_ref));
         let turns = previous.map_or_else(Arc::default, |previous| Arc::clone(&previous.turns));
         let made = RegionTiers { tiers, names: usable, nearer, chooser, all, intended, of_node, turns };
         previous.filter(|previous| made.is_same_as(previous)).map_or_else(|| Arc::new(made), Arc::clone)
@@ -234,7 +234,8 @@ impl TierBuilder<'_> {
     fn chooser_if_all_usable(
         &self,
         all: &[RegionName],
-        (usable, chooser): (&[RegionName], &RegionChooser),
+        usable: &[RegionName],
+        chooser: &RegionChooser,
         previous: Option<&RegionTiers>,
     ) -> RegionChooser {
         match self.pool.region_strategy {

@@ -395,7 +395,7 @@ impl Pump {
         let (Some(source), Some(sink), true) = (from.io.plain_socket(), to.plain_socket(), is_unchanged) else {
             return Ok(false);
         };
-        let written = splice_bytes((source, &mut from.input), sink, ahead, buffers)?;
+        let written = splice_bytes(source, &mut from.input, sink, ahead, buffers)?;
         self.decoder.skip(written as u64);
         self.bytes_moved += written as u64;
         self.bytes_written += written as u64;

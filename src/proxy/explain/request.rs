@@ -63,7 +63,7 @@ pub(super) fn explain_request(
                     let ask = view.pool(&upstream.pool).map_or(PickContext::of(client, sys::now()), |pool| {
                         let (keys, now_s) = (cookie_keys.load(), sys::wall_now_ms() / 1_000);
                         let (stick, _) =
-                            sticky::session_affinity((&request, client), (pool, upstream.regions), &view, &keys, now_s);
+                            sticky::session_affinity(&request, client, (pool, upstream.regions), &view, &keys, now_s);
                         PickContext {
                             hash: sticky::strategy_hash(&request, &pool.pool),
                             stick,

@@ -76,9 +76,9 @@ impl Arrival {
         let mut timer = DeadlineTimer::new(deadline);
         let read = async {
             if settings.proxy_protocol {
-                self.read_proxy_header(worker, listener, (&mut timer, deadline), permit).await?;
+                self.read_proxy_header(worker, listener, &mut timer, deadline, permit).await?;
             }
-            self.read_server_name(worker, settings, (&mut timer, deadline)).await
+            self.read_server_name(worker, settings, &mut timer, deadline).await
         };
         match read.await {
             Ok(()) => {}
@@ -104,7 +104,8 @@ impl Arrival {
         &mut self,
         worker: &Worker,
         listener: &OpenListener,
-        (timer, deadline): (&mut DeadlineTimer, Instant),
+        timer: &mut DeadlineTimer,
+        deadline: Instant,
         permit: &mut Option<ConcurrencyPermit>,
     ) -> Result<(), ArrivalError> {
         let (settings, timeout) = (listener.settings(), time_until(deadline));
@@ -136,7 +137,8 @@ impl Arrival {
         &mut self,
         worker: &Worker,
         listener: &ListenerSettings,
-        (timer, deadline): (&mut DeadlineTimer, Instant),
+        timer: &mut DeadlineTimer,
+        deadline: Instant,
     ) -> Result<(), ArrivalError> {
         if listener.tls.is_none() {
             if self.info.server_name.is_some() || !routes_need_server_name(worker, listener) {

@@ -63,7 +63,7 @@ impl ExitSearch<'_> {
             {
                 return Err(error);
             }
-            let error = match self.open_at_exit(&picked, (&pick_request, &attempts), has_fallback).await {
+            let error = match self.open_at_exit(&picked, &pick_request, &attempts, has_fallback).await {
                 Ok(outbound) => return Ok(Outbound { picked: Some(picked), ..outbound }),
                 Err(error) => error,
             };
@@ -107,10 +107,7 @@ impl ExitSearch<'_> {
             let context =
                 TcpPickInputs { client: self.info.client.ip(), client_id: None, role: None }.pick_context(pool, view);
             let Some((session, pool)) = self.request.session.zip(view.pool(pool)) else { return context };
-            PickContext {
-                stick: pool.exit_for_session(session, (regions, view.regions()), attempts.nodes()),
-                ..context
-            }
+            PickContext { stick: pool.exit_for_session(session, regions, view.regions(), attempts.nodes()), ..context }
         })
     }
 
@@ -118,7 +115,8 @@ impl ExitSearch<'_> {
     async fn open_at_exit(
         &self,
         picked: &PickedNode,
-        (pick_request, attempts): (&PickRequest<'_>, &Attempts),
+        pick_request: &PickRequest<'_>,
+        attempts: &Attempts,
         has_fallback: bool,
     ) -> Result<Outbound, ProxyError> {
         let connect = async || {

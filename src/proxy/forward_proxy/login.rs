@@ -42,7 +42,7 @@ pub(super) async fn authenticate(
     };
     let name = ProxyUserName::parse(&name);
     if !settings.users.is_empty() {
-        worker.shared.logins.check_password((UserKind::Proxy, name.user), password, client).await?;
+        worker.shared.logins.check_password(UserKind::Proxy, name.user, password, client).await?;
         if !is_named_in(name.user, &settings.users) {
             return Err(ProxyError::NO_ACCESS);
         }

@@ -76,7 +76,7 @@ pub(crate) async fn serve(
         let reading = client.read_request(async |login| authenticate(worker, settings, ip, login).await);
         let request = timeout(REQUEST_TIMEOUT, reading).await.unwrap_or(Err(ProxyError::GONE))?;
         log_guard.record_destination(&request.destination.address);
-        let reaching = reach_destination(worker, (listener, settings), &info, &request);
+        let reaching = reach_destination(worker, listener, settings, &info, &request);
         let reached =
             run_until_disconnect(&mut client.stream, &mut client.timer, &worker.buffers, pin!(reaching)).await;
         let (outbound, permits) = reached.unwrap_or(Err(ProxyError::GONE))?;
@@ -126,7 +126,8 @@ pub(crate) async fn serve(
 /// Applies the routes and their limits to a request, and connects to its destination.
 async fn reach_destination(
     worker: &Worker,
-    (listener, settings): (&OpenListener, &ForwardProxySettings),
+    listener: &OpenListener,
+    settings: &ForwardProxySettings,
     info: &ConnectionInfo,
     request: &ProxyRequest,
 ) -> Result<(Outbound, Vec<ConcurrencyPermit>), ProxyError> {

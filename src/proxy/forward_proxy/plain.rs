@@ -52,7 +52,7 @@ pub(super) async fn forward(
             }
         }
         let presence = if is_sent { client.poll_presence_by_reading(cx, buffers) } else { ClientPresence::Here };
-        match download.poll(cx, (server, &mut client.io), request, buffers) {
+        match download.poll(cx, server, &mut client.io, request, buffers) {
             Poll::Ready(end) => return Poll::Ready(end),
             Poll::Pending if presence == ClientPresence::Gone => return Poll::Ready(RelayEnd::Broken),
             Poll::Pending => {}
@@ -117,7 +117,8 @@ impl Download {
     fn poll(
         &mut self,
         cx: &mut Context<'_>,
-        (server, client): (&mut BufferedStream<Stream>, &mut Stream),
+        server: &mut BufferedStream<Stream>,
+        client: &mut Stream,
         request: &RequestHead,
         buffers: &BufferPool,
     ) -> Poll<RelayEnd> {
@@ -137,7 +138,7 @@ impl Download {
             self.is_final = head.status >= 200;
             if self.is_final {
                 let (plan, date) = (ResponsePlan::new(request, &head, false), httpdate::fmt_http_date(sys::wall_now()));
-                let write = |out: &mut Vec<u8>| write_response_head(request, &head, plan, (&date, None), out);
+                let write = |out: &mut Vec<u8>| write_response_head(request, &head, plan, &date, None, out);
                 self.pump.restart(Decoder::for_response(head.length, Tolerance::Lenient), plan.encoder, write);
             } else if !request.is_http10 {
                 self.pump.restart(Decoder::Ended, Encoder::Plain, |out| write_interim_head(request, &head, out));

@@ -39,7 +39,8 @@ pub(crate) fn write_head_for_node(
     write_upgrade_fields(head, &mut out);
     write_forwarded_fields(
         head,
-        (context.origin, &context.sender),
+        context.origin,
+        &context.sender,
         &context.listener.settings().trusted_proxies,
         edits,
         &mut out,
@@ -132,7 +133,8 @@ fn write_upgrade_fields(head: &RequestHead, out: &mut HeadWriter<'_>) {
 /// sender that is not a trusted proxy is discarded. `sender` is its address as text.
 pub(super) fn write_forwarded_fields(
     head: &RequestHead,
-    (origin, sender): (RequestOrigin, &str),
+    origin: RequestOrigin,
+    sender: &str,
     proxies: &[Cidr],
     edits: Option<&FieldEdits<'_>>,
     out: &mut HeadWriter<'_>,
@@ -213,7 +215,8 @@ pub(crate) fn write_response_head(
     request: &RequestHead,
     response: &ResponseHead,
     plan: ResponsePlan,
-    (date, edits): (&str, Option<&FieldEdits<'_>>),
+    date: &str,
+    edits: Option<&FieldEdits<'_>>,
     out: &mut Vec<u8>,
 ) {
     let mut out = HeadWriter::new(request.is_http2, out);
@@ -333,7 +336,7 @@ mod tests {
             fields.iter().for_each(|(name, value)| head.fields.push(name.as_bytes(), value.as_bytes()));
             let origin = RequestOrigin::new(SocketAddr::new(sender.parse().unwrap(), 5_000), false, &proxies);
             let mut out = Vec::new();
-            write_forwarded_fields(&head, (origin, sender), &proxies, None, &mut HeadWriter::new(false, &mut out));
+            write_forwarded_fields(&head, origin, sender, &proxies, None, &mut HeadWriter::new(false, &mut out));
             let written = String::from_utf8(out).unwrap();
             let line = written.lines().find_map(|line| line.strip_prefix("Forwarded: "));
             assert_eq!(line, forwarded, "{sender} {fields:?}");

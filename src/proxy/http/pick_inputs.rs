@@ -40,7 +40,7 @@ impl PickInputs {
             let (stick, cookie) = if pool.pool.sticky.is_some() {
                 let keys = worker.shared.cookie_keys.load();
                 let now_s = sys::wall_now_ms() / 1_000;
-                sticky::session_affinity((request, client), (pool, target.regions), view, &keys, now_s)
+                sticky::session_affinity(request, client, (pool, target.regions), view, &keys, now_s)
             } else {
                 (Affinity::Free, None)
             };

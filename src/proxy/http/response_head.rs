@@ -23,7 +23,7 @@ pub(super) fn start_response(
     let edits = routed.response_edits(context.listener, request);
     download.restart(decoder, plan.encoder, |out| {
         context.worker.with_date(now, |date| {
-            forward::write_response_head(request, response, plan, (date, edits.as_ref()), out);
+            forward::write_response_head(request, response, plan, date, edits.as_ref(), out);
         });
     });
     codec.into_iter().for_each(|codec| download.enable_compression(codec));

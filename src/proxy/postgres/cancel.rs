@@ -32,7 +32,8 @@ pub(crate) async fn cancel_query(
     worker: &Worker,
     listener: &OpenListener,
     pools: &[PoolName],
-    (info, role): (&ConnectionInfo, Option<ListenerRole>),
+    info: &ConnectionInfo,
+    role: Option<ListenerRole>,
     request: &[u8],
 ) -> ExchangeEnd {
     let request: Arc<[u8]> = request.into();
@@ -48,7 +49,7 @@ pub(crate) async fn cancel_query(
             let (connect_timeout, scratch) = (pool.pool.connect_timeout, worker.scratch.clone());
             // Many clients may cancel at once. The semaphore is never closed, so a permit always comes.
             let permit = Arc::clone(&worker.cancels).acquire_owned().await;
-            let sent = send_cancel_request(node, connect_timeout, (tls, proxy_header), scratch, Arc::clone(&request));
+            let sent = send_cancel_request(node, connect_timeout, tls, proxy_header, scratch, Arc::clone(&request));
             sending.spawn_local(async move {
                 let _permit = permit;
                 sent.await
@@ -70,7 +71,8 @@ pub(crate) async fn cancel_query(
 async fn send_cancel_request(
     node: Arc<NodeView>,
     connect_timeout: Duration,
-    (tls, proxy_header): (Result<Option<UpstreamTls>, ConnectError>, Option<Vec<u8>>),
+    tls: Result<Option<UpstreamTls>, ConnectError>,
+    proxy_header: Option<Vec<u8>>,
     scratch: ScratchBuffer,
     request: Arc<[u8]>,
 ) -> bool {

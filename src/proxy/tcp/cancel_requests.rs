@@ -30,7 +30,7 @@ pub(super) async fn reject_unless_cancel_request(
         && let Some(length) = postgres::refuse_encryption_and_read_cancel_request(client, timer, &worker.buffers).await
     {
         refund_rate_limits(&worker.shared.limiter, decision, ip, rejection.as_ref());
-        return cancel_query(worker, listener, &pools, (info, settings.role), &client.input.filled()[..length]).await;
+        return cancel_query(worker, listener, &pools, info, settings.role, &client.input.filled()[..length]).await;
     }
     if let Some(rejection) = rejection {
         rejection.count();
@@ -42,7 +42,8 @@ pub(super) async fn reject_unless_cancel_request(
 /// Cancels a query for a client that was routed like a new session. `received` begins with its cancel request.
 pub(super) async fn handle_cancel_request(
     worker: &Worker,
-    (listener, settings): (&OpenListener, &TcpSettings),
+    listener: &OpenListener,
+    settings: &TcpSettings,
     info: &ConnectionInfo,
     decision: &RouteDecision,
     received: &[u8],
@@ -53,5 +54,5 @@ pub(super) async fn handle_cancel_request(
     };
     refund_rate_limits(&worker.shared.limiter, decision, ip, None);
     let pools = worker.with_view(|view| find_possible_pools(view, listener, ip, &worker.shared.geo));
-    cancel_query(worker, listener, &pools, (info, settings.role), &received[..length]).await
+    cancel_query(worker, listener, &pools, info, settings.role, &received[..length]).await
 }

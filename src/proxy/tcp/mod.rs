@@ -43,7 +43,7 @@ pub(crate) async fn serve(
     let withholds = |bytes: &[u8]| concerns_every_server(bytes) || forbidden.may_begin_with(bytes);
     let waiting = WaitingClient { stream: &mut client, timer: &mut timer, withholds: &withholds };
     // Boxed, so that the connection does not need this memory for the rest of its life.
-    let found = Box::pin(route_and_connect(worker, (listener, settings), &info, waiting, &relayed)).await;
+    let found = Box::pin(route_and_connect(worker, listener, settings, &info, waiting, &relayed)).await;
     let ConnectedNode { picked, stream: mut node_stream, carrier, has_begun, decision, permits, server } = match found {
         Ok(found) => found,
         Err(end) => {
@@ -76,8 +76,7 @@ pub(crate) async fn serve(
         }
         if let Some(FirstMessage::CancelRequest { .. }) = first {
             drop((picked, node_stream, permits, server));
-            let end =
-                handle_cancel_request(worker, (listener, settings), &info, &decision, client.input.filled()).await;
+            let end = handle_cancel_request(worker, listener, settings, &info, &decision, client.input.filled()).await;
             log_guard.record_end(&relayed, end);
             return close_unrelayed(&mut client, end);
         }

@@ -35,7 +35,8 @@ impl TcpPickInputs {
     pub(super) async fn from_client(
         worker: &Worker,
         target: &UpstreamTarget<'_>,
-        (client, role): (IpAddr, Option<ListenerRole>),
+        client: IpAddr,
+        role: Option<ListenerRole>,
         stream: &mut BufferedStream<Stream>,
         timer: &mut DeadlineTimer,
     ) -> Self {

@@ -44,7 +44,8 @@ pub(super) struct ConnectedNode {
 /// only wanted to cancel a query of another connection, and that is done.
 pub(super) async fn route_and_connect(
     worker: &Worker,
-    (listener, settings): (&OpenListener, &TcpSettings),
+    listener: &OpenListener,
+    settings: &TcpSettings,
     info: &ConnectionInfo,
     WaitingClient { stream: client, timer, withholds }: WaitingClient<'_>,
     relayed: &RelayedBytes<'_>,
@@ -94,9 +95,9 @@ pub(super) async fn route_and_connect(
             None
         };
         if !matches!(first, Some(FirstMessage::CancelRequest { .. })) {
-            let inputs = TcpPickInputs::from_client(worker, &target, (ip, settings.role), client, timer).await;
+            let inputs = TcpPickInputs::from_client(worker, &target, ip, settings.role, client, timer).await;
             let waiting = WaitingClient { stream: client, timer, withholds };
-            let reached = connect_with_fallback(worker, listener, (&target, inputs), (info, waiting)).await;
+            let reached = connect_with_fallback(worker, listener, &target, inputs, info, waiting).await;
             let (picked, connection, sent) = match reached {
                 Ok(reached) => reached,
                 // The pool may be renamed or removed while the first bytes of the client arrive, together with the
@@ -131,6 +132,6 @@ pub(super) async fn route_and_connect(
             }
         }
         drop(permits);
-        return Err(handle_cancel_request(worker, (listener, settings), info, &decision, client.input.filled()).await);
+        return Err(handle_cancel_request(worker, listener, settings, info, &decision, client.input.filled()).await);
     }
 }

@@ -63,8 +63,10 @@ pub(crate) enum ConnectMode {
 pub(super) async fn connect_with_fallback(
     worker: &Worker,
     listener: &OpenListener,
-    (target, inputs): (&UpstreamTarget<'_>, TcpPickInputs),
-    (info, mut client): (&ConnectionInfo, WaitingClient<'_>),
+    target: &UpstreamTarget<'_>,
+    inputs: TcpPickInputs,
+    info: &ConnectionInfo,
+    mut client: WaitingClient<'_>,
 ) -> Result<ReachedNode, ExchangeEnd> {
     let region = worker.with_view(|view| client_region(view, &worker.shared.geo, inputs.client));
     let ask = |pool: &PoolName| worker.with_view(|view| inputs.pick_context(pool, view));

@@ -112,7 +112,7 @@ impl KnownContainers<'_> {
                     continue;
                 };
                 recorded.insert(node.key);
-                let signs = self.signs_of(node, (is_located, is_gone), connection);
+                let signs = self.signs_of(node, is_located, is_gone, connection);
                 let is_valid = memory.update_and_check_address(node.key, signs, now);
                 if !signs.is_located {
                     if memory.has_not_restarted(node.key) {
@@ -142,7 +142,8 @@ impl KnownContainers<'_> {
     fn signs_of(
         &self,
         node: &NodeView,
-        (is_located, is_gone): (bool, bool),
+        is_located: bool,
+        is_gone: bool,
         connection: ConnectionHistory,
     ) -> ContainerSigns {
         ContainerSigns {

@@ -136,7 +136,7 @@ impl RateTable {
                 let before = self.find_in_earlier_levels(level, hash, now).unwrap_or_default();
                 // A key that is over its limit was found in an earlier level, where it stays, so it needs no new slot.
                 decide(before.next())?;
-                self.claim_slot(bucket, (level, key), before, now);
+                self.claim_slot(bucket, level, key, before, now);
                 continue;
             };
             let mut word = time.load(Acquire);
@@ -174,7 +174,7 @@ impl RateTable {
     }
 
     /// Assigns a slot to the key, unless another thread was faster or a larger level has room.
-    fn claim_slot(&self, bucket: &RateBucket, (level, key): (usize, u64), before: ArrivalTime, now: u64) {
+    fn claim_slot(&self, bucket: &RateBucket, level: usize, key: u64, before: ArrivalTime, now: u64) {
         let (at, old, time, used) = bucket.find_replaceable(now);
         if used > 0 && self.levels.grow(level) {
             return;

@@ -93,7 +93,8 @@ impl PoolView {
     pub fn exit_for_session(
         &self,
         session: u64,
-        (choice, regions): (Option<&RegionChoice>, &Regions),
+        choice: Option<&RegionChoice>,
+        regions: &Regions,
         attempted: &AttemptedNodes,
     ) -> Affinity {
         let is_usable = |(at, node): &(usize, &Arc<NodeView>)| {

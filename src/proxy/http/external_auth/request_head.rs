@@ -110,7 +110,7 @@ mod tests {
         let mut out = Vec::new();
         let mut writer = HeadWriter::new(false, &mut out);
         write_client_fields(&head, origin, None, &mut writer);
-        write_forwarded_fields(&head, (origin, sender), &proxies, None, &mut writer);
+        write_forwarded_fields(&head, origin, sender, &proxies, None, &mut writer);
         let written = String::from_utf8(out).unwrap();
         assert_eq!(
             (head.method, &*head.target, &*head.authority),

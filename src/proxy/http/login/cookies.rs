@@ -86,12 +86,7 @@ impl Visit<'_> {
     }
 
     /// Returns the value of `Set-Cookie` for a signed value.
-    pub(super) fn set_cookie(
-        &self,
-        (name, lifetime): (&str, Duration),
-        value: &impl Serialize,
-        binding: &str,
-    ) -> String {
+    pub(super) fn set_cookie(&self, name: &str, lifetime: Duration, value: &impl Serialize, binding: &str) -> String {
         format_cookie(name, &self.sign(name, value, binding), lifetime)
     }
 }

@@ -48,17 +48,13 @@ fn session_providers<'a>(visit: &'a Visit<'_>) -> impl Iterator<Item = &'a str> 
 pub(super) async fn ask_for_login(visit: &Visit<'_>, login: &Login, name: &ProviderName) -> Reply {
     let Some(provider) = visit.logins().provider(name.as_str()) else { return replies::NO_PROVIDER.into() };
     if visit.is_page_load() {
-        begin_login(visit, login, (name, &provider)).await.unwrap_or_else(|| replies::PROVIDER_DOWN.into())
+        begin_login(visit, login, name, &provider).await.unwrap_or_else(|| replies::PROVIDER_DOWN.into())
     } else {
         replies::require_login(visit, if login.jwt.is_some() { "Bearer" } else { "Form" }, "a login is required")
     }
 }
 
-async fn begin_login(
-    visit: &Visit<'_>,
-    login: &Login,
-    (name, provider): (&ProviderName, &OidcProvider),
-) -> Option<Reply> {
+async fn begin_login(visit: &Visit<'_>, login: &Login, name: &ProviderName, provider: &OidcProvider) -> Option<Reply> {
     let verifier = CodeVerifier::generate()?;
     let url = provider.login_url(&redirect_uri(visit), &verifier).await?;
     let cookie_name = format!("{PENDING}{}", verifier.state());
@@ -69,7 +65,7 @@ async fn begin_login(
         session: login.session,
         since_ms: sys::wall_now_ms(),
     };
-    let mut cookies = vec![visit.set_cookie((&cookie_name, PENDING_LIFETIME), &pending, &provider.binding())];
+    let mut cookies = vec![visit.set_cookie(&cookie_name, PENDING_LIFETIME, &pending, &provider.binding())];
     // Browsers send the oldest cookie first.
     let earlier: Vec<_> = visit.own_cookies().filter(|(name, _)| name.starts_with(PENDING)).collect();
     let mut bytes = 0;
@@ -134,7 +130,7 @@ fn session_cookie(visit: &Visit<'_>, pending: &PendingLogin, user: Identity, bin
     let (name, mut session) =
         (format!("{SESSION}.{}", pending.provider), LoginSession { user, since_ms: sys::wall_now_ms() });
     let to_cookie = |session: &LoginSession| {
-        Some(visit.set_cookie((&name, pending.session), session, binding)).filter(|of| of.len() <= COOKIE_BYTES_MAX)
+        Some(visit.set_cookie(&name, pending.session, session, binding)).filter(|of| of.len() <= COOKIE_BYTES_MAX)
     };
     let cookie = to_cookie(&session).or_else(|| {
         visit.worker.with_view(|view| {

@@ -46,7 +46,7 @@ pub(super) async fn identify(visit: &Visit<'_>, login: &Login) -> Result<Identit
     let reason = match visit.field("authorization").and_then(parse_basic) {
         None => "a login is required",
         Some((name, password)) => {
-            match visit.logins().check_password((UserKind::Site, &name), password, visit.client).await {
+            match visit.logins().check_password(UserKind::Site, &name, password, visit.client).await {
                 Ok(_) => return Ok(Identity { name, ..Identity::default() }),
                 Err(PasswordError::Wrong) => "wrong user name or password",
                 Err(error) => return Err(Reply::from(StatusReply::for_password(error)).into()),
@@ -98,10 +98,10 @@ pub(super) async fn submit_form(visit: &Visit<'_>, form: &[u8]) -> Reply {
         return replies::redirect(&visit.url_of(&return_path), &[]);
     }
     let name = name.trim().to_owned();
-    let error = match visit.logins().check_password((UserKind::Site, &name), password.into(), visit.client).await {
+    let error = match visit.logins().check_password(UserKind::Site, &name, password.into(), visit.client).await {
         Ok(hash) => {
             let value = LoginSession { user: Identity { name, ..Identity::default() }, since_ms: sys::wall_now_ms() };
-            let cookie = visit.set_cookie((SESSION, session), &value, &hash.to_string());
+            let cookie = visit.set_cookie(SESSION, session, &value, &hash.to_string());
             return replies::redirect(&visit.url_of(&return_path), &[cookie]);
         }
         Err(error) => error,

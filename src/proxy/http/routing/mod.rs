@@ -109,7 +109,7 @@ impl RoutingResult {
             place: Some(place),
             server_name: server_name.map(Cow::Borrowed),
             claims,
-            ..HttpRequestFacts::new(listener, request, (client, scheme))
+            ..HttpRequestFacts::new(listener, request, client, scheme)
         };
         // No route for requests may take one whose host a connection of its own would not reach.
         let passed_through = find_passthrough(view, listener, (origin.client.ip(), server_name), geo, rng);
@@ -162,7 +162,7 @@ impl RoutingResult {
 
     /// Returns the properties of the request for the templates of routes.
     pub(crate) fn facts<'a>(&self, listener: &'a OpenListener, request: &'a RequestHead) -> HttpRequestFacts<'a> {
-        HttpRequestFacts::new(listener, request, (self.client, self.scheme(listener)))
+        HttpRequestFacts::new(listener, request, self.client, self.scheme(listener))
     }
 
     /// Returns the region of the client. `None` means that it is unknown, and the client counts as being in the region
@@ -291,7 +291,7 @@ impl RegionSources<'_> {
 }
 
 impl<'a> HttpRequestFacts<'a> {
-    fn new(listener: &'a OpenListener, request: &'a RequestHead, (client, scheme): (IpAddr, Scheme)) -> Self {
+    fn new(listener: &'a OpenListener, request: &'a RequestHead, client: IpAddr, scheme: Scheme) -> Self {
         Self {
             listener,
             request,

@@ -35,7 +35,8 @@ pub(crate) fn strategy_hash(head: &RequestHead, pool: &Pool) -> Option<u64> {
 /// Returns the session affinity of a request, and its valid cookie. A cookie for a node that the route does not allow
 /// is ignored: the session starts again at a node that is allowed.
 pub(crate) fn session_affinity(
-    (head, client): (&RequestHead, IpAddr),
+    head: &RequestHead,
+    client: IpAddr,
     (pool, choice): (&PoolView, Option<&RegionChoice>),
     view: &View,
     keys: &CookieKeys,

@@ -80,7 +80,7 @@ pub(super) fn spans_of_exchange(trace: &RequestTrace, record: &AccessLogRecord<'
         .tries
         .iter()
         .enumerate()
-        .map(|(number, attempt)| client_span(trace, (number, attempt), request, record, began));
+        .map(|(number, attempt)| client_span(trace, number, attempt, request, record, began));
     std::iter::once(server_span(trace, request, record)).chain(of_tries).collect()
 }
 
@@ -128,7 +128,8 @@ fn server_span(trace: &RequestTrace, request: &LoggedRequest<'_>, record: &Acces
 
 fn client_span(
     trace: &RequestTrace,
-    (number, attempt): (usize, &TracedAttempt),
+    number: usize,
+    attempt: &TracedAttempt,
     request: &LoggedRequest<'_>,
     record: &AccessLogRecord<'_>,
     exchange_began: Instant,
