@@ -11,14 +11,14 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::access::RequiredAccess;
-use super::operation::endpoint::Endpoint;
+use super::operation::endpoint::{Endpoint, endpoints_of};
 use super::operation::error::ApiError;
 use super::operation::input::InputLayout;
 use super::operation::{ApiRoute, Call, Operation};
 use super::subjects::public_endpoints;
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
-    vec![Endpoint::of::<GetOpenApi>()]
+    endpoints_of![GetOpenApi]
 }
 
 #[derive(Deserialize, JsonSchema)]

@@ -5,9 +5,8 @@ use axum::Router;
 use axum::routing::get;
 
 use super::access::gate::RequiredAccess;
-use super::dashboard::Dashboard;
-use super::dashboard::actions::Action;
-use super::operation::endpoint::Endpoint;
+use super::dashboard::{Action, Dashboard};
+use super::operation::Endpoint;
 use super::{
     addresses, alerts, bans, catalog, certificates, compat, dns, election, events, explain, failover, health, history,
     instances, listeners, metrics, nodes, openapi, overview, peers, pools, problems, reports, restart, routes,

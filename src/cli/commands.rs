@@ -11,39 +11,15 @@ use super::man::{self, ManualArgs};
 use super::passwd::{self, PasswdArgs};
 use super::run::{self, RunArgs};
 use super::token::{self, TokenArgs};
-use crate::api::addresses::command::{AddressesArgs, addresses};
-use crate::api::alerts::command::{AlertsArgs, alerts};
-use crate::api::bans::command::{BansArgs, bans};
-use crate::api::catalog::command::{ApplyArgs, CatalogArgs, apply, catalog};
-use crate::api::certificates::command::{CertificatesArgs, certificates};
 use crate::api::client::any_request::{ApiArgs, api};
 use crate::api::client::contexts::{ContextArgs, context};
 use crate::api::client::error::CliError;
 use crate::api::client::transport::block_on;
 use crate::api::client::{OperationArgs, PoolArgs, RequestArgs};
-use crate::api::election::command::{ElectorsArgs, electors, leader};
-use crate::api::events::command::{EventsArgs, events};
-use crate::api::explain::command::{ExplainArgs, explain};
-use crate::api::failover::command::{FailoverArgs, failover};
-use crate::api::health::command::{HealthArgs, health, status};
-use crate::api::history::command::{HistoryArgs, history};
-use crate::api::instances::command::{RegisterArgs, register};
-use crate::api::nodes::check_command::{CheckNodeArgs, check_node};
-use crate::api::nodes::command::nodes;
-use crate::api::nodes::drain::UndrainNode;
-use crate::api::nodes::drain_command::{DrainArgs, drain, undrain};
-use crate::api::nodes::endpoints::{ListEndpoints, show_endpoints};
-use crate::api::nodes::rebalance::{Rebalance, rebalance};
-use crate::api::peers::command::peers;
-use crate::api::pools::command::pools;
-use crate::api::reports::GetReport;
-use crate::api::reports::command::{forecast, report};
-use crate::api::reports::forecast::GetForecast;
-use crate::api::restart::Restart;
-use crate::api::restart::command::restart;
-use crate::api::speed_tests::command::{SpeedTestArgs, speed_test};
-use crate::api::top::{TopArgs, top};
-use crate::api::users::command::{UsersArgs, users};
+use crate::api::{
+    addresses, alerts, bans, catalog, certificates, election, events, explain, failover, health, history, instances,
+    nodes, peers, pools, reports, restart, speed_tests, users,
+};
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Command {
@@ -54,7 +30,7 @@ pub(super) enum Command {
 Starts the installed program, which may be a new version. It first checks its settings. If it cannot start, the old \
 process goes on. Waits up to 10 minutes while another peer of the cluster restarts.
 Not for containers: replace the container instead.")]
-    Restart(OperationArgs<Restart>),
+    Restart(OperationArgs<restart::Restart>),
     /// Check a settings file and list its errors, with line and key
     Check(CheckArgs),
     /// Show the status of a peer: listeners, pools and internal components
@@ -66,59 +42,62 @@ Not for containers: replace the container instead.")]
     /// List the peers of the cluster with their state, and why connections were rejected
     Peers(RequestArgs),
     /// Show how a request would be routed, and why: routes, limits, regions and nodes
-    Explain(ExplainArgs),
+    Explain(explain::command::ExplainArgs),
     /// Show the leader and the electors, or why there is no leader
     Leader(RequestArgs),
     /// List, add or remove electors, the peers that elect the leader
-    Electors(ElectorsArgs),
+    Electors(election::command::ElectorsArgs),
     /// Update the catalog from a file: show the changes, then ask for confirmation
-    Apply(ApplyArgs),
+    Apply(catalog::command::ApplyArgs),
     /// Show, compare or roll back the catalog: the pools, nodes and routes of the cluster
-    Catalog(CatalogArgs),
+    #[command(subcommand)]
+    Catalog(catalog::command::CatalogCommand),
     /// List certificates with their next step, or add, check and renew those that the cluster orders
-    Certificates(CertificatesArgs),
+    Certificates(certificates::command::CertificatesArgs),
     /// List floating addresses with their holders, or move one to another peer
-    Addresses(AddressesArgs),
+    Addresses(addresses::command::AddressesArgs),
     /// List banned clients, or add or remove a ban
-    Bans(BansArgs),
+    Bans(bans::command::BansArgs),
     /// List the users of sites or proxies, or set, import or remove them
-    Users(UsersArgs),
+    Users(users::command::UsersArgs),
     /// Run the health checks of a node now, and show the time of each step
-    CheckNode(CheckNodeArgs),
+    CheckNode(nodes::checks::CheckNodeArgs),
     /// Drain a node: stop new requests and wait for active ones to finish on every peer
-    Drain(DrainArgs),
+    Drain(nodes::drain_command::DrainArgs),
     /// Send requests to a drained node again
-    Undrain(OperationArgs<UndrainNode>),
+    Undrain(OperationArgs<nodes::drain::UndrainNode>),
     /// Keep an app on this machine registered as a node, and drain it before it stops
-    Register(RegisterArgs),
+    Register(instances::command::RegisterArgs),
     /// Show the failover status, or move nodes, shift traffic and scale pools manually
-    Failover(FailoverArgs),
+    Failover(failover::command::FailoverArgs),
     /// Measure the speed of nodes and of links between peers, or show earlier results
-    SpeedTest(SpeedTestArgs),
+    #[command(subcommand)]
+    SpeedTest(speed_tests::command::SpeedTestCommand),
     /// Show a live view of the cluster and its nodes
     #[cfg(feature = "top")]
-    Top(TopArgs),
+    Top(crate::api::top::TopArgs),
     /// Send a request to any path of the API
     Api(ApiArgs),
     /// Report the health of a peer and its cluster, with an exit code for scripts
-    Health(HealthArgs),
+    Health(health::command::HealthArgs),
     /// List the best nodes for a client, those of its region first
-    Endpoints(OperationArgs<ListEndpoints>),
+    Endpoints(OperationArgs<nodes::endpoints::ListEndpoints>),
     /// Close long-lived connections on overloaded nodes so that clients reconnect elsewhere
     #[command(after_help = "\
 Closes only WebSocket and TCP connections, on nodes that have more than their share, by weight. Skips pools \
 that use sticky sessions, hashing or PostgreSQL checks.")]
-    Rebalance(OperationArgs<Rebalance>),
+    Rebalance(OperationArgs<nodes::rebalance::Rebalance>),
     /// Show active alerts, send test messages to receivers, and manage silences
-    Alerts(AlertsArgs),
+    Alerts(alerts::command::AlertsArgs),
     /// List recent events of the cluster
-    Events(EventsArgs),
+    Events(events::command::EventsArgs),
     /// Show past events, metrics of nodes and speed tests
-    History(HistoryArgs),
+    #[command(subcommand)]
+    History(history::command::HistoryCommand),
     /// Summarize recent traffic and errors, with recommendations
-    Report(OperationArgs<GetReport>),
+    Report(OperationArgs<reports::GetReport>),
     /// Forecast the load of a region
-    Forecast(OperationArgs<GetForecast>),
+    Forecast(OperationArgs<reports::forecast::GetForecast>),
     /// Generate a cluster key, the shared secret of all peers
     Keygen(KeygenArgs),
     /// Create an API user with a password, and print the settings for it
@@ -142,38 +121,38 @@ impl Command {
     pub(super) fn run(&self, color: bool, program: &str) -> Result<(), CliError> {
         match self {
             Self::Run(args) => run::run(args.clone()),
-            Self::Restart(args) => block_on(restart(args)),
+            Self::Restart(args) => block_on(restart::command::restart(args)),
             Self::Check(args) => check::check(args, color),
-            Self::Status(args) => block_on(status(args, color)),
-            Self::Pools(args) => block_on(pools(args, color)),
-            Self::Nodes(args) => block_on(nodes(args, color)),
-            Self::Peers(request) => block_on(peers(request, color)),
-            Self::Explain(args) => block_on(explain(args, color)),
-            Self::Leader(request) => block_on(leader(request, color)),
-            Self::Electors(args) => block_on(electors(args, color)),
-            Self::Apply(args) => block_on(apply(args)),
-            Self::Catalog(args) => block_on(catalog(args, color)),
-            Self::Certificates(args) => block_on(certificates(args, color)),
-            Self::Addresses(args) => block_on(addresses(args, color)),
-            Self::Bans(args) => block_on(bans(args, color)),
-            Self::Users(args) => block_on(users(args, color)),
-            Self::CheckNode(args) => block_on(check_node(args, color)),
-            Self::Drain(args) => block_on(drain(args)),
-            Self::Undrain(args) => block_on(undrain(args)),
-            Self::Register(args) => block_on(register(args)),
-            Self::Failover(args) => block_on(failover(args, color)),
-            Self::SpeedTest(args) => block_on(speed_test(args, color)),
+            Self::Status(args) => block_on(health::command::status(args, color)),
+            Self::Pools(args) => block_on(pools::command::pools(args, color)),
+            Self::Nodes(args) => block_on(nodes::command::nodes(args, color)),
+            Self::Peers(request) => block_on(peers::command::peers(request, color)),
+            Self::Explain(args) => block_on(explain::command::explain(args, color)),
+            Self::Leader(request) => block_on(election::command::leader(request, color)),
+            Self::Electors(args) => block_on(election::command::electors(args, color)),
+            Self::Apply(args) => block_on(catalog::command::apply(args)),
+            Self::Catalog(args) => block_on(catalog::command::catalog(args, color)),
+            Self::Certificates(args) => block_on(certificates::command::certificates(args, color)),
+            Self::Addresses(args) => block_on(addresses::command::addresses(args, color)),
+            Self::Bans(args) => block_on(bans::command::bans(args, color)),
+            Self::Users(args) => block_on(users::command::users(args, color)),
+            Self::CheckNode(args) => block_on(nodes::checks::check_node(args, color)),
+            Self::Drain(args) => block_on(nodes::drain_command::drain(args)),
+            Self::Undrain(args) => block_on(nodes::drain_command::undrain(args)),
+            Self::Register(args) => block_on(instances::command::register(args)),
+            Self::Failover(args) => block_on(failover::command::failover(args, color)),
+            Self::SpeedTest(args) => block_on(speed_tests::command::speed_test(args, color)),
             #[cfg(feature = "top")]
-            Self::Top(args) => top(args, color),
+            Self::Top(args) => crate::api::top::top(args, color),
             Self::Api(args) => block_on(api(args)),
-            Self::Health(args) => block_on(health(args)),
-            Self::Endpoints(args) => block_on(show_endpoints(args, color)),
-            Self::Rebalance(args) => block_on(rebalance(args)),
-            Self::Alerts(args) => block_on(alerts(args, color)),
-            Self::Events(args) => block_on(events(args, color)),
-            Self::History(args) => block_on(history(args, color)),
-            Self::Report(args) => block_on(report(args)),
-            Self::Forecast(args) => block_on(forecast(args, color)),
+            Self::Health(args) => block_on(health::command::health(args)),
+            Self::Endpoints(args) => block_on(nodes::endpoints::show_endpoints(args, color)),
+            Self::Rebalance(args) => block_on(nodes::rebalance::rebalance(args)),
+            Self::Alerts(args) => block_on(alerts::command::alerts(args, color)),
+            Self::Events(args) => block_on(events::command::events(args, color)),
+            Self::History(args) => block_on(history::command::history(args, color)),
+            Self::Report(args) => block_on(reports::command::report(args)),
+            Self::Forecast(args) => block_on(reports::command::forecast(args, color)),
             Self::Keygen(args) => keygen::keygen(args),
             Self::Passwd(args) => passwd::passwd(args),
             Self::Token(args) => token::token(args),

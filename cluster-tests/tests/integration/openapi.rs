@@ -1,5 +1,5 @@
 //! The API matches its OpenAPI document: schemathesis sends valid and invalid requests, without a user and with each
-//! role.
+//! role. A client that is generated from the document works.
 
 use std::fs;
 use std::process::Command;
@@ -49,4 +49,38 @@ fn responses_match_the_openapi_document_for_every_role() {
         let printed = String::from_utf8_lossy(&output.stdout);
         assert!(output.status.success(), "as {role:?}: {printed}{}", String::from_utf8_lossy(&output.stderr));
     }
+}
+
+/// Lists the nodes, and drains the first one.
+const CLIENT_PROGRAM: &str = "
+import sys
+from evenkeel_client import Client
+from evenkeel_client.api.nodes import get_api_v1_nodes, get_api_v1_nodes_node, post_api_v1_nodes_node_drain
+from evenkeel_client.models import Drain
+
+client = Client(sys.argv[1])
+nodes = get_api_v1_nodes.sync(client=client).items
+written = post_api_v1_nodes_node_drain.sync(nodes[0].id, client=client, body=Drain(timeout='30s'))
+node = get_api_v1_nodes_node.sync(nodes[0].id, client=client)
+print(len(nodes), nodes[0].state.admin, written.changed, node.state.admin, node.drain.timeout_ms)
+";
+
+#[test]
+#[ignore = "system: needs openapi-python-client"]
+fn a_generated_client_lists_nodes_and_drains_one() {
+    let programs = need::installed("python-client/bin");
+    let nodes = [TestNode::start("web-1"), TestNode::start("web-2")];
+    let peer = Peer::start(&Settings::one("web", "http", nodes.iter().map(TestNode::address)));
+    let (folder, api) = (tempfile::tempdir().expect("a temporary folder"), format!("http://{}", peer.api()));
+    let run = |program: &str, arguments: &[&str]| {
+        let mut command = Command::new(programs.join(program));
+        let output = command.args(arguments).env("PATH", &programs).current_dir(folder.path()).output();
+        let output = output.expect("the program runs");
+        let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+        assert!(output.status.success(), "{printed}{}", String::from_utf8_lossy(&output.stderr));
+        printed
+    };
+    fs::write(folder.path().join("openapi.json"), peer.json("/api/openapi.json").to_string()).expect("a file");
+    run("openapi-python-client", &["generate", "--path", "openapi.json", "--meta", "none"]);
+    assert_eq!(run("python", &["-c", CLIENT_PROGRAM, &api]), "2 enabled True draining 30000\n");
 }

@@ -8,12 +8,8 @@ use evenkeel_core::model::Cidr;
 use tokio::time::{sleep, timeout};
 
 use super::{AddressPeerResponse, FloatingAddressResponse, ListAddresses, MoveAddress, MoveResponse};
-use crate::api::client::error::CliError;
-use crate::api::client::format::or_dash;
-use crate::api::client::table::{Column, format_list};
-use crate::api::client::{RequestArgs, report_progress};
-use crate::api::operation::list::ListResponse;
-use crate::api::operation::values::join_values;
+use crate::api::client::{CliError, Column, RequestArgs, format_list, or_dash, report_progress};
+use crate::api::operation::{ListResponse, join_values};
 
 /// Longest time to wait for the end of a move, which may need a command.
 const MOVE_MAX: Duration = Duration::from_secs(120);

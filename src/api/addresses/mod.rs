@@ -13,17 +13,14 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::metrics::writer::{EncodeResult, MetricsWriter};
-use super::operation::endpoint::Endpoint;
-use super::operation::error::ApiError;
-use super::operation::list::ListResponse;
-use super::operation::lookup::find_name;
-use super::operation::values::{Open, rfc3339_from_ms};
-use super::operation::{ApiRoute, Call, Operation};
-use crate::config::api_users::UserRole;
+use super::operation::{
+    ApiError, ApiRoute, Call, Endpoint, ListResponse, Open, Operation, Operator, endpoints_of, find_name,
+    rfc3339_from_ms,
+};
 use crate::peer::Handles;
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
-    vec![Endpoint::of::<ListAddresses>(), Endpoint::of::<MoveAddress>()]
+    endpoints_of![ListAddresses, MoveAddress]
 }
 
 /// An address that moves between peers.
@@ -132,7 +129,7 @@ struct MoveAddress {
 impl Operation for MoveAddress {
     const ROUTE: ApiRoute = ApiRoute::post(
         "/api/v1/addresses/{address}/move",
-        UserRole::Operator,
+        Operator,
         "Begin to move a floating address to another peer",
     );
     type Response = MoveResponse;

@@ -4,11 +4,8 @@ use clap::{ArgGroup, Args, Subcommand};
 
 use super::silences::{BeginSilence, EndSilence, ListSilences, NewSilenceResponse, SilenceResponse};
 use super::{AlertResponse, ListAlerts, ReceiverTestResponse, TestReceiver};
-use crate::api::client::error::CliError;
-use crate::api::client::format::with_warnings;
-use crate::api::client::table::{Column, format_response};
-use crate::api::client::{OperationArgs, PoolArgs, RequestArgs};
-use crate::api::operation::list::ListResponse;
+use crate::api::client::{CliError, Column, OperationArgs, PoolArgs, RequestArgs, format_response, with_warnings};
+use crate::api::operation::{ListResponse, NameText};
 use crate::api::problems::{ListProblems, ProblemResponse, format_problem};
 
 #[derive(Clone, Debug, Args)]
@@ -62,8 +59,8 @@ pub(crate) async fn alerts(args: &AlertsArgs, color: bool) -> Result<(), CliErro
 }
 
 async fn list_active(PoolArgs { request, pool }: &PoolArgs, color: bool) -> Result<(), CliError> {
-    let alerts = request.api.call(&ListAlerts { pool: pool.clone(), region: None }).await?;
-    let problems = ListProblems { pool: pool.clone(), region: None };
+    let alerts = request.api.call(&ListAlerts { pool: pool.clone().map(NameText), region: None }).await?;
+    let problems = ListProblems { pool: pool.clone().map(NameText), region: None };
     // Peers of earlier releases do not have this list.
     let problems = if request.json { Vec::new() } else { request.api.list_if_supported(&problems).await };
     request.print_reply(&alerts, |list| alerts_text(&list, color) + &problems_without_alert_text(&problems))

@@ -13,35 +13,22 @@ use serde::{Deserialize, Serialize};
 
 use self::silences::SilenceResponse;
 use super::metrics::writer::{EncodeResult, MetricsWriter};
-use super::operation::endpoint::Endpoint;
-use super::operation::error::ApiError;
-use super::operation::input::{name_schema, parse_name};
-use super::operation::list::ListResponse;
-use super::operation::values::rfc3339_from_ms;
-use super::operation::{ApiRoute, Call, Operation};
-use crate::config::api_users::UserRole;
+use super::operation::{
+    ApiError, ApiRoute, Call, Endpoint, ListResponse, NameText, Operation, Operator, endpoints_of, parse_name,
+    rfc3339_from_ms,
+};
 use crate::peer::Handles;
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
-    vec![
-        Endpoint::of::<ListAlerts>(),
-        Endpoint::of::<TestReceiver>(),
-        Endpoint::of::<silences::ListSilences>(),
-        Endpoint::of::<silences::BeginSilence>(),
-        Endpoint::of::<silences::EndSilence>(),
-    ]
+    endpoints_of![ListAlerts, TestReceiver, silences::ListSilences, silences::BeginSilence, silences::EndSilence]
 }
 
 #[derive(Deserialize, JsonSchema, Serialize)]
 pub(crate) struct ListAlerts {
     /// Only this pool.
-    #[serde(default)]
-    #[schemars(schema_with = "name_schema")]
-    pub(crate) pool: Option<String>,
+    pub(crate) pool: Option<NameText>,
     /// Only this region.
-    #[serde(default)]
-    #[schemars(schema_with = "name_schema")]
-    pub(crate) region: Option<String>,
+    pub(crate) region: Option<NameText>,
 }
 
 impl Operation for ListAlerts {
@@ -124,11 +111,8 @@ struct TestReceiver {
 }
 
 impl Operation for TestReceiver {
-    const ROUTE: ApiRoute = ApiRoute::post(
-        "/api/v1/alerts/receivers/{receiver}/test",
-        UserRole::Operator,
-        "Send a receiver a test message",
-    );
+    const ROUTE: ApiRoute =
+        ApiRoute::post("/api/v1/alerts/receivers/{receiver}/test", Operator, "Send a receiver a test message");
     type Response = ReceiverTestResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {

@@ -11,13 +11,10 @@ use evenkeel_core::sys;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::api::operation::error::ApiError;
-use crate::api::operation::input::{check_reason, parse_duration_field};
-use crate::api::operation::list::ListResponse;
-use crate::api::operation::lookup::find_catalog_pool;
-use crate::api::operation::values::{rfc3339_from_ms, whole_ms};
-use crate::api::operation::{ApiRoute, Call, Operation};
-use crate::config::api_users::UserRole;
+use crate::api::operation::{
+    ApiError, ApiRoute, Call, ListResponse, Operation, Operator, check_reason, find_catalog_pool, parse_duration_field,
+    rfc3339_from_ms, whole_ms,
+};
 
 const DURATIONS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(30 * 24 * 3_600);
 
@@ -108,10 +105,9 @@ pub(super) struct BeginSilence {
 }
 
 impl Operation for BeginSilence {
-    const ROUTE: ApiRoute =
-        ApiRoute::post("/api/v1/alerts/silences", UserRole::Operator, "Silence alerts for a limited time")
-            .with_statuses(&[201])
-            .idempotent();
+    const ROUTE: ApiRoute = ApiRoute::post("/api/v1/alerts/silences", Operator, "Silence alerts for a limited time")
+        .with_statuses(&[201])
+        .idempotent();
     type Response = NewSilenceResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -170,7 +166,7 @@ pub(super) struct EndSilence {
 
 impl Operation for EndSilence {
     const ROUTE: ApiRoute =
-        ApiRoute::delete("/api/v1/alerts/silences/{silence}", UserRole::Operator, "End a silence").idempotent();
+        ApiRoute::delete("/api/v1/alerts/silences/{silence}", Operator, "End a silence").idempotent();
     type Response = WriteReceipt;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {

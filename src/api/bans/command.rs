@@ -3,9 +3,7 @@
 use clap::{Args, Subcommand};
 
 use super::{AddBan, BanResponse, ListBans, RemoveBan};
-use crate::api::client::error::CliError;
-use crate::api::client::table::{Column, format_list};
-use crate::api::client::{OperationArgs, RequestArgs};
+use crate::api::client::{CliError, Column, OperationArgs, RequestArgs, format_list};
 
 #[derive(Clone, Debug, Args)]
 #[command(

@@ -12,17 +12,14 @@ use evenkeel_core::model::bounds::BAN_MAX;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::operation::endpoint::Endpoint;
-use super::operation::error::ApiError;
-use super::operation::input::{check_reason, parse_duration_field};
-use super::operation::list::ListResponse;
-use super::operation::values::rfc3339_from_ms;
-use super::operation::{ApiRoute, Call, Operation};
-use crate::config::api_users::UserRole;
+use super::operation::{
+    ApiError, ApiRoute, Call, Endpoint, ListResponse, Operation, Operator, check_reason, endpoints_of,
+    parse_duration_field, rfc3339_from_ms,
+};
 use crate::peer::Handles;
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
-    vec![Endpoint::of::<ListBans>(), Endpoint::of::<AddBan>(), Endpoint::of::<RemoveBan>()]
+    endpoints_of![ListBans, AddBan, RemoveBan]
 }
 
 const DURATION_DEFAULT: Duration = Duration::from_secs(3_600);
@@ -74,7 +71,7 @@ struct AddBan {
 }
 
 impl Operation for AddBan {
-    const ROUTE: ApiRoute = ApiRoute::post("/api/v1/bans", UserRole::Operator, "Ban a client at all peers");
+    const ROUTE: ApiRoute = ApiRoute::post("/api/v1/bans", Operator, "Ban a client at all peers");
     type Response = BanResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -98,8 +95,7 @@ struct RemoveBan {
 }
 
 impl Operation for RemoveBan {
-    const ROUTE: ApiRoute =
-        ApiRoute::delete("/api/v1/bans", UserRole::Operator, "End the ban of a client at all peers");
+    const ROUTE: ApiRoute = ApiRoute::delete("/api/v1/bans", Operator, "End the ban of a client at all peers");
     type Response = BanResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {

@@ -11,20 +11,14 @@ use super::{
     CatalogRequest, ChangeResponse, DiffCatalog, DiffResponse, GetCatalog, GetRevision, ListRevisions, PutCatalog,
     RevisionResponse, RollBack,
 };
-use crate::api::client::error::CliError;
-use crate::api::client::format::{describe_revision, format_warnings, with_warnings};
-use crate::api::client::table::{Column, format_list, format_table};
-use crate::api::client::{RequestArgs, confirm};
+use crate::api::client::{
+    CliError, Column, RequestArgs, confirm, describe_revision, format_list, format_table, format_warnings,
+    with_warnings,
+};
 use crate::config;
 
-#[derive(Clone, Debug, Args)]
-pub(crate) struct CatalogArgs {
-    #[command(subcommand)]
-    command: CatalogCommand,
-}
-
 #[derive(Clone, Debug, Subcommand)]
-enum CatalogCommand {
+pub(crate) enum CatalogCommand {
     /// Print the catalog as JSON, without runtime state such as drains
     Show(RequestArgs),
     /// Show what `apply` would change
@@ -36,7 +30,7 @@ enum CatalogCommand {
 }
 
 #[derive(Clone, Debug, Args)]
-struct DiffArgs {
+pub(crate) struct DiffArgs {
     /// Settings file, or a file with only the catalog sections
     #[arg(value_name = "FILE")]
     file: PathBuf,
@@ -45,7 +39,7 @@ struct DiffArgs {
 }
 
 #[derive(Clone, Debug, Args)]
-struct RevisionArgs {
+pub(crate) struct RevisionArgs {
     /// Show only this revision, with its changes
     #[arg(value_name = "REVISION")]
     revision: Option<u64>,
@@ -54,7 +48,7 @@ struct RevisionArgs {
 }
 
 #[derive(Clone, Debug, Args)]
-struct RollbackArgs {
+pub(crate) struct RollbackArgs {
     /// Revision to restore, from `evenkeel catalog history`
     #[arg(value_name = "REVISION")]
     revision: u64,
@@ -69,8 +63,8 @@ struct RollbackArgs {
 }
 
 /// Runs `evenkeel catalog` and its subcommands.
-pub(crate) async fn catalog(args: &CatalogArgs, color: bool) -> Result<(), CliError> {
-    match &args.command {
+pub(crate) async fn catalog(command: &CatalogCommand, color: bool) -> Result<(), CliError> {
+    match command {
         CatalogCommand::Show(request) => {
             let reply = request.api.call(&GetCatalog {}).await?;
             request.print(&reply.json, &format!("{:#}\n", json!(reply.read_verbatim()?.desired)))

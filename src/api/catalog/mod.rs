@@ -22,27 +22,16 @@ use serde_json::{Value, json};
 use self::visible::visible_catalog;
 use super::access::Caller;
 use super::metrics::writer::{EncodeResult, MetricsWriter};
-use super::operation::endpoint::Endpoint;
-use super::operation::error::ApiError;
-use super::operation::list::ListResponse;
-use super::operation::values::{now_rfc3339, rfc3339_from_ms};
 use super::operation::write::write_error;
-use super::operation::{ApiRoute, Call, Operation};
-use crate::config::api_users::UserRole;
+use super::operation::{
+    Admin, ApiError, ApiRoute, Call, Endpoint, ListResponse, Operation, Viewer, endpoints_of, now_rfc3339,
+    rfc3339_from_ms,
+};
 use crate::peer::Handles;
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
-    [
-        Endpoint::of::<GetCatalog>(),
-        Endpoint::of::<PutCatalog>(),
-        Endpoint::of::<DiffCatalog>(),
-        Endpoint::of::<ListRevisions>(),
-        Endpoint::of::<GetRevision>(),
-        Endpoint::of::<RollBack>(),
-    ]
-    .into_iter()
-    .chain(resources::endpoints())
-    .collect()
+    let own = endpoints_of![GetCatalog, PutCatalog, DiffCatalog, ListRevisions, GetRevision, RollBack];
+    own.into_iter().chain(resources::endpoints()).collect()
 }
 
 /// Keys in the response of `GET /api/v1/catalog` other than `desired`. A `PUT` request may send them back; they are
@@ -161,12 +150,9 @@ struct PutCatalog {
 }
 
 impl Operation for PutCatalog {
-    const ROUTE: ApiRoute = ApiRoute::put(
-        "/api/v1/catalog",
-        UserRole::Admin,
-        "Replace the catalog; drains and other runtime state are kept",
-    )
-    .idempotent();
+    const ROUTE: ApiRoute =
+        ApiRoute::put("/api/v1/catalog", Admin, "Replace the catalog; drains and other runtime state are kept")
+            .idempotent();
     type Response = WriteReceipt;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -192,7 +178,7 @@ struct DiffCatalog {
 
 impl Operation for DiffCatalog {
     const ROUTE: ApiRoute =
-        ApiRoute::post("/api/v1/catalog/diff", UserRole::Viewer, "Show what replacing the catalog would change");
+        ApiRoute::post("/api/v1/catalog/diff", Viewer, "Show what replacing the catalog would change");
     type Response = DiffResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -317,8 +303,7 @@ struct RollBack {
 
 impl Operation for RollBack {
     const ROUTE: ApiRoute =
-        ApiRoute::post("/api/v1/catalog/rollback", UserRole::Admin, "Roll back the catalog to an earlier revision")
-            .idempotent();
+        ApiRoute::post("/api/v1/catalog/rollback", Admin, "Roll back the catalog to an earlier revision").idempotent();
     type Response = WriteReceipt;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {

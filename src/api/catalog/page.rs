@@ -12,16 +12,14 @@ use maud::{Markup, html};
 
 use super::{GetCatalog, GetRevision, RevisionResponse, RollBack};
 use crate::api::dashboard::action_pages::hidden_fields;
-use crate::api::dashboard::actions::{Action, SubjectKind};
 use crate::api::dashboard::cache::EventList;
-use crate::api::dashboard::format::{TimeStyle, capitalized, table_head, time_element};
-use crate::api::dashboard::layout::{PageError, pending_notice};
-use crate::api::dashboard::page_context::PageContext;
-use crate::api::dashboard::time_range::{RangeLength, TimeRange};
+use crate::api::dashboard::{
+    Action, PageContext, PageError, RangeLength, SubjectKind, TimeRange, TimeStyle, capitalized, pending_notice,
+    table_head, time_element,
+};
 use crate::api::events::page::missing_peers_notice;
 use crate::api::history::page::range_links;
-use crate::api::operation::Operation;
-use crate::api::operation::values::parse_time;
+use crate::api::operation::{Operation, parse_time};
 
 /// Something that a user did.
 #[derive(Clone, Debug, Eq, PartialEq)]

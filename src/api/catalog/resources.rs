@@ -15,13 +15,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::api::failover::plans::{PlanResponse, request_plan};
-use crate::api::operation::endpoint::Endpoint;
-use crate::api::operation::error::ApiError;
-use crate::api::operation::input::name_schema;
-use crate::api::operation::list::ListResponse;
-use crate::api::operation::lookup::parse_node_id;
-use crate::api::operation::{ApiRoute, Call, Operation};
-use crate::config::api_users::UserRole;
+use crate::api::operation::{
+    Admin, ApiError, ApiRoute, Call, Endpoint, ListResponse, NameText, Operation, endpoints_of, parse_node_id,
+};
 use crate::config::descriptions::descriptions;
 use crate::peer::Handles;
 
@@ -34,12 +30,7 @@ const PATHS: [(ResourceKind, &str, &str); 4] = [
 ];
 
 pub(super) fn endpoints() -> Vec<Endpoint> {
-    let mut all = vec![
-        Endpoint::of::<CreateNode>(),
-        Endpoint::of::<AddNode>(),
-        Endpoint::of::<PutNode>(),
-        Endpoint::of::<DeleteNode>(),
-    ];
+    let mut all = endpoints_of![CreateNode, AddNode, PutNode, DeleteNode];
     for (kind, list, one) in PATHS {
         let summary = format!("Create a {kind}");
         all.push(match kind.id_key() {
@@ -78,7 +69,7 @@ struct CreateResource<const HAS_ID: bool> {
 }
 
 impl<const HAS_ID: bool> Operation for CreateResource<HAS_ID> {
-    const ROUTE: ApiRoute = ApiRoute::post("/api/v1/regions", UserRole::Admin, "Create a region").with_statuses(&[201]);
+    const ROUTE: ApiRoute = ApiRoute::post("/api/v1/regions", Admin, "Create a region").with_statuses(&[201]);
     type Response = WriteReceipt;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -89,20 +80,18 @@ impl<const HAS_ID: bool> Operation for CreateResource<HAS_ID> {
 #[derive(Deserialize, JsonSchema)]
 struct CreateNode {
     /// The pool of the node. Required.
-    #[serde(default)]
-    #[schemars(schema_with = "name_schema")]
-    pool: Option<String>,
+    pool: Option<NameText>,
     #[schemars(schema_with = "new_resource_schema::<true>")]
     body: JsonObject,
 }
 
 impl Operation for CreateNode {
     const ROUTE: ApiRoute =
-        ApiRoute::post("/api/v1/nodes", UserRole::Admin, "Create a node").with_query(&["pool"]).with_statuses(&[201]);
+        ApiRoute::post("/api/v1/nodes", Admin, "Create a node").with_query(&["pool"]).with_statuses(&[201]);
     type Response = WriteReceipt;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        create(call, ResourceKind::Node, self.pool, self.body).await
+        create(call, ResourceKind::Node, self.pool.map(|pool| pool.0), self.body).await
     }
 }
 
@@ -115,7 +104,7 @@ struct AddNode {
 
 impl Operation for AddNode {
     const ROUTE: ApiRoute =
-        ApiRoute::post("/api/v1/pools/{pool}/nodes", UserRole::Admin, "Add a node to a pool").with_statuses(&[201]);
+        ApiRoute::post("/api/v1/pools/{pool}/nodes", Admin, "Add a node to a pool").with_statuses(&[201]);
     type Response = WriteReceipt;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -147,8 +136,8 @@ struct PutResource {
 }
 
 impl Operation for PutResource {
-    const ROUTE: ApiRoute = ApiRoute::put("/api/v1/regions/{region}", UserRole::Admin, "Create or replace a region")
-        .with_statuses(&[200, 201]);
+    const ROUTE: ApiRoute =
+        ApiRoute::put("/api/v1/regions/{region}", Admin, "Create or replace a region").with_statuses(&[200, 201]);
     type Response = WriteReceipt;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -160,20 +149,19 @@ impl Operation for PutResource {
 pub(crate) struct PutNode {
     pub(crate) node: String,
     /// The pool of the node. Required for a new one.
-    #[serde(default)]
-    #[schemars(schema_with = "name_schema")]
-    pub(crate) pool: Option<String>,
+    pub(crate) pool: Option<NameText>,
     pub(crate) body: JsonObject,
 }
 
 impl Operation for PutNode {
-    const ROUTE: ApiRoute = ApiRoute::put("/api/v1/nodes/{node}", UserRole::Admin, "Create or replace a node")
+    const ROUTE: ApiRoute = ApiRoute::put("/api/v1/nodes/{node}", Admin, "Create or replace a node")
         .with_query(&["pool"])
         .with_statuses(&[200, 201]);
     type Response = WriteReceipt;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        put(call, ResourceName { kind: ResourceKind::Node, id: self.node }, self.pool, self.body).await
+        put(call, ResourceName { kind: ResourceKind::Node, id: self.node }, self.pool.map(|pool| pool.0), self.body)
+            .await
     }
 }
 
@@ -213,7 +201,7 @@ struct DeleteResource {
 }
 
 impl Operation for DeleteResource {
-    const ROUTE: ApiRoute = ApiRoute::delete("/api/v1/regions/{region}", UserRole::Admin, "Delete a region");
+    const ROUTE: ApiRoute = ApiRoute::delete("/api/v1/regions/{region}", Admin, "Delete a region");
     type Response = WriteReceipt;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -235,8 +223,7 @@ struct DeleteNode {
 }
 
 impl Operation for DeleteNode {
-    const ROUTE: ApiRoute =
-        ApiRoute::delete("/api/v1/nodes/{node}", UserRole::Admin, "Delete a node").with_statuses(&[200, 202]);
+    const ROUTE: ApiRoute = ApiRoute::delete("/api/v1/nodes/{node}", Admin, "Delete a node").with_statuses(&[200, 202]);
     type Response = NodeDeletion;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {

@@ -11,11 +11,8 @@ use super::{
     BindAccount, CertificateResponse, CheckCertificate, DeleteCertificate, ListCertificates, PutCertificate,
     RenewCertificate,
 };
-use crate::api::client::error::CliError;
-use crate::api::client::format::{or_dash, with_warnings};
-use crate::api::client::table::{Column, format_list};
-use crate::api::client::{OperationArgs, RequestArgs};
-use crate::api::operation::values::join_values;
+use crate::api::client::{CliError, Column, OperationArgs, RequestArgs, format_list, or_dash, with_warnings};
+use crate::api::operation::join_values;
 
 /// Maximum size of the file with the key of an account binding.
 const KEY_FILE_BYTES_MAX: usize = 4 * 1024;

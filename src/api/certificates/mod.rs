@@ -19,23 +19,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::metrics::writer::{EncodeResult, MetricsWriter};
-use super::operation::endpoint::Endpoint;
-use super::operation::error::ApiError;
-use super::operation::list::ListResponse;
-use super::operation::values::rfc3339_from_ms;
-use super::operation::{ApiRoute, Call, Operation};
-use crate::config::api_users::UserRole;
+use super::operation::{
+    Admin, ApiError, ApiRoute, Call, Endpoint, ListResponse, Operation, Operator, endpoints_of, rfc3339_from_ms,
+};
 use crate::peer::Handles;
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
-    vec![
-        Endpoint::of::<ListCertificates>(),
-        Endpoint::of::<PutCertificate>(),
-        Endpoint::of::<DeleteCertificate>(),
-        Endpoint::of::<RenewCertificate>(),
-        Endpoint::of::<CheckCertificate>(),
-        Endpoint::of::<BindAccount>(),
-    ]
+    endpoints_of![ListCertificates, PutCertificate, DeleteCertificate, RenewCertificate, CheckCertificate, BindAccount]
 }
 
 /// A certificate that the cluster orders, or one in a file of the peer that responds.
@@ -152,7 +142,7 @@ struct PutCertificate {
 impl Operation for PutCertificate {
     const ROUTE: ApiRoute = ApiRoute::put(
         "/api/v1/certificates/{certificate}",
-        UserRole::Admin,
+        Admin,
         "Add a certificate to the catalog, or replace its names",
     );
     type Response = WriteReceipt;
@@ -183,11 +173,8 @@ struct DeleteCertificate {
 }
 
 impl Operation for DeleteCertificate {
-    const ROUTE: ApiRoute = ApiRoute::delete(
-        "/api/v1/certificates/{certificate}",
-        UserRole::Admin,
-        "Remove a certificate from the catalog",
-    );
+    const ROUTE: ApiRoute =
+        ApiRoute::delete("/api/v1/certificates/{certificate}", Admin, "Remove a certificate from the catalog");
     type Response = WriteReceipt;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -215,7 +202,7 @@ struct RenewCertificate {
 
 impl Operation for RenewCertificate {
     const ROUTE: ApiRoute =
-        ApiRoute::post("/api/v1/certificates/{certificate}/renew", UserRole::Operator, "Order a certificate now");
+        ApiRoute::post("/api/v1/certificates/{certificate}/renew", Operator, "Order a certificate now");
     type Response = CertificateResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -243,7 +230,7 @@ struct CheckCertificate {
 impl Operation for CheckCertificate {
     const ROUTE: ApiRoute = ApiRoute::post(
         "/api/v1/certificates/{certificate}/check",
-        UserRole::Operator,
+        Operator,
         "Check whether a certificate can be ordered for a name",
     );
     type Response = CheckResponse;
@@ -272,8 +259,7 @@ struct BindAccount {
 }
 
 impl Operation for BindAccount {
-    const ROUTE: ApiRoute =
-        ApiRoute::put("/api/v1/acme/binding", UserRole::Admin, "Set the key of an external account binding");
+    const ROUTE: ApiRoute = ApiRoute::put("/api/v1/acme/binding", Admin, "Set the key of an external account binding");
     type Response = BindingResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {

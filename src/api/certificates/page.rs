@@ -4,12 +4,10 @@ use axum::response::Response;
 use maud::{Markup, html};
 
 use super::{CertificateResponse, PutCertificate, RenewCertificate, all_certificates};
-use crate::api::dashboard::actions::{Action, SubjectKind};
-use crate::api::dashboard::format::{TimeStyle, capitalized, table_head, time_element, with_code};
-use crate::api::dashboard::page_context::PageContext;
-use crate::api::dashboard::runs::ActionOutcome;
-use crate::api::operation::Operation;
-use crate::api::operation::values::parse_time;
+use crate::api::dashboard::{
+    Action, ActionOutcome, PageContext, SubjectKind, TimeStyle, capitalized, table_head, time_element, with_code,
+};
+use crate::api::operation::{Operation, parse_time};
 
 /// `GET /ui/certificates`: the certificates.
 pub(crate) async fn show(page: PageContext) -> Response {

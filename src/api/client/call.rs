@@ -409,7 +409,7 @@ mod tests {
         };
         let request = async {
             let list = api.call(&ListNodes { pool: None }).await.unwrap().json;
-            let error = api.call(&ListNodes { pool: Some("x".to_owned()) }).await.unwrap_err();
+            let error = api.call(&ListNodes { pool: Some("x".to_owned().into()) }).await.unwrap_err();
             (list, error)
         };
         let (request_lines, (list, error)) = tokio::join!(respond, request);

@@ -20,9 +20,14 @@ use clap::Args;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use self::call::{Callable, Reply};
-use self::connection::ApiConnection;
-use self::error::CliError;
+pub(crate) use self::call::{ApiCallError, Callable, Reply, retain_items};
+pub(crate) use self::connection::ApiConnection;
+pub(crate) use self::error::CliError;
+pub(crate) use self::format::{
+    describe_revision, format_count, format_duration, format_ms, format_number, format_warnings, missing_peers_text,
+    or_dash, with_warnings,
+};
+pub(crate) use self::table::{Column, format_list, format_response, format_table};
 
 /// Options of commands that send a request to a peer
 #[derive(Clone, Debug, Args)]

@@ -10,14 +10,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{CompatObject, find_region, pool_of_region};
-use crate::api::operation::error::ApiError;
-use crate::api::operation::input::name_schema;
-use crate::api::operation::lookup::{find_pool, group_by_region};
-use crate::api::operation::values::{now_rfc3339, to_ms};
+use super::{CompatObject, pool_of_region};
 use crate::api::operation::write::find_resource_mut;
-use crate::api::operation::{ApiRoute, Call, Operation};
-use crate::config::api_users::UserRole;
+use crate::api::operation::{
+    Admin, ApiError, ApiRoute, Call, NameText, Operation, find_name, find_pool, group_by_region, now_rfc3339, to_ms,
+};
 
 /// Name of the node label with the address of a node in a Tailscale network.
 const TAILSCALE_IP: &str = "tailscale_ip";
@@ -43,9 +40,7 @@ struct CountryNodeResponse<'a> {
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct GetStats {
     /// Pool to use. Default: all pools, or the only one that is possible.
-    #[serde(default)]
-    #[schemars(schema_with = "name_schema")]
-    pool: Option<String>,
+    pool: Option<NameText>,
 }
 
 impl Operation for GetStats {
@@ -104,9 +99,7 @@ impl Operation for GetStats {
 pub(super) struct GetBestNode {
     country: String,
     /// Pool to use. Default: all pools, or the only one that is possible.
-    #[serde(default)]
-    #[schemars(schema_with = "name_schema")]
-    pool: Option<String>,
+    pool: Option<NameText>,
 }
 
 impl Operation for GetBestNode {
@@ -120,8 +113,8 @@ impl Operation for GetBestNode {
         let view = call.handles.view.load();
         let pool = find_pool(&view, self.pool.as_deref())?;
         let by_region = group_by_region(&view, pool.as_ref());
-        let (region, nodes) = find_region(&by_region, &self.country)?;
-        let best = nodes.iter().map(|(_, node)| node).filter(|node| node.is_usable()).max_by(|a, b| {
+        let region = find_name("region", &self.country, by_region.keys().copied())?;
+        let best = by_region[&region].iter().map(|(_, node)| node).filter(|node| node.is_usable()).max_by(|a, b| {
             let fewer = || b.live.in_flight_everywhere().cmp(&a.live.in_flight_everywhere());
             let backups_last = b.node.backup.cmp(&a.node.backup);
             backups_last.then_with(|| a.health_score().total_cmp(&b.health_score())).then_with(fewer)
@@ -187,19 +180,14 @@ impl Operation for ListStrategies {
 pub(super) struct SetStrategy {
     country: String,
     /// Pool to use. Default: all pools, or the only one that is possible.
-    #[serde(default)]
-    #[schemars(schema_with = "name_schema")]
-    pool: Option<String>,
+    pool: Option<NameText>,
     strategy: String,
 }
 
 impl Operation for SetStrategy {
-    const ROUTE: ApiRoute = ApiRoute::put(
-        "/api/load-balancer/strategy/{country}",
-        UserRole::Admin,
-        "Set the load-balancing strategy for a country",
-    )
-    .with_query(&["pool"]);
+    const ROUTE: ApiRoute =
+        ApiRoute::put("/api/load-balancer/strategy/{country}", Admin, "Set the load-balancing strategy for a country")
+            .with_query(&["pool"]);
     type Response = CompatObject;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {

@@ -14,7 +14,7 @@ use std::convert::identity;
 use std::sync::Arc;
 
 use evenkeel_cluster::catalog::JsonObject;
-use evenkeel_core::model::{PoolName, RegionName};
+use evenkeel_core::model::PoolName;
 use evenkeel_core::view::{PoolView, View};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -23,37 +23,38 @@ use serde_json::{Value, json};
 use self::scaling::ScaleCountry;
 use super::failover::plans::MoveNode;
 use super::failover::status::GetFailover;
-use super::operation::endpoint::Endpoint;
-use super::operation::error::ApiError;
-use super::operation::lookup::{NodesByRegion, PoolNode, find_pool, group_by_region, scaled_regions};
-use super::operation::values::now_rfc3339;
-use super::operation::{ApiRoute, Call, Operation};
+use super::operation::{
+    ApiError, ApiRoute, Call, Endpoint, Operation, endpoints_of, find_pool, group_by_region, now_rfc3339,
+    scaled_regions,
+};
 use super::reports::forecast::GetForecast;
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
-    vec![
-        Endpoint::of::<GetSettings>(),
-        Endpoint::of::<countries::GetStats>(),
-        Endpoint::of::<countries::GetBestNode>(),
-        Endpoint::of::<countries::ListStrategies>(),
-        Endpoint::of::<countries::SetStrategy>(),
-        Endpoint::of::<countries::ListCountryNodes>(),
-        Endpoint::of::<countries::GetCurrentMetrics>(),
-        Endpoint::of::<regional::GetRegionStatus>(),
-        Endpoint::of::<regional::ListRegions>(),
-        Endpoint::of::<regional::SetRegionStrategy>(),
-        Endpoint::of::<regional::AddRegionEndpoint>(),
-        Endpoint::of::<regional::RemoveRegionEndpoints>(),
-        Endpoint::of::<regional::TriggerShift>(),
-        Endpoint::of::<rules::ListRules>(),
-        Endpoint::of::<rules::CreateRule>(),
-        Endpoint::of::<rules::DeleteRule>(),
-        Endpoint::of::<report::GetCountryReport>(),
-        Endpoint::of::<speed_tests::GetSpeedSummary>(),
-        Endpoint::of::<speed_tests::ListNodeSpeeds>(),
-        Endpoint::of::<speed_tests::TestAllNodes>(),
-        Endpoint::of::<speed_tests::TestOneNode>(),
-        Endpoint::of::<ScaleCountry>(),
+    let own = endpoints_of![
+        GetSettings,
+        countries::GetStats,
+        countries::GetBestNode,
+        countries::ListStrategies,
+        countries::SetStrategy,
+        countries::ListCountryNodes,
+        countries::GetCurrentMetrics,
+        regional::GetRegionStatus,
+        regional::ListRegions,
+        regional::SetRegionStrategy,
+        regional::AddRegionEndpoint,
+        regional::RemoveRegionEndpoints,
+        regional::TriggerShift,
+        rules::ListRules,
+        rules::CreateRule,
+        rules::DeleteRule,
+        report::GetCountryReport,
+        speed_tests::GetSpeedSummary,
+        speed_tests::ListNodeSpeeds,
+        speed_tests::TestAllNodes,
+        speed_tests::TestOneNode,
+        ScaleCountry
+    ];
+    let variants = [
         Endpoint::variant(
             "/api/load-balancer/scale-down/{country}",
             "Stop a node in a country, if it was started by scaling",
@@ -70,23 +71,14 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         Endpoint::variant("/api/failover/force/{node}", "Move a node to another server", identity::<MoveNode>),
         Endpoint::variant("/api/failover/status", "Same as /api/v1/failover", identity::<GetFailover>),
         Endpoint::variant("/api/v1/lb/failover/status", "Same as /api/v1/failover", identity::<GetFailover>),
-    ]
+    ];
+    own.into_iter().chain(variants).collect()
 }
 
 // A response in the format of another system. The OpenAPI document only says that it is an object.
 #[derive(JsonSchema, Serialize)]
 #[schemars(inline)]
 pub(crate) struct CompatObject(#[schemars(with = "JsonObject")] Value);
-
-/// Returns a region with its nodes.
-fn find_region<'v, 'm>(
-    by_region: &'m NodesByRegion<'v>,
-    name: &str,
-) -> Result<(&'v RegionName, &'m [PoolNode<'v>]), ApiError> {
-    let found = by_region.iter().find(|(region, _)| region.as_str() == name);
-    let names = || by_region.keys().map(|region| region.as_str());
-    found.map(|(region, nodes)| (*region, &nodes[..])).ok_or_else(|| ApiError::unknown("region", name, names()))
-}
 
 /// Returns the pool with this name, or without a name the only pool that has nodes in the region or, if none has, is
 /// scaled there.
@@ -153,7 +145,7 @@ impl Operation for GetSettings {
 
 #[cfg(test)]
 mod tests {
-    use evenkeel_core::model::{Catalog, Member, Members, Pool, Scaling};
+    use evenkeel_core::model::{Catalog, Member, Members, Pool, RegionName, Scaling};
     use evenkeel_core::sys;
     use evenkeel_core::view::first_view;
 
@@ -172,7 +164,7 @@ mod tests {
         assert_eq!(pool_of_region(&view, "jp", None).unwrap().as_str(), "jp-exits");
         assert!(pool_of_region(&view, "uk", None).is_err());
         let by_region = group_by_region(&view, Some(&"us-exits".parse().unwrap()));
-        assert!(find_region(&by_region, "us").is_ok_and(|(_, nodes)| nodes.is_empty()));
+        assert!(by_region[&"us".parse::<RegionName>().unwrap()].is_empty());
         assert_eq!(group_by_region(&view, None).into_keys().map(RegionName::as_str).collect::<Vec<_>>(), ["jp", "us"]);
     }
 }

@@ -8,7 +8,7 @@ use evenkeel_core::model::NodeAddress;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::api::operation::error::ApiError;
+use crate::api::operation::ApiError;
 use crate::api::operation::write::{find_resource_mut, resource_list_mut};
 
 /// Default pool for the endpoints of regions. The environment variable `REGIONAL_ENDPOINTS` creates the same pool.

@@ -12,13 +12,10 @@ use serde_json::{Map, Value, json};
 use super::CompatObject;
 use super::region_endpoints::{POOL, add_endpoint, remove_endpoints};
 use crate::api::failover::regions::ShiftRegion;
-use crate::api::operation::error::ApiError;
-use crate::api::operation::input::name_schema;
-use crate::api::operation::lookup::{find_pool, group_by_region};
-use crate::api::operation::values::{now_rfc3339, to_ms};
 use crate::api::operation::write::resource_list_mut;
-use crate::api::operation::{ApiRoute, Call, Operation};
-use crate::config::api_users::UserRole;
+use crate::api::operation::{
+    Admin, ApiError, ApiRoute, Call, NameText, Operation, Operator, find_pool, group_by_region, now_rfc3339, to_ms,
+};
 use crate::peer::Handles;
 
 fn region_rows(view: &View) -> Vec<Value> {
@@ -107,9 +104,7 @@ impl Operation for ListRegions {
 #[schemars(rename = "RegionStrategyAsked")]
 pub(super) struct SetRegionStrategy {
     /// Pool to use. Default: all pools, or the only one that is possible.
-    #[serde(default)]
-    #[schemars(schema_with = "name_schema")]
-    pool: Option<String>,
+    pool: Option<NameText>,
 
     strategy: String,
     /// Must be empty. To set the weight of a region, use `PUT /api/v1/regions/{region}`.
@@ -119,8 +114,7 @@ pub(super) struct SetRegionStrategy {
 
 impl Operation for SetRegionStrategy {
     const ROUTE: ApiRoute =
-        ApiRoute::put("/api/v1/lb/strategy", UserRole::Admin, "Set the strategy that selects a region")
-            .with_query(&["pool"]);
+        ApiRoute::put("/api/v1/lb/strategy", Admin, "Set the strategy that selects a region").with_query(&["pool"]);
     type Response = CompatObject;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -177,9 +171,7 @@ fn uses_pool(route: &Value, pool: &str) -> bool {
 #[schemars(rename = "RegionAsked")]
 pub(super) struct AddRegionEndpoint {
     /// Pool with the endpoints. Default: `regions`.
-    #[serde(default)]
-    #[schemars(schema_with = "name_schema")]
-    pool: Option<String>,
+    pool: Option<NameText>,
 
     region: RegionName,
     endpoint: NodeAddress,
@@ -188,7 +180,7 @@ pub(super) struct AddRegionEndpoint {
 }
 
 impl Operation for AddRegionEndpoint {
-    const ROUTE: ApiRoute = ApiRoute::post("/api/v1/lb/regions", UserRole::Admin, "Add an endpoint to a region")
+    const ROUTE: ApiRoute = ApiRoute::post("/api/v1/lb/regions", Admin, "Add an endpoint to a region")
         .with_query(&["pool"])
         .with_statuses(&[201]);
     type Response = CompatObject;
@@ -228,17 +220,12 @@ impl Operation for AddRegionEndpoint {
 pub(super) struct RemoveRegionEndpoints {
     region: String,
     /// Pool with the endpoints. Default: `regions`.
-    #[serde(default)]
-    #[schemars(schema_with = "name_schema")]
-    pool: Option<String>,
+    pool: Option<NameText>,
 }
 
 impl Operation for RemoveRegionEndpoints {
-    const ROUTE: ApiRoute = ApiRoute::delete(
-        "/api/v1/lb/regions/{region}",
-        UserRole::Admin,
-        "Remove the endpoints of a region from a pool",
-    );
+    const ROUTE: ApiRoute =
+        ApiRoute::delete("/api/v1/lb/regions/{region}", Admin, "Remove the endpoints of a region from a pool");
     type Response = CompatObject;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -264,8 +251,7 @@ pub(super) struct TriggerShift {
 }
 
 impl Operation for TriggerShift {
-    const ROUTE: ApiRoute =
-        ApiRoute::post("/api/v1/lb/failover/trigger", UserRole::Operator, "Shift traffic away from a region");
+    const ROUTE: ApiRoute = ApiRoute::post("/api/v1/lb/failover/trigger", Operator, "Shift traffic away from a region");
     type Response = WriteReceipt;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {

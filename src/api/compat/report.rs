@@ -9,9 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::CompatObject;
-use crate::api::operation::error::ApiError;
-use crate::api::operation::values::now_rfc3339;
-use crate::api::operation::{ApiRoute, Call, Operation};
+use crate::api::operation::{ApiError, ApiRoute, Call, Operation, now_rfc3339};
 use crate::api::reports::build_report;
 
 #[derive(Deserialize, JsonSchema)]

@@ -9,9 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::{CompatObject, pool_of_region};
-use crate::api::operation::error::ApiError;
-use crate::api::operation::{ApiRoute, Call, Operation};
-use crate::config::api_users::UserRole;
+use crate::api::operation::{Admin, ApiError, ApiRoute, Call, Operation};
 use crate::peer::BoundListener;
 
 /// Name of each condition in a rule, and its names in `when` of a route: for proxy listeners, and for all others.
@@ -146,8 +144,7 @@ pub(super) struct CreateRule {
 }
 
 impl Operation for CreateRule {
-    const ROUTE: ApiRoute =
-        ApiRoute::post("/api/load-balancer/rules", UserRole::Admin, "Create a rule").with_statuses(&[201]);
+    const ROUTE: ApiRoute = ApiRoute::post("/api/load-balancer/rules", Admin, "Create a rule").with_statuses(&[201]);
     type Response = CompatObject;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -299,7 +296,7 @@ pub(super) struct DeleteRule {
 }
 
 impl Operation for DeleteRule {
-    const ROUTE: ApiRoute = ApiRoute::delete("/api/load-balancer/rules/{id}", UserRole::Admin, "Delete a rule");
+    const ROUTE: ApiRoute = ApiRoute::delete("/api/load-balancer/rules/{id}", Admin, "Delete a rule");
     type Response = CompatObject;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {

@@ -7,10 +7,7 @@ use serde::Deserialize;
 
 use crate::api::failover::find_region;
 use crate::api::failover::plans::{PlanResponse, ScaleDirection, ScalePool, plan_error};
-use crate::api::operation::error::ApiError;
-use crate::api::operation::input::name_schema;
-use crate::api::operation::{ApiRoute, Call, Operation};
-use crate::config::api_users::UserRole;
+use crate::api::operation::{ApiError, ApiRoute, Call, NameText, Operation, Operator};
 use crate::peer::Handles;
 
 /// Without a pool, it is the only one with scaling in the country, never one that is only scaled elsewhere.
@@ -18,23 +15,21 @@ use crate::peer::Handles;
 pub(super) struct ScaleCountry {
     country: String,
     /// Pool to use. Default: all pools, or the only one that is possible.
-    #[serde(default)]
-    #[schemars(schema_with = "name_schema")]
-    pool: Option<String>,
+    pool: Option<NameText>,
     #[serde(skip)]
     pub(super) is_down: bool,
 }
 
 impl Operation for ScaleCountry {
     const ROUTE: ApiRoute =
-        ApiRoute::post("/api/load-balancer/scale-up/{country}", UserRole::Operator, "Start a node in a country")
+        ApiRoute::post("/api/load-balancer/scale-up/{country}", Operator, "Start a node in a country")
             .with_query(&["pool"])
             .with_statuses(&[202]);
     type Response = PlanResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let region = find_region(&call.handles, &self.country)?;
-        let pool = self.pool.map_or_else(|| find_scaled_pool(&call.handles, &region), Ok)?;
+        let pool = self.pool.map_or_else(|| find_scaled_pool(&call.handles, &region), |pool| Ok(pool.0))?;
         let direction = if self.is_down { ScaleDirection::Down } else { ScaleDirection::Up };
         ScalePool { pool, region: self.country, direction }.run(call).await
     }

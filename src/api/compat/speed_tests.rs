@@ -10,12 +10,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::CompatObject;
-use crate::api::operation::error::ApiError;
-use crate::api::operation::values::now_rfc3339;
-use crate::api::operation::{ApiRoute, Call, Operation};
+use crate::api::operation::{ApiError, ApiRoute, Call, Operation, Operator, now_rfc3339};
 use crate::api::speed_tests::run::{SpeedTestTargets, SpeedTestsResponse};
 use crate::api::speed_tests::{ListNodeSpeedTests, SpeedTestSummary};
-use crate::config::api_users::UserRole;
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct GetSpeedSummary {}
@@ -67,8 +64,7 @@ pub(super) struct TestAllNodes {
 }
 
 impl Operation for TestAllNodes {
-    const ROUTE: ApiRoute =
-        ApiRoute::post("/api/speed-test/run-all", UserRole::Operator, "Run speed tests of all nodes now");
+    const ROUTE: ApiRoute = ApiRoute::post("/api/speed-test/run-all", Operator, "Run speed tests of all nodes now");
     type Response = SpeedTestsResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -88,8 +84,7 @@ pub(super) struct TestOneNode {
 }
 
 impl Operation for TestOneNode {
-    const ROUTE: ApiRoute =
-        ApiRoute::post("/api/speed-test/node/{node}", UserRole::Operator, "Run a speed test of a node now");
+    const ROUTE: ApiRoute = ApiRoute::post("/api/speed-test/node/{node}", Operator, "Run a speed test of a node now");
     type Response = CompatObject;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::Extension;
 use axum::extract::{Path, State};
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use evenkeel_cluster::catalog::Etag;
 use evenkeel_cluster::election::IdempotencyId;
@@ -30,11 +30,8 @@ const ID_FIELD: &str = "id";
 /// Returns the action with this name, if the visitor may do it.
 fn find_allowed_action(dashboard: &Dashboard, name: &str, visitor: &Visitor) -> Result<&'static Action, PageError> {
     let Some(action) = dashboard.actions.iter().copied().flatten().find(|action| action.name == name) else {
-        return Err(PageError {
-            status: StatusCode::NOT_FOUND,
-            message: "There is no such action".to_owned(),
-            hint: "Choose an action on the page of a node, a region or a pool.".to_owned(),
-        });
+        let hint = "Choose an action on the page of a node, a region or a pool.";
+        return Err(PageError::not_found("There is no such action", hint));
     };
     visitor.caller.require(action.route.access)?;
     Ok(action)
@@ -157,11 +154,8 @@ pub(crate) async fn start(
 /// `GET /ui/runs/{id}`: the result of an action.
 pub(crate) async fn show_run(page: PageContext, Path(id): Path<String>) -> Result<Response, PageError> {
     let Some(run) = page.dashboard.runs.get(&id) else {
-        return Err(PageError {
-            status: StatusCode::NOT_FOUND,
-            message: "The result of this action is not known any more".to_owned(),
-            hint: "The list of changes shows what was done.".to_owned(),
-        });
+        let hint = "The list of changes shows what was done.";
+        return Err(PageError::not_found("The result of this action is not known any more", hint));
     };
     let content = html! {
         h1 { (run.title) }

@@ -5,17 +5,17 @@ use std::pin::Pin;
 use std::str::FromStr;
 
 use evenkeel_cluster::catalog::WriteReceipt;
+use evenkeel_core::http_client::percent_encode;
 use evenkeel_core::model::RegionName;
 use evenkeel_core::view::View;
 use serde::Serialize;
 
 use super::Dashboard;
 use super::layout::PageError;
-use super::query::{link, percent_encode};
+use super::query::link;
 use super::runs::ActionOutcome;
 use super::visitor::{ConfirmedForm, Visitor};
-use crate::api::operation::error::ApiError;
-use crate::api::operation::{ApiRoute, Operation};
+use crate::api::operation::{ApiError, ApiRoute, Operation};
 
 /// A kind of thing that actions are about.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

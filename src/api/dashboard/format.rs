@@ -2,10 +2,9 @@
 
 use maud::{Markup, html};
 
-use crate::api::operation::values::rfc3339_from_ms;
+use crate::api::operation::{HOUR_MS, rfc3339_from_ms};
 
 const MINUTE_MS: u64 = 60_000;
-const HOUR_MS: u64 = 60 * MINUTE_MS;
 const DAY_MS: u64 = 24 * HOUR_MS;
 
 /// Parts of a time that a page shows.
@@ -107,11 +106,6 @@ pub(crate) fn with_code(text: &str) -> Markup {
         return html! { (text) };
     }
     html! { @for (at, part) in parts.iter().enumerate() { @if at % 2 == 0 { (part) } @else { code { (part) } } } }
-}
-
-/// Joins names with commas.
-pub(crate) fn join_names(names: &[impl ToString]) -> String {
-    names.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
 /// Begins a text with a capital letter.

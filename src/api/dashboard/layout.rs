@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::format::{TimeStyle, capitalized, time_element};
 use super::visitor::TOKEN_FIELD;
-use crate::api::operation::error::{ApiError, ErrorResponse};
+use crate::api::operation::{ApiError, ErrorResponse};
 
 /// Directives for browsers: a page loads only the files of its own peer, and no other site can show it in a frame.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self' data:; \
@@ -164,6 +164,10 @@ pub(crate) struct PageError {
 impl PageError {
     pub(crate) fn bad_request(message: &str, hint: &str) -> Self {
         Self { status: StatusCode::BAD_REQUEST, message: message.to_owned(), hint: hint.to_owned() }
+    }
+
+    pub(crate) fn not_found(message: &str, hint: &str) -> Self {
+        Self { status: StatusCode::NOT_FOUND, ..Self::bad_request(message, hint) }
     }
 
     /// Creates the error of a form without a valid page token.

@@ -38,18 +38,25 @@ use evenkeel_core::model::SpeedTestResult;
 use serde::Serialize;
 use tokio::time::timeout;
 
-use self::actions::Action;
 use self::cache::{EventList, QueryCache};
-use self::layout::PageError;
 use self::runs::ActionRuns;
 use self::visitor::Visitor;
 use super::access::Authenticator;
 use super::access::gate::ChangeRecord;
 use super::history::traffic::{NodeTrafficList, TrafficHistory};
-use super::operation::error::ApiError;
-use super::operation::input::InputLayout;
-use super::operation::{ApiState, Call, Operation};
+use super::operation::{ApiError, ApiState, Call, InputLayout, Operation};
 use crate::peer::Handles;
+
+pub(crate) use self::actions::{Action, ActionField, ActionInput, FieldKind, SubjectKind};
+pub(crate) use self::format::{
+    Column, TimeStyle, capitalized, elapsed_time, format_duration, format_measurement, format_number,
+    replace_underscores, table_head, time_element, with_code,
+};
+pub(crate) use self::layout::{PageError, health_class_symbol_word, pending_notice};
+pub(crate) use self::page_context::{PageContext, dashboard_address};
+pub(crate) use self::query::{FilterProblem, PageQuery, describe_filter_problems, link};
+pub(crate) use self::runs::ActionOutcome;
+pub(crate) use self::time_range::{RangeLength, TimeRange};
 
 pub(crate) use self::routes::{add_pages, redirect_browser_to_dashboard, show_error_if_page};
 

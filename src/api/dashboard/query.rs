@@ -6,6 +6,7 @@
 
 use axum::extract::Query;
 use axum::http::Uri;
+use evenkeel_core::http_client::percent_encode;
 use maud::{Markup, html};
 
 /// The query parameters of a page. Empty ones are left out.
@@ -42,18 +43,6 @@ pub(crate) fn link(path: &str, query: &[(&str, &str)]) -> String {
         text.push_str(&format!("{name}={}", percent_encode(value)));
     }
     text
-}
-
-/// Encodes a text as a segment of a path or as a query value (RFC 3986 section 2.1).
-pub(crate) fn percent_encode(text: &str) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => encoded.push(char::from(byte)),
-            _ => encoded.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    encoded
 }
 
 /// A filter with an invalid or unknown value.

@@ -44,11 +44,7 @@ pub(crate) fn add_pages(router: Router, pages: Router<Dashboard>, dashboard: Das
 }
 
 async fn page_not_found(uri: Uri) -> PageError {
-    PageError {
-        status: StatusCode::NOT_FOUND,
-        message: format!("There is no page {}", uri.path()),
-        hint: "The address may be misspelled.".to_owned(),
-    }
+    PageError::not_found(&format!("There is no page {}", uri.path()), "The address may be misspelled.")
 }
 
 /// Sends browsers from `/` to the dashboard. Programs get the same response as before.

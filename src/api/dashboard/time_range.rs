@@ -3,8 +3,7 @@
 use std::ops::Range;
 
 use super::query::PageQuery;
-
-const HOUR_MS: u64 = 3_600_000;
+use crate::api::operation::HOUR_MS;
 
 /// The length of a period.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]

@@ -11,8 +11,7 @@ use axum::response::{IntoResponse, Response};
 use super::layout::PageError;
 use super::{Dashboard, login};
 use crate::api::access::{ApiClient, Caller, SessionUse, UserRole, session_id};
-use crate::api::operation::ApiRoute;
-use crate::api::operation::error::ApiError;
+use crate::api::operation::{ApiError, ApiRoute};
 
 /// Header of requests with which an open page updates itself. They do not keep a session alive.
 const REFRESH: HeaderName = HeaderName::from_static("evenkeel-refresh");

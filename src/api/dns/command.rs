@@ -1,12 +1,9 @@
 //! `evenkeel explain --dns`: which addresses a client gets for a name, and why.
 
 use super::{DnsCandidateResponse, DnsExplanationResponse, ExplainDns, RegionResult};
-use crate::api::client::RequestArgs;
-use crate::api::client::error::CliError;
-use crate::api::client::format::{format_number, or_dash};
-use crate::api::client::table::{Column, format_table};
+use crate::api::client::{CliError, Column, RequestArgs, format_number, format_table, or_dash};
 use crate::api::explain::response::describe_issues;
-use crate::api::operation::values::join_values;
+use crate::api::operation::join_values;
 
 /// Runs `evenkeel explain --dns`.
 pub(crate) async fn explain_dns(request: &RequestArgs, operation: &ExplainDns, color: bool) -> Result<(), CliError> {

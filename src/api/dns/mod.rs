@@ -15,15 +15,11 @@ use serde::{Deserialize, Serialize};
 
 use super::explain::response::NodeIssue;
 use super::metrics::writer::{EncodeResult, MetricsWriter};
-use super::operation::endpoint::Endpoint;
-use super::operation::error::ApiError;
-use super::operation::input::{ip_schema, parse_client_ip};
-use super::operation::values::Open;
-use super::operation::{ApiRoute, Call, Operation};
+use super::operation::{ApiError, ApiRoute, Call, Endpoint, IpText, Open, Operation, endpoints_of, parse_client_ip};
 use crate::peer::Handles;
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
-    vec![Endpoint::of::<ExplainDns>()]
+    endpoints_of![ExplainDns]
 }
 
 #[derive(Deserialize, JsonSchema, Serialize)]
@@ -32,9 +28,7 @@ pub(crate) struct ExplainDns {
     #[schemars(length(min = 1), example = &"www.example.com")]
     pub(crate) name: String,
     /// Address of the client: the client subnet in the query, or else the resolver. Default: 127.0.0.1.
-    #[serde(default)]
-    #[schemars(schema_with = "ip_schema")]
-    pub(crate) from: Option<String>,
+    pub(crate) from: Option<IpText>,
     /// Record type: IPv4 or IPv6 addresses. Default: A.
     #[serde(rename = "type")]
     #[schemars(extend("enum" = ["A", "AAAA"]))]

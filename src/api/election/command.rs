@@ -3,10 +3,8 @@
 use clap::{Args, Subcommand};
 
 use super::{AddElector, ElectorResponse, ElectorsChanged, GetLeader, LeaderResponse, ListElectors, RemoveElector};
-use crate::api::client::error::CliError;
-use crate::api::client::table::{Column, format_list};
-use crate::api::client::{OperationArgs, RequestArgs, confirm};
-use crate::api::operation::values::join_values;
+use crate::api::client::{CliError, Column, OperationArgs, RequestArgs, confirm, format_list};
+use crate::api::operation::join_values;
 
 #[derive(Clone, Debug, Args)]
 #[command(

@@ -18,22 +18,14 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use super::metrics::writer::{EncodeResult, MetricsWriter};
-use super::operation::endpoint::Endpoint;
-use super::operation::error::{ApiError, ServerErrorCode};
-use super::operation::list::ListResponse;
-use super::operation::values::{Open, rfc3339};
-use super::operation::{ApiRoute, Call, Operation};
+use super::operation::{
+    Admin, ApiError, ApiRoute, Call, Endpoint, ListResponse, Open, Operation, ServerErrorCode, endpoints_of, rfc3339,
+};
 use super::peers::all_peers;
-use crate::config::api_users::UserRole;
 use crate::peer::Handles;
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
-    vec![
-        Endpoint::of::<GetLeader>(),
-        Endpoint::of::<ListElectors>(),
-        Endpoint::of::<AddElector>(),
-        Endpoint::of::<RemoveElector>(),
-    ]
+    endpoints_of![GetLeader, ListElectors, AddElector, RemoveElector]
 }
 
 /// Interval at which a request to forget an elector checks whether there is a leader.
@@ -181,7 +173,7 @@ struct AddElector {
 }
 
 impl Operation for AddElector {
-    const ROUTE: ApiRoute = ApiRoute::post("/api/v1/electors", UserRole::Admin, "Add an elector").with_statuses(&[201]);
+    const ROUTE: ApiRoute = ApiRoute::post("/api/v1/electors", Admin, "Add an elector").with_statuses(&[201]);
     type Response = ElectorsChanged;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -202,7 +194,7 @@ struct RemoveElector {
 }
 
 impl Operation for RemoveElector {
-    const ROUTE: ApiRoute = ApiRoute::delete("/api/v1/electors/{id}", UserRole::Admin, "Remove an elector");
+    const ROUTE: ApiRoute = ApiRoute::delete("/api/v1/electors/{id}", Admin, "Remove an elector");
     type Response = ElectorsChanged;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {

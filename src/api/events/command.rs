@@ -7,15 +7,10 @@ use tokio::time::sleep;
 
 use super::response::EventResponse;
 use super::{FollowEvents, LAST_EVENT_ID, ListEvents, STREAM};
-use crate::api::client::call::{ApiCallError, Reply};
-use crate::api::client::error::CliError;
-use crate::api::client::table::Column;
 use crate::api::client::transport::ApiRequest;
-use crate::api::client::{OperationArgs, RequestArgs};
+use crate::api::client::{ApiCallError, CliError, Column, OperationArgs, Reply, RequestArgs};
 use crate::api::history::filter::show_matches;
-use crate::api::operation::Operation;
-use crate::api::operation::error::{ErrorResponse, SERVER_ERROR_CODES};
-use crate::api::operation::values::join_values;
+use crate::api::operation::{ErrorResponse, Operation, SERVER_ERROR_CODES, join_values};
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct EventsArgs {
@@ -40,7 +35,7 @@ pub(crate) async fn events(args: &EventsArgs, color: bool) -> Result<(), CliErro
         return print_new_events(request, FollowEvents { events: operation.clone() }).await;
     }
     let no_match =
-        operation.scope.no_match_text("events", "24 hours", operation.kind.as_ref().map(|kind| ("kind", kind)));
+        operation.scope.no_match_text("events", "24 hours", operation.kind.as_deref().map(|kind| ("kind", kind)));
     show_matches(request, operation, &COLUMNS, &no_match, color).await
 }
 

@@ -22,14 +22,13 @@ use self::response::EventResponse;
 use super::access::Caller;
 use super::catalog::visible::{visible_events, visible_position};
 use super::history::filter::{HistoryScope, page_response};
-use super::operation::endpoint::Endpoint;
-use super::operation::error::{ApiError, ServerErrorCode};
-use super::operation::list::{ListResponse, PageRequest};
-use super::operation::streaming::{stream_channel, streaming_response};
-use super::operation::{ApiRoute, Call, Operation};
+use super::operation::{
+    ApiError, ApiRoute, Call, Endpoint, ListResponse, Operation, PageRequest, ServerErrorCode, endpoints_of,
+    stream_channel, streaming_response,
+};
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
-    vec![Endpoint::of::<ListEvents>(), Endpoint::of::<FollowEvents>()]
+    endpoints_of![ListEvents, FollowEvents]
 }
 
 /// Media type of a response with server-sent events.

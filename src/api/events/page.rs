@@ -14,14 +14,13 @@ use evenkeel_core::view::View;
 use maud::{Markup, html};
 
 use crate::api::catalog::visible::shared_event_id;
-use crate::api::dashboard::Dashboard;
 use crate::api::dashboard::cache::EventList;
-use crate::api::dashboard::format::{TimeStyle, capitalized, join_names, replace_underscores, time_element};
-use crate::api::dashboard::layout::pending_notice;
-use crate::api::dashboard::page_context::PageContext;
-use crate::api::dashboard::query::{FilterProblem, PageQuery, describe_filter_problems};
-use crate::api::dashboard::time_range::{RangeLength, TimeRange};
+use crate::api::dashboard::{
+    Dashboard, FilterProblem, PageContext, PageQuery, RangeLength, TimeRange, TimeStyle, capitalized,
+    describe_filter_problems, pending_notice, replace_underscores, time_element,
+};
 use crate::api::history::page::range_links;
+use crate::api::operation::join_values;
 use crate::peer::Handles;
 
 /// Number of events that one page shows.
@@ -135,7 +134,7 @@ pub(crate) fn event_list(list: Option<&EventList>, max: usize) -> Markup {
 pub(crate) fn missing_peers_notice(missing: &[PeerId]) -> Markup {
     html! {
         @if !missing.is_empty() {
-            p.quiet { "Without the events of " (join_names(missing)) ", which did not respond." }
+            p.quiet { "Without the events of " (join_values(missing)) ", which did not respond." }
         }
     }
 }
@@ -265,7 +264,7 @@ mod tests {
             ready((HistoryPage { items: Vec::new(), next }, vec![missing.parse().unwrap()]))
         };
         let list = read_latest_events(page_of, HistoryFilter::default(), 0..10).await;
-        assert_eq!(join_names(&list.missing), "fra-1, waw-1");
+        assert_eq!(join_values(&list.missing), "fra-1, waw-1");
     }
 
     #[test]

@@ -5,10 +5,7 @@ use clap::{ArgGroup, Args};
 use super::Explain;
 use super::response::{CandidateResponse, ExplainResponse, describe_issues};
 use super::text::{describe_explanation, is_rejected_by_limit};
-use crate::api::client::RequestArgs;
-use crate::api::client::error::CliError;
-use crate::api::client::format::{format_number, or_dash};
-use crate::api::client::table::{Column, format_table};
+use crate::api::client::{CliError, Column, RequestArgs, format_number, format_table, or_dash};
 use crate::api::dns::ExplainDns;
 use crate::api::dns::command::explain_dns;
 

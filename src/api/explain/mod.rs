@@ -17,14 +17,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use self::response::ExplainResponse;
-use super::operation::endpoint::Endpoint;
-use super::operation::error::ApiError;
-use super::operation::input::{ip_schema, name_schema, parse_client_ip, parse_name};
-use super::operation::{ApiRoute, Call, Operation};
+use super::operation::{
+    ApiError, ApiRoute, Call, Endpoint, IpText, NameText, Operation, endpoints_of, parse_client_ip, parse_name,
+};
 use crate::peer::Handles;
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
-    vec![Endpoint::of::<Explain>()]
+    endpoints_of![Explain]
 }
 
 /// Maximum number of headers of the request to explain.
@@ -37,9 +36,7 @@ pub(crate) struct Explain {
     url: Option<String>,
     /// Client address; default: 127.0.0.1.
     #[arg(long, value_name = "ADDRESS")]
-    #[serde(default)]
-    #[schemars(schema_with = "ip_schema")]
-    from: Option<String>,
+    from: Option<IpText>,
     /// Request method; default: GET.
     #[arg(long, requires = "url")]
     #[schemars(pattern("^[A-Z]{1,10}$"))]
@@ -52,18 +49,14 @@ pub(crate) struct Explain {
     /// Listener that receives the request; default: the first one for the scheme of the URL, or else the first HTTP
     /// listener.
     #[arg(long, value_name = "NAME")]
-    #[serde(default)]
-    #[schemars(schema_with = "name_schema")]
-    listener: Option<String>,
+    listener: Option<NameText>,
     /// Name that the client requests in its TLS handshake (SNI); default: the host of an HTTPS URL.
     #[arg(long, value_name = "NAME")]
     #[schemars(pattern("^[a-z0-9-]{1,20}\\.[a-z]{1,10}$"))]
     server_name: Option<String>,
     /// Address of a proxy that opens the connection, and names the client in a PROXY header.
     #[arg(long, value_name = "ADDRESS")]
-    #[serde(default)]
-    #[schemars(schema_with = "ip_schema")]
-    proxy: Option<String>,
+    proxy: Option<IpText>,
 }
 
 impl Operation for Explain {

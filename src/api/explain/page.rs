@@ -2,15 +2,14 @@
 //! would get, as `evenkeel explain` shows them.
 
 use axum::response::Response;
+use evenkeel_core::http_client::percent_encode;
 use maud::{Markup, html};
 
 use super::Explain;
 use super::response::{CandidateResponse, ExplainResponse, describe_issues};
 use super::text::{describe_explanation, is_rejected_by_limit};
-use crate::api::dashboard::format::{Column, format_measurement, table_head};
-use crate::api::dashboard::layout::PageError;
-use crate::api::dashboard::page_context::PageContext;
-use crate::api::dashboard::query::{PageQuery, percent_encode};
+use crate::api::dashboard::{Column, PageContext, PageError, PageQuery, format_measurement, table_head};
+use crate::api::operation::{IpText, NameText};
 
 /// Maximum number of nodes in the explanation.
 const NODES_SHOWN: usize = 100;
@@ -57,7 +56,14 @@ fn read_form(query: &PageQuery) -> Option<Explain> {
     let headers = query.get("headers").filter(|_| url.is_some()).unwrap_or_default();
     let header = headers.lines().map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned).collect();
     let method = field("method").filter(|_| url.is_some());
-    Some(Explain { url, method, header, from: field("from"), listener: field("listener"), ..Explain::default() })
+    Some(Explain {
+        url,
+        method,
+        header,
+        from: field("from").map(IpText),
+        listener: field("listener").map(NameText),
+        ..Explain::default()
+    })
 }
 
 /// Returns true if a URL begins with a scheme. There may be another URL in its query.

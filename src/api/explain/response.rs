@@ -10,7 +10,7 @@ use evenkeel_proxy::request_limits::{LimitUsage, RouteLimitStatus};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::api::operation::values::{Open, join_values, to_ms};
+use crate::api::operation::{Open, join_values, to_ms};
 
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "Explanation")]

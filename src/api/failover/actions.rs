@@ -5,10 +5,9 @@ use maud::Markup;
 
 use super::plans::{ScaleDirection, ScalePool};
 use super::regions::{DrillRegion, RestoreRegion, ShiftRegion};
-use crate::api::dashboard::actions::{Action, ActionField, ActionInput, FieldKind, SubjectKind};
-use crate::api::dashboard::layout::PageError;
-use crate::api::dashboard::page_context::PageContext;
-use crate::api::dashboard::runs::ActionOutcome;
+use crate::api::dashboard::{
+    Action, ActionField, ActionInput, ActionOutcome, FieldKind, PageContext, PageError, SubjectKind,
+};
 use crate::api::operation::Operation;
 
 pub(crate) const ALL: [Action; 5] = [SHIFT, RETURN, DRILL, SCALE_UP, SCALE_DOWN];

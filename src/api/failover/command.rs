@@ -11,11 +11,7 @@ use super::status::{
     DrillStatus, EndedPlan, FailoverStatus, GetFailover, LastDrill, MovedNodeStatus, PlanStatus, ShiftStatus,
     StartedNodeStatus,
 };
-use crate::api::client::call::Callable;
-use crate::api::client::error::CliError;
-use crate::api::client::format::or_dash;
-use crate::api::client::table::{Column, format_table};
-use crate::api::client::{OperationArgs, RequestArgs};
+use crate::api::client::{Callable, CliError, Column, OperationArgs, RequestArgs, format_table, or_dash};
 
 #[derive(Clone, Debug, Args)]
 #[command(

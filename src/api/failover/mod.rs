@@ -15,23 +15,21 @@ use evenkeel_core::model::{Catalog, RegionName, ServerId};
 use evenkeel_core::telemetry::metrics;
 
 use super::metrics::writer::{EncodeResult, MetricsWriter};
-use super::operation::endpoint::Endpoint;
-use super::operation::error::ApiError;
-use super::operation::lookup::find_name;
+use super::operation::{ApiError, Endpoint, endpoints_of, find_name};
 use crate::peer::Handles;
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
-    vec![
-        Endpoint::of::<status::GetFailover>(),
-        Endpoint::of::<plans::MoveNode>(),
-        Endpoint::of::<plans::ScalePool>(),
-        Endpoint::of::<plans::ResolvePlan>(),
-        Endpoint::of::<regions::ShiftRegion>(),
-        Endpoint::of::<regions::RestoreRegion>(),
-        Endpoint::of::<regions::DrillRegion>(),
-        Endpoint::of::<servers::GetBlacklisting>(),
-        Endpoint::of::<servers::BlacklistServer>(),
-        Endpoint::of::<servers::AllowServer>(),
+    endpoints_of![
+        status::GetFailover,
+        plans::MoveNode,
+        plans::ScalePool,
+        plans::ResolvePlan,
+        regions::ShiftRegion,
+        regions::RestoreRegion,
+        regions::DrillRegion,
+        servers::GetBlacklisting,
+        servers::BlacklistServer,
+        servers::AllowServer
     ]
 }
 
@@ -40,11 +38,9 @@ const DAYS_30: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::fro
 
 fn find_server(handles: &Handles, id: &str) -> Result<ServerId, ApiError> {
     let applied = handles.catalog.applied();
-    let names = || applied.catalog.servers().iter().map(|server| server.id.as_str());
-    let found = applied.catalog.servers().iter().find(|server| server.id.as_str() == id);
     // A discovered server stays on the blacklist while its source does not list it.
-    let missing = || applied.managed()?.servers.keys().find(|server| server.as_str() == id);
-    found.map(|server| &server.id).or_else(missing).cloned().ok_or_else(|| ApiError::unknown("server", id, names()))
+    let blacklisted = applied.managed().into_iter().flat_map(|managed| managed.servers.keys());
+    find_name("server", id, applied.catalog.servers().iter().map(|server| &server.id).chain(blacklisted))
 }
 
 pub(crate) fn find_region(handles: &Handles, name: &str) -> Result<RegionName, ApiError> {

@@ -12,11 +12,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::{find_region, find_server};
-use crate::api::operation::error::{ApiError, PlanRejection, ServerErrorCode};
-use crate::api::operation::lookup::{find_catalog_pool, find_name, parse_node_id};
 use crate::api::operation::write::IDEMPOTENCY_KEY;
-use crate::api::operation::{ApiRoute, Call, Operation};
-use crate::config::api_users::UserRole;
+use crate::api::operation::{
+    ApiError, ApiRoute, Call, Operation, Operator, PlanRejection, ServerErrorCode, find_catalog_pool, find_name,
+    parse_node_id,
+};
 
 #[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
@@ -38,8 +38,7 @@ pub(crate) struct MoveNode {
 
 impl Operation for MoveNode {
     const ROUTE: ApiRoute =
-        ApiRoute::post("/api/v1/nodes/{node}/move", UserRole::Operator, "Move a node to another server")
-            .with_statuses(&[202]);
+        ApiRoute::post("/api/v1/nodes/{node}/move", Operator, "Move a node to another server").with_statuses(&[202]);
     type Response = PlanResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -73,7 +72,7 @@ pub(crate) struct ScalePool {
 impl Operation for ScalePool {
     const ROUTE: ApiRoute = ApiRoute::post(
         "/api/v1/pools/{pool}/scale",
-        UserRole::Operator,
+        Operator,
         "Start a node in a region, or stop one that was started by scaling",
     )
     .with_statuses(&[202]);
@@ -94,7 +93,7 @@ pub(super) struct ResolvePlan {
 impl Operation for ResolvePlan {
     const ROUTE: ApiRoute = ApiRoute::post(
         "/api/v1/failover/plans/{intent}/resolve",
-        UserRole::Operator,
+        Operator,
         "Close a plan whose executing peer no longer responds",
     );
     type Response = PlanResponse;

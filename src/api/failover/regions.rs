@@ -9,11 +9,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{DAYS_30, find_region};
-use crate::api::operation::error::ApiError;
-use crate::api::operation::input::{check_reason, parse_duration_field};
-use crate::api::operation::values::whole_ms;
-use crate::api::operation::{ApiRoute, Call, Operation};
-use crate::config::api_users::UserRole;
+use crate::api::operation::{
+    ApiError, ApiRoute, Call, Operation, Operator, check_reason, parse_duration_field, whole_ms,
+};
 use crate::peer::Handles;
 
 #[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
@@ -39,8 +37,7 @@ pub(crate) struct ShiftRegion {
 
 impl Operation for ShiftRegion {
     const ROUTE: ApiRoute =
-        ApiRoute::post("/api/v1/regions/{region}/shift", UserRole::Operator, "Shift traffic away from a region")
-            .idempotent();
+        ApiRoute::post("/api/v1/regions/{region}/shift", Operator, "Shift traffic away from a region").idempotent();
     type Response = WriteReceipt;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -94,7 +91,7 @@ pub(super) struct DrillRegion {
 impl Operation for DrillRegion {
     const ROUTE: ApiRoute = ApiRoute::post(
         "/api/v1/regions/{region}/drill",
-        UserRole::Operator,
+        Operator,
         "Test failover: shift a small part of the traffic away from a region for a short time",
     )
     .idempotent();
@@ -127,7 +124,7 @@ pub(super) struct RestoreRegion {
 impl Operation for RestoreRegion {
     const ROUTE: ApiRoute = ApiRoute::delete(
         "/api/v1/regions/{region}/shift",
-        UserRole::Operator,
+        Operator,
         "End a shift or drill, and return all traffic to the region",
     )
     .idempotent();

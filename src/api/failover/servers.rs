@@ -8,11 +8,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{DAYS_30, find_server};
-use crate::api::operation::error::ApiError;
-use crate::api::operation::input::{check_reason, parse_duration_field};
-use crate::api::operation::values::{rfc3339_from_ms, whole_ms};
-use crate::api::operation::{ApiRoute, Call, Operation};
-use crate::config::api_users::UserRole;
+use crate::api::operation::{
+    ApiError, ApiRoute, Call, Operation, Operator, check_reason, parse_duration_field, rfc3339_from_ms, whole_ms,
+};
 
 #[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
@@ -31,7 +29,7 @@ pub(super) struct BlacklistServer {
 impl Operation for BlacklistServer {
     const ROUTE: ApiRoute = ApiRoute::post(
         "/api/v1/servers/{server}/blacklist",
-        UserRole::Operator,
+        Operator,
         "Add a server to the blacklist: no node is moved to it",
     )
     .idempotent();
@@ -51,12 +49,9 @@ pub(super) struct AllowServer {
 }
 
 impl Operation for AllowServer {
-    const ROUTE: ApiRoute = ApiRoute::delete(
-        "/api/v1/servers/{server}/blacklist",
-        UserRole::Operator,
-        "Remove a server from the blacklist",
-    )
-    .idempotent();
+    const ROUTE: ApiRoute =
+        ApiRoute::delete("/api/v1/servers/{server}/blacklist", Operator, "Remove a server from the blacklist")
+            .idempotent();
     type Response = WriteReceipt;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {

@@ -13,9 +13,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::servers::BlacklistEntry;
-use crate::api::operation::error::ApiError;
-use crate::api::operation::values::{Open, rfc3339_from_ms};
-use crate::api::operation::{ApiRoute, Call, Operation};
+use crate::api::operation::{ApiError, ApiRoute, Call, Open, Operation, rfc3339_from_ms};
 
 #[derive(Deserialize, JsonSchema, Serialize)]
 pub(crate) struct GetFailover {}

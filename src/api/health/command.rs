@@ -9,15 +9,13 @@ use tokio::time::sleep;
 
 use super::report::HealthResponse;
 use super::{CatalogStatusResponse, DetailedHealthResponse, GetDetailedHealth, GetHealth, ListenerResponse};
-use crate::api::client::call::{ApiCallError, Reply, retain_items};
-use crate::api::client::error::CliError;
-use crate::api::client::format::{format_duration, format_number, or_dash};
-use crate::api::client::table::{Column, format_list, format_table};
-use crate::api::client::{PoolArgs, RequestArgs, report_progress};
+use crate::api::client::{
+    ApiCallError, CliError, Column, PoolArgs, Reply, RequestArgs, format_duration, format_list, format_number,
+    format_table, or_dash, report_progress, retain_items,
+};
 use crate::api::election::LeaderResponse;
 use crate::api::election::command::warnings_text;
-use crate::api::operation::Operation;
-use crate::api::operation::values::{Open, join_values};
+use crate::api::operation::{Open, Operation, join_values};
 use crate::api::peers::cluster::ClusterResponse;
 use crate::api::pools::PoolResponse;
 use crate::api::pools::command::{pools_table, require_pool};

@@ -22,21 +22,15 @@ use self::report::{AreaHealth, HealthResponse, http_status, status_by_area};
 use super::access::gate::RequiredAccess;
 use super::catalog::{UnusableRevision, unusable_revision};
 use super::election::LeaderResponse;
-use super::operation::endpoint::Endpoint;
-use super::operation::error::ApiError;
-use super::operation::values::{now_rfc3339, rfc3339, round_to_thousandths};
-use super::operation::{ApiRoute, Call, Operation};
+use super::operation::{
+    ApiError, ApiRoute, Call, Endpoint, Operation, endpoints_of, now_rfc3339, rfc3339, round_to_thousandths,
+};
 use super::peers::cluster::ClusterResponse;
 use super::pools::PoolResponse;
 use crate::peer::Handles;
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
-    vec![
-        Endpoint::of::<GetReadiness>(),
-        Endpoint::of::<GetHealth>(),
-        Endpoint::of::<GetDetailedHealth>(),
-        Endpoint::of::<GetWebSocketHealth>(),
-    ]
+    endpoints_of![GetReadiness, GetHealth, GetDetailedHealth, GetWebSocketHealth]
 }
 
 #[derive(JsonSchema, Serialize)]

@@ -8,7 +8,7 @@ use evenkeel_core::model::PoolName;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::api::operation::values::{Open, now_rfc3339};
+use crate::api::operation::{Open, now_rfc3339};
 use crate::api::problems::ProblemResponse;
 use crate::api::problems::own::is_serving;
 use crate::peer::Handles;

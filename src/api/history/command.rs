@@ -2,19 +2,16 @@
 
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 
 use super::filter::show_matches;
 use super::{ListSamples, SampleResponse};
-use crate::api::client::OperationArgs;
-use crate::api::client::error::CliError;
-use crate::api::client::format::{format_duration, format_number, or_dash};
-use crate::api::client::table::Column;
+use crate::api::client::{CliError, Column, OperationArgs, format_duration, format_number, or_dash};
 use crate::api::events::command::{EventsArgs, events};
 use crate::api::speed_tests::ListPastSpeedTests;
 use crate::api::speed_tests::command::RESULT_COLUMNS;
 
-#[derive(Clone, Debug, Args)]
+#[derive(Clone, Debug, Subcommand)]
 #[command(after_help = "\
 Times are RFC 3339 (2026-11-21T03:00:00Z), milliseconds since 1970, or relative to now (-2h).
 
@@ -27,13 +24,7 @@ Examples:
 
   # Show how the metrics of one node changed in this time
   evenkeel history samples --node web-1 --since -8h")]
-pub(crate) struct HistoryArgs {
-    #[command(subcommand)]
-    command: HistoryCommand,
-}
-
-#[derive(Clone, Debug, Subcommand)]
-enum HistoryCommand {
+pub(crate) enum HistoryCommand {
     /// List events from all peers, in order of time
     Events(EventsArgs),
     /// Show requests, errors, latency and other metrics of nodes over time
@@ -43,8 +34,8 @@ enum HistoryCommand {
 }
 
 /// Runs `evenkeel history` and its subcommands.
-pub(crate) async fn history(args: &HistoryArgs, color: bool) -> Result<(), CliError> {
-    match &args.command {
+pub(crate) async fn history(command: &HistoryCommand, color: bool) -> Result<(), CliError> {
+    match command {
         HistoryCommand::Events(args) => events(args, color).await,
         HistoryCommand::Samples(args) => samples(args, color).await,
         HistoryCommand::SpeedTests(OperationArgs { operation, request }) => {
@@ -60,7 +51,8 @@ async fn samples(args: &OperationArgs<ListSamples>, color: bool) -> Result<(), C
     if operation.scope.node.is_none() && !request.json {
         operation.resolution.get_or_insert_with(|| "all".to_owned());
     }
-    let no_match = operation.scope.no_match_text("samples", "hour", operation.peer.as_ref().map(|peer| ("peer", peer)));
+    let no_match =
+        operation.scope.no_match_text("samples", "hour", operation.peer.as_deref().map(|peer| ("peer", peer)));
     show_matches(&request, &operation, &SAMPLE_COLUMNS, &no_match, color).await
 }
 

@@ -8,15 +8,10 @@ use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::api::client::call::Callable;
-use crate::api::client::error::CliError;
-use crate::api::client::format::missing_peers_text;
-use crate::api::client::table::{Column, format_table};
-use crate::api::client::{RequestArgs, report_progress};
-use crate::api::operation::error::ApiError;
-use crate::api::operation::input::{name_schema, parse_name, time_schema};
-use crate::api::operation::list::{ListResponse, PageRequest};
-use crate::api::operation::values::{parse_time, rfc3339_from_ms};
+use crate::api::client::{Callable, CliError, Column, RequestArgs, format_table, missing_peers_text, report_progress};
+use crate::api::operation::{
+    ApiError, ListResponse, NameText, PageRequest, TimeText, parse_name, parse_time, rfc3339_from_ms,
+};
 
 /// Time by which the clocks of other peers may be ahead.
 const AHEAD_MS: u64 = 60_000;
@@ -25,29 +20,19 @@ const AHEAD_MS: u64 = 60_000;
 pub(crate) struct HistoryScope {
     /// Start time: RFC 3339, milliseconds since 1970, or relative to now, such as -2h; default: -24h, for samples -1h.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
-    #[serde(default)]
-    #[schemars(schema_with = "time_schema")]
-    pub(crate) since: Option<String>,
+    pub(crate) since: Option<TimeText>,
     /// End time (exclusive), in the same formats; default: now.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
-    #[serde(default)]
-    #[schemars(schema_with = "time_schema")]
-    pub(crate) until: Option<String>,
+    pub(crate) until: Option<TimeText>,
     /// Only this node.
     #[arg(long)]
-    #[serde(default)]
-    #[schemars(schema_with = "name_schema")]
-    pub(crate) node: Option<String>,
+    pub(crate) node: Option<NameText>,
     /// Only this pool.
     #[arg(long)]
-    #[serde(default)]
-    #[schemars(schema_with = "name_schema")]
-    pub(crate) pool: Option<String>,
+    pub(crate) pool: Option<NameText>,
     /// Only this region.
     #[arg(long)]
-    #[serde(default)]
-    #[schemars(schema_with = "name_schema")]
-    pub(crate) region: Option<String>,
+    pub(crate) region: Option<NameText>,
 }
 
 impl HistoryScope {
@@ -59,7 +44,7 @@ impl HistoryScope {
         since_ms: u64,
     ) -> Result<HistoryQuery, ApiError> {
         let now_ms = sys::wall_now_ms();
-        let at = |name: &str, text: &Option<String>| {
+        let at = |name: &str, text: &Option<TimeText>| {
             let hint = "Use a time such as 2026-11-21T03:00:00Z, milliseconds since 1970, or -2h for two hours ago.";
             let invalid =
                 |text, why| ApiError::bad_query(format!("Invalid value {text:?} for \"{name}\": {why}"), hint);
@@ -91,12 +76,13 @@ impl HistoryScope {
 
     /// Says that no items are in this scope. `default_period` is the period that the API searches by default, and `more`
     /// the name and the value of a filter that only one command has.
-    pub(crate) fn no_match_text(&self, items: &str, default_period: &str, more: Option<(&str, &String)>) -> String {
+    pub(crate) fn no_match_text(&self, items: &str, default_period: &str, more: Option<(&str, &str)>) -> String {
         let Self { since, until, node, pool, region } = self;
         let period =
             if since.is_some() || until.is_some() { String::new() } else { format!(" in the last {default_period}") };
-        let filters = [("since", since), ("until", until), ("node", node), ("pool", pool), ("region", region)];
-        let filters = filters.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?))).chain(more);
+        let times = [("since", since), ("until", until)].map(|(name, time)| (name, time.as_deref()));
+        let names = [("node", node), ("pool", pool), ("region", region)].map(|(name, of)| (name, of.as_deref()));
+        let filters = times.into_iter().chain(names).filter_map(|(name, value)| Some((name, value?))).chain(more);
         let filters: String = filters.map(|(name, value)| format!(" --{name} {value}")).collect();
         if filters.is_empty() { format!("No {items}{period}") } else { format!("No {items}{period} match{filters}") }
     }
@@ -139,12 +125,12 @@ mod tests {
         let (mut scope, kind) = (HistoryScope::default(), "plan_ended".to_owned());
         let text = |scope: &HistoryScope, more| scope.no_match_text("events", "24 hours", more);
         assert_eq!(text(&scope, None), "No events in the last 24 hours");
-        scope.node = Some("web-9".to_owned());
+        scope.node = Some("web-9".to_owned().into());
         assert_eq!(
             text(&scope, Some(("kind", &kind))),
             "No events in the last 24 hours match --node web-9 --kind plan_ended"
         );
-        scope.since = Some("-2h".to_owned());
+        scope.since = Some("-2h".to_owned().into());
         assert_eq!(text(&scope, None), "No events match --since -2h --node web-9");
     }
 }

@@ -17,17 +17,14 @@ use serde::{Deserialize, Serialize};
 
 use self::filter::{HistoryScope, page_response};
 use super::metrics::writer::{EncodeResult, MetricReader, MetricsWriter};
-use super::operation::endpoint::Endpoint;
-use super::operation::error::ApiError;
-use super::operation::input::{name_schema, time_schema};
-use super::operation::list::ListResponse;
-use super::operation::lookup::find_peer;
-use super::operation::values::rfc3339_from_ms;
-use super::operation::{ApiRoute, Call, Operation};
+use super::operation::{
+    ApiError, ApiRoute, Call, Endpoint, ListResponse, NameText, Operation, TimeText, endpoints_of, find_peer,
+    rfc3339_from_ms,
+};
 use crate::peer::Handles;
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
-    vec![Endpoint::of::<ListSamples>(), Endpoint::of::<ListRegionSamples>()]
+    endpoints_of![ListSamples, ListRegionSamples]
 }
 
 /// Default period of a list of metrics, if the request has no `since`: an hour.
@@ -41,7 +38,7 @@ const RESOLUTIONS: [(&str, Resolution); 4] = [
 ];
 
 #[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
-struct ListSamples {
+pub(crate) struct ListSamples {
     #[command(flatten)]
     #[serde(flatten)]
     scope: HistoryScope,
@@ -52,9 +49,7 @@ struct ListSamples {
     resolution: Option<String>,
     /// Only measurements of this peer; default: all peers combined.
     #[arg(long)]
-    #[serde(default)]
-    #[schemars(schema_with = "name_schema")]
-    peer: Option<String>,
+    peer: Option<NameText>,
 }
 
 impl Operation for ListSamples {
@@ -89,17 +84,11 @@ struct ListRegionSamples {
     #[schemars(extend("enum" = ["measured", "5m", "1h"]))]
     resolution: Option<String>,
     /// Only this region.
-    #[serde(default)]
-    #[schemars(schema_with = "name_schema")]
-    region: Option<String>,
+    region: Option<NameText>,
     /// Start time: RFC 3339, milliseconds since 1970, or relative to now, such as -2h.
-    #[serde(default)]
-    #[schemars(schema_with = "time_schema")]
-    since: Option<String>,
+    since: Option<TimeText>,
     /// End time (exclusive), in the same formats. Default: now.
-    #[serde(default)]
-    #[schemars(schema_with = "time_schema")]
-    until: Option<String>,
+    until: Option<TimeText>,
 }
 
 impl Operation for ListRegionSamples {

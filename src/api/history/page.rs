@@ -9,12 +9,9 @@ use evenkeel_core::sys;
 use maud::{Markup, html};
 
 use super::traffic::{TrafficHistory, TrafficPoint, load_traffic};
-use crate::api::dashboard::Dashboard;
-use crate::api::dashboard::format::{TimeStyle, join_names, time_element};
-use crate::api::dashboard::layout::pending_notice;
-use crate::api::dashboard::page_context::PageContext;
 use crate::api::dashboard::plot::{Plot, PlottedValue, draw};
-use crate::api::dashboard::time_range::{RangeLength, TimeRange};
+use crate::api::dashboard::{Dashboard, PageContext, RangeLength, TimeRange, TimeStyle, pending_notice, time_element};
+use crate::api::operation::join_values;
 
 impl RangeLength {
     /// Returns the time after which the plots of a period are read again.
@@ -59,7 +56,7 @@ pub(crate) fn traffic_plots(history: Option<&TrafficHistory>, period: &Range<u64
         @if !history.missing.is_empty() {
             p.quiet {
                 "Without the data of "
-                (join_names(&history.missing))
+                (join_values(&history.missing))
                 ", which did not respond."
             }
         }

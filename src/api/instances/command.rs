@@ -1,7 +1,7 @@
 //! `evenkeel register`: keeps an app registered as a node, beside the app or as its parent.
 
 use std::ffi::OsString;
-use std::io::{self};
+use std::io;
 use std::net::IpAddr;
 use std::num::NonZeroU16;
 use std::os::unix::process::ExitStatusExt;
@@ -16,10 +16,8 @@ use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
 
 use super::app::App;
-use super::registration::{Deregister, LeaseResponse, Register, TTL};
-use crate::api::client::call::{ApiCallError, Callable, Reply};
-use crate::api::client::error::CliError;
-use crate::api::client::{RequestArgs, report_progress};
+use super::registration::{Deregister, LeaseResponse, RegisterInstance, TTL};
+use crate::api::client::{ApiCallError, Callable, CliError, Reply, RequestArgs, report_progress};
 use crate::signals::StopSignals;
 
 /// Longest time for a response of the API.
@@ -152,7 +150,7 @@ impl RegisterArgs {
         let (pool, region, ttl) =
             (self.pool.to_string(), self.region.clone(), Some(format!("{}ms", self.ttl.as_millis())));
         let Self { port, address, weight, .. } = *self;
-        self.call(&Register { pool, port, address, weight, region, ttl, draining }).await
+        self.call(&RegisterInstance { pool, port, address, weight, region, ttl, draining }).await
     }
 
     async fn deregister(&self) -> Result<(), CliError> {

@@ -13,19 +13,13 @@ use evenkeel_core::sys;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::operation::endpoint::Endpoint;
-use super::operation::error::ApiError;
-use super::operation::list::ListResponse;
-use super::operation::values::{Open, rfc3339_from_ms, whole_ms};
-use super::operation::{ApiRoute, Call, Operation};
+use super::operation::{
+    ApiError, ApiRoute, Call, Endpoint, ListResponse, Open, Operation, endpoints_of, rfc3339_from_ms, whole_ms,
+};
 use crate::peer::Handles;
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
-    vec![
-        Endpoint::of::<ListInstances>(),
-        Endpoint::of::<registration::Register>(),
-        Endpoint::of::<registration::Deregister>(),
-    ]
+    endpoints_of![ListInstances, registration::RegisterInstance, registration::Deregister]
 }
 
 /// The source of a node, and the end of its lease.

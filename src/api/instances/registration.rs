@@ -14,11 +14,9 @@ use serde::{Deserialize, Serialize};
 
 use super::format_instant;
 use crate::api::access::ApiClient;
-use crate::api::operation::error::ApiError;
-use crate::api::operation::input::{parse_client_ip, parse_duration_field};
-use crate::api::operation::lookup::find_name;
-use crate::api::operation::{ApiRoute, Call, Operation};
-use crate::config::api_users::UserRole;
+use crate::api::operation::{
+    ApiError, ApiRoute, Call, Operation, Register, find_name, parse_client_ip, parse_duration_field,
+};
 
 /// The lease of an instance.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
@@ -47,7 +45,7 @@ pub(super) const TTL: RangeInclusive<Duration> = Duration::from_secs(1)..=Durati
 #[derive(Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Registration")]
-pub(super) struct Register {
+pub(super) struct RegisterInstance {
     pub(super) pool: String,
     /// The port at which the instance gets requests.
     pub(super) port: NonZeroU16,
@@ -64,12 +62,9 @@ pub(super) struct Register {
     pub(super) draining: bool,
 }
 
-impl Operation for Register {
-    const ROUTE: ApiRoute = ApiRoute::put(
-        "/api/v1/pools/{pool}/nodes/self",
-        UserRole::Register,
-        "Register an instance, or renew its lease",
-    );
+impl Operation for RegisterInstance {
+    const ROUTE: ApiRoute =
+        ApiRoute::put("/api/v1/pools/{pool}/nodes/self", Register, "Register an instance, or renew its lease");
     type Response = LeaseResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -100,15 +95,13 @@ pub(super) struct Deregister {
 
 impl Operation for Deregister {
     const ROUTE: ApiRoute =
-        ApiRoute::delete("/api/v1/pools/{pool}/nodes/self", UserRole::Register, "End the lease of an instance");
+        ApiRoute::delete("/api/v1/pools/{pool}/nodes/self", Register, "End the lease of an instance");
     type Response = LeaseEndResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let pool = find_permitted_pool(call, &self.pool)?;
-        let address = SocketAddr::new(
-            permit_address(call, parse_client_ip("address", self.address.as_deref())?)?,
-            self.port.get(),
-        );
+        let ip = permit_address(call, parse_client_ip("address", self.address.as_deref())?)?;
+        let address = SocketAddr::new(ip, self.port.get());
         let (node, removed, delivery) =
             call.handles.discovery.deregister(&pool, address).await.map_err(to_api_error)?;
         ApiError::unless_saved(&delivery.unsaved)?;

@@ -7,8 +7,7 @@ use axum::response::Response;
 use evenkeel_core::model::ListenerRole;
 use maud::html;
 
-use crate::api::dashboard::format::{Column, format_number, table_head};
-use crate::api::dashboard::page_context::PageContext;
+use crate::api::dashboard::{Column, PageContext, format_number, table_head};
 use crate::api::overview::groups::pool_link;
 
 const COLUMNS: [Column; 7] = [

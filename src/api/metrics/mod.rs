@@ -12,15 +12,13 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use self::writer::{EncodeResult, MetricsWriter};
-use super::operation::endpoint::Endpoint;
-use super::operation::error::ApiError;
-use super::operation::{ApiRoute, ApiState, Call, Operation};
+use super::operation::{ApiError, ApiRoute, ApiState, Call, Endpoint, Operation, endpoints_of};
 use super::{
     addresses, alerts, catalog, certificates, dns, election, failover, health, history, listeners, peers, pools,
 };
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
-    vec![Endpoint::of::<GetMetrics>()]
+    endpoints_of![GetMetrics]
 }
 
 /// Media type of OpenMetrics 1.0, which Prometheus reads.

@@ -10,13 +10,11 @@ use super::GetNode;
 use super::checks::{CheckNodes, CheckNodesResponse, EVERY, NodeCheckResponse};
 use super::drain::{DrainNode, UndrainNode};
 use crate::api::catalog::resources::PutNode;
-use crate::api::dashboard::actions::{Action, ActionField, ActionInput, FieldKind, SubjectKind};
-use crate::api::dashboard::format::{format_measurement, replace_underscores};
-use crate::api::dashboard::layout::PageError;
-use crate::api::dashboard::page_context::PageContext;
-use crate::api::dashboard::runs::ActionOutcome;
-use crate::api::operation::Operation;
-use crate::api::operation::values::Open;
+use crate::api::dashboard::{
+    Action, ActionField, ActionInput, ActionOutcome, FieldKind, PageContext, PageError, SubjectKind,
+    format_measurement, replace_underscores,
+};
+use crate::api::operation::{Open, Operation};
 use crate::api::speed_tests::run::{RunSpeedTests, SpeedTestTargets, SpeedTestsResponse};
 
 pub(crate) const ALL: [Action; 5] = [DRAIN, UNDRAIN, CHECK, SPEED_TEST, WEIGHT];

@@ -3,16 +3,13 @@
 use evenkeel_core::model::{AdminState, PoolName, Verdict};
 
 use super::{ListNodes, NodeAddressResponse, NodeResponse, NodeStateResponse};
-use crate::api::client::PoolArgs;
-use crate::api::client::error::CliError;
-use crate::api::client::format::{format_ms, format_number, or_dash};
-use crate::api::client::table::{Column, format_list};
+use crate::api::client::{CliError, Column, PoolArgs, format_list, format_ms, format_number, or_dash};
 use crate::api::instances::{InstanceResponse, ListInstances, SourceResponse};
-use crate::api::operation::values::Open;
+use crate::api::operation::{NameText, Open};
 
 /// Runs `evenkeel nodes`.
 pub(crate) async fn nodes(args: &PoolArgs, color: bool) -> Result<(), CliError> {
-    let nodes = args.request.api.call(&ListNodes { pool: args.pool.clone() }).await?;
+    let nodes = args.request.api.call(&ListNodes { pool: args.pool.clone().map(NameText) }).await?;
     let hints = if args.request.json { String::new() } else { refusal_hints(args).await };
     args.request.print_reply(&nodes, |list| nodes_table(&list.items, color) + &hints)
 }

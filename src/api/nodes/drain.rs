@@ -11,12 +11,9 @@ use evenkeel_core::view::View;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::api::operation::error::ApiError;
-use crate::api::operation::input::parse_duration_field;
-use crate::api::operation::lookup::parse_node_id;
-use crate::api::operation::values::{rfc3339_from_ms, whole_ms};
-use crate::api::operation::{ApiRoute, Call, Operation};
-use crate::config::api_users::UserRole;
+use crate::api::operation::{
+    ApiError, ApiRoute, Call, Operation, Operator, parse_duration_field, parse_node_id, rfc3339_from_ms, whole_ms,
+};
 use crate::peer::Handles;
 
 #[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
@@ -33,7 +30,7 @@ pub(super) struct DrainNode {
 impl Operation for DrainNode {
     const ROUTE: ApiRoute = ApiRoute::post(
         "/api/v1/nodes/{node}/drain",
-        UserRole::Operator,
+        Operator,
         "Drain a node: stop new requests and let active ones finish",
     )
     .idempotent();
@@ -66,7 +63,7 @@ pub(crate) struct UndrainNode {
 
 impl Operation for UndrainNode {
     const ROUTE: ApiRoute =
-        ApiRoute::post("/api/v1/nodes/{node}/undrain", UserRole::Operator, "Undrain a node: send requests to it again")
+        ApiRoute::post("/api/v1/nodes/{node}/undrain", Operator, "Undrain a node: send requests to it again")
             .idempotent();
     type Response = WriteReceipt;
 

@@ -12,10 +12,10 @@ use tokio::time::sleep;
 
 use super::GetNode;
 use super::drain::{DrainNode, DrainResponse, UndrainNode};
-use crate::api::client::error::CliError;
-use crate::api::client::format::{describe_revision, format_count, with_warnings};
-use crate::api::client::{OperationArgs, RequestArgs, report_progress};
-use crate::api::operation::values::join_values;
+use crate::api::client::{
+    CliError, OperationArgs, RequestArgs, describe_revision, format_count, report_progress, with_warnings,
+};
+use crate::api::operation::join_values;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct DrainArgs {

@@ -9,15 +9,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::api::access::ApiClient;
-use crate::api::client::OperationArgs;
-use crate::api::client::error::CliError;
-use crate::api::client::format::format_number;
-use crate::api::client::table::{Column, format_list};
-use crate::api::operation::error::ApiError;
-use crate::api::operation::input::{ip_schema, name_schema, parse_client_ip};
-use crate::api::operation::lookup::{PoolNode, find_pool, group_by_region};
-use crate::api::operation::values::{Open, now_rfc3339, to_ms};
-use crate::api::operation::{ApiRoute, Call, Operation};
+use crate::api::client::{CliError, Column, OperationArgs, format_list, format_number};
+use crate::api::operation::{
+    ApiError, ApiRoute, Call, IpText, NameText, Open, Operation, PoolNode, find_pool, group_by_region, now_rfc3339,
+    parse_client_ip, to_ms,
+};
 
 /// Number of endpoints in the response if the request has no `limit`.
 const LIMIT_DEFAULT: usize = 10;
@@ -54,14 +50,10 @@ struct EndpointResponse {
 pub(crate) struct ListEndpoints {
     /// Client address; default: the one from which the request comes.
     #[arg(long, value_name = "ADDRESS")]
-    #[serde(default)]
-    #[schemars(schema_with = "ip_schema")]
-    from: Option<String>,
+    from: Option<IpText>,
     /// Only this pool.
     #[arg(long)]
-    #[serde(default)]
-    #[schemars(schema_with = "name_schema")]
-    pool: Option<String>,
+    pool: Option<NameText>,
     /// Maximum number of items. Default: 10.
     #[arg(skip)]
     #[schemars(range(min = 1, max = 100))]

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::fmt::Display;
 
-use crate::api::dashboard::query::PageQuery;
+use crate::api::dashboard::PageQuery;
 use crate::api::history::traffic::NodeTraffic;
 
 /// Number of nodes on one page.

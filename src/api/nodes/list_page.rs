@@ -7,6 +7,7 @@ use std::time::Duration;
 use axum::response::Response;
 use evenkeel_control::history::HistoryFilter;
 use evenkeel_control::problems::is_full;
+use evenkeel_core::http_client::percent_encode;
 use evenkeel_core::model::{AdminState, RunState, ServerId, Verdict};
 use evenkeel_core::report::format_count;
 use evenkeel_core::sys;
@@ -14,10 +15,9 @@ use evenkeel_core::view::{LocalStatus, NodeView, PoolView, View};
 use maud::{Markup, html};
 
 use super::list_filter::{NodeFilter, NodeRow, NodeStatus, PAGE_SIZE, SortColumn};
-use crate::api::dashboard::Dashboard;
-use crate::api::dashboard::format::{format_measurement, replace_underscores};
-use crate::api::dashboard::page_context::PageContext;
-use crate::api::dashboard::query::{FilterProblem, PageQuery, describe_filter_problems, percent_encode};
+use crate::api::dashboard::{
+    Dashboard, FilterProblem, PageContext, PageQuery, describe_filter_problems, format_measurement, replace_underscores,
+};
 use crate::api::history::traffic::{NodeTrafficList, load_node_traffic};
 use crate::api::overview::groups::pool_link;
 

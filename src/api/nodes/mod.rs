@@ -1,7 +1,6 @@
 //! Nodes in the API.
 
 pub(crate) mod actions;
-pub(crate) mod check_command;
 pub(crate) mod checks;
 pub(crate) mod command;
 pub(crate) mod counts;
@@ -33,36 +32,31 @@ use serde::{Deserialize, Serialize};
 use self::drain::{DrainResponse, drain_progress};
 use super::catalog::resources::ResourceResponse;
 use super::instances::{NodeSources, SourceResponse};
-use super::operation::endpoint::Endpoint;
-use super::operation::error::ApiError;
-use super::operation::input::name_schema;
-use super::operation::list::ListResponse;
-use super::operation::lookup::{PoolNode, find_node, find_pool};
-use super::operation::values::{Open, rfc3339_from_ms, round_to_thousandths, to_ms};
 use super::operation::write::wait_for_current_view;
-use super::operation::{ApiRoute, Call, Operation};
+use super::operation::{
+    ApiError, ApiRoute, Call, Endpoint, ListResponse, NameText, Open, Operation, PoolNode, endpoints_of, find_node,
+    find_pool, rfc3339_from_ms, round_to_thousandths, to_ms,
+};
 use crate::peer::Handles;
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
-    vec![
-        Endpoint::of::<ListNodes>(),
-        Endpoint::of::<ListPoolNodes>(),
-        Endpoint::of::<GetNode>(),
-        Endpoint::of::<observations::ListObservations>(),
-        Endpoint::of::<drain::DrainNode>(),
-        Endpoint::of::<drain::UndrainNode>(),
-        Endpoint::of::<checks::CheckNodes>(),
-        Endpoint::of::<endpoints::ListEndpoints>(),
-        Endpoint::of::<rebalance::Rebalance>(),
+    endpoints_of![
+        ListNodes,
+        ListPoolNodes,
+        GetNode,
+        observations::ListObservations,
+        drain::DrainNode,
+        drain::UndrainNode,
+        checks::CheckNodes,
+        endpoints::ListEndpoints,
+        rebalance::Rebalance
     ]
 }
 
 #[derive(Deserialize, JsonSchema, Serialize)]
 pub(crate) struct ListNodes {
     /// Only this pool.
-    #[serde(default)]
-    #[schemars(schema_with = "name_schema")]
-    pub(crate) pool: Option<String>,
+    pub(crate) pool: Option<NameText>,
 }
 
 impl Operation for ListNodes {
@@ -89,7 +83,7 @@ impl Operation for ListPoolNodes {
     type Response = ListResponse<NodeResponse>;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        ListNodes { pool: Some(self.pool) }.run(call).await
+        ListNodes { pool: Some(NameText(self.pool)) }.run(call).await
     }
 }
 

@@ -5,11 +5,7 @@ use evenkeel_core::view::{NodeView, PeerObservation};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::api::operation::error::ApiError;
-use crate::api::operation::list::ListResponse;
-use crate::api::operation::lookup::find_node;
-use crate::api::operation::values::to_ms;
-use crate::api::operation::{ApiRoute, Call, Operation};
+use crate::api::operation::{ApiError, ApiRoute, Call, ListResponse, Operation, find_node, to_ms};
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct ListObservations {

@@ -6,22 +6,21 @@ use axum::response::Response;
 use evenkeel_control::history::HistoryFilter;
 use evenkeel_control::problems::is_unexpectedly_down;
 use evenkeel_core::balance::score::{ScoreFactor, score_factors};
-use evenkeel_core::model::{Health, NodeId};
+use evenkeel_core::http_client::percent_encode;
+use evenkeel_core::model::Health;
 use evenkeel_core::view::{NodeView, PeerObservation, PoolView, View};
 use maud::{Markup, html};
 
 use super::actions::node_action_buttons;
 use super::drain::{DrainResponse, drain_progress};
 use super::list_page::{node_status, status_mark};
-use crate::api::dashboard::format::{Column, capitalized, elapsed_time, format_measurement, join_names, table_head};
-use crate::api::dashboard::layout::PageError;
-use crate::api::dashboard::page_context::PageContext;
-use crate::api::dashboard::query::percent_encode;
+use crate::api::dashboard::{
+    Column, PageContext, PageError, capitalized, elapsed_time, format_measurement, table_head,
+};
 use crate::api::events::page::event_section;
 use crate::api::history::page::history_section;
 use crate::api::instances::{NodeSources, SourceResponse};
-use crate::api::operation::error::ApiError;
-use crate::api::operation::values::join_values;
+use crate::api::operation::{find_node, join_values};
 use crate::api::overview::groups::pool_link;
 use crate::api::speed_tests::page::speed_test_table;
 
@@ -33,10 +32,7 @@ const CHECK_COLUMNS: [Column; 5] =
 pub(crate) async fn show(page: PageContext, Path(id): Path<String>) -> Result<Response, PageError> {
     let dashboard = &page.dashboard;
     let view = dashboard.handles.view.load();
-    let Some((pool, node)) = id.parse::<NodeId>().ok().and_then(|id| view.node(&id)) else {
-        let ids = view.pools().flat_map(|pool| pool.nodes.iter().map(|node| node.node.id.as_str()));
-        return Err(ApiError::unknown("node", &id, ids).into());
-    };
+    let (pool, node) = find_node(&view, &id)?;
     let range = page.range();
     let only = HistoryFilter { node: Some(node.node.id.clone()), ..HistoryFilter::default() };
     let (traffic, events, tests, drain) = tokio::join!(
@@ -107,7 +103,7 @@ fn facts(view: &View, pool: &PoolView, node: &NodeView, source: &SourceResponse)
     let of = &node.node;
     let (pool, region) = (pool.pool.name.as_str(), view.region_of(of).as_str());
     let active = node.live.in_flight_everywhere();
-    let resolved = join_names(&node.addresses);
+    let resolved = join_values(&node.addresses);
     let fact = |name: &str, value: String| html! { div { dt { (name) } dd { (value) } } };
     html! {
         dl.facts {

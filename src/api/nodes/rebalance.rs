@@ -6,14 +6,10 @@ use evenkeel_core::view::RebalanceScope;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::api::client::OperationArgs;
-use crate::api::client::error::CliError;
-use crate::api::operation::error::ApiError;
-use crate::api::operation::input::name_schema;
-use crate::api::operation::lookup::{find_name, find_pool, group_by_region};
-use crate::api::operation::values::join_values;
-use crate::api::operation::{ApiRoute, Call, Operation};
-use crate::config::api_users::UserRole;
+use crate::api::client::{CliError, OperationArgs};
+use crate::api::operation::{
+    ApiError, ApiRoute, Call, NameText, Operation, Operator, find_name, find_pool, group_by_region, join_values,
+};
 
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "Rebalanced")]
@@ -38,15 +34,13 @@ pub(crate) struct Rebalance {
     region: String,
     /// Only this pool; default: all pools with nodes in the region.
     #[arg(long)]
-    #[serde(default)]
-    #[schemars(schema_with = "name_schema")]
-    pool: Option<String>,
+    pool: Option<NameText>,
 }
 
 impl Operation for Rebalance {
     const ROUTE: ApiRoute = ApiRoute::post(
         "/api/load-balancer/rebalance/{country}",
-        UserRole::Operator,
+        Operator,
         "Close long-lived connections on overloaded nodes so that clients reconnect elsewhere",
     )
     .with_query(&["pool"]);

@@ -78,3 +78,12 @@ impl Endpoint {
         (self.responder)(layout, fields, Call { page, status, ..Call::new(api, caller, client, head.headers) })?.await
     }
 }
+
+/// Returns the endpoints of the operations with these types.
+macro_rules! endpoints_of {
+    ($($operation:ty),* $(,)?) => {
+        vec![$(Endpoint::of::<$operation>()),*]
+    };
+}
+
+pub(crate) use endpoints_of;

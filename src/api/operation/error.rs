@@ -226,28 +226,18 @@ impl ApiError {
             "address" => "unknown_address",
             _ => "unknown_node",
         };
-        let hint = match find_most_similar(name, names) {
-            Some(near) => format!("Did you mean {near}?"),
-            None if kind == "listener" => {
-                "`evenkeel status` or GET /api/health/detailed lists all listeners.".to_owned()
+        let hint = match (find_most_similar(name, names), kind) {
+            (Some(near), _) => &format!("Did you mean {near}?"),
+            (_, "listener") => "`evenkeel status` or GET /api/health/detailed lists all listeners.",
+            (_, "region") => "`evenkeel nodes` or GET /api/v1/nodes shows the region of each node.",
+            (_, "address") => "`evenkeel addresses` or GET /api/v1/addresses lists all floating addresses.",
+            (_, "user") => "`evenkeel users` lists those of sites, and with --proxy those of proxies.",
+            (_, "plan") => "`evenkeel failover` or GET /api/v1/failover lists all plans.",
+            (_, "receiver") => "Use the name of a [[webhook]] or [[command]] from the settings of a running peer.",
+            (_, "pool" | "node" | "peer" | "certificate") => {
+                &format!("`evenkeel {kind}s` or GET /api/v1/{kind}s lists all {kind}s.")
             }
-            None if kind == "region" => {
-                "`evenkeel nodes` or GET /api/v1/nodes shows the region of each node.".to_owned()
-            }
-            None if kind == "address" => {
-                "`evenkeel addresses` or GET /api/v1/addresses lists all floating addresses.".to_owned()
-            }
-            None if kind == "user" => {
-                "`evenkeel users` lists those of sites, and with --proxy those of proxies.".to_owned()
-            }
-            None if kind == "plan" => "`evenkeel failover` or GET /api/v1/failover lists all plans.".to_owned(),
-            None if kind == "receiver" => {
-                "Use the name of a [[webhook]] or [[command]] from the settings of a running peer.".to_owned()
-            }
-            None if matches!(kind, "pool" | "node" | "peer" | "certificate") => {
-                format!("`evenkeel {kind}s` or GET /api/v1/{kind}s lists all {kind}s.")
-            }
-            None => format!("`evenkeel api /api/v1/{kind}s` lists all {kind}s."),
+            _ => &format!("`evenkeel api /api/v1/{kind}s` lists all {kind}s."),
         };
         Self::new(StatusCode::NOT_FOUND, code, format!("Unknown {kind} {:?}", shorten(name)), hint)
     }

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 use std::net::IpAddr;
-use std::ops::RangeInclusive;
+use std::ops::{Deref, RangeInclusive};
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -15,9 +15,9 @@ use evenkeel_core::model::bounds::REASON_BYTES_MAX;
 use evenkeel_core::settings::parse_duration;
 use hyper::Method;
 use schemars::generate::SchemaSettings;
-use schemars::{Schema, SchemaGenerator, json_schema};
-use serde::Serialize;
+use schemars::{JsonSchema, Schema, json_schema};
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::body_error::{describe_body_error, describe_unknown_field};
@@ -189,6 +189,12 @@ impl InputLayout {
 /// Removes from the schema of a field what does not apply in a query: `null`, and the size of a number in Rust.
 fn simplify_parameter(schema: &mut Value) {
     let Some(schema) = schema.as_object_mut() else { return };
+    let alternatives =
+        schema.get("anyOf").and_then(Value::as_array).filter(|all| all.last() == Some(&json!({ "type": "null" })));
+    if let Some(Value::Object(not_null)) = alternatives.map(|all| all[0].clone()) {
+        schema.shift_remove("anyOf");
+        schema.extend(not_null);
+    }
     if let Some(kind) = schema.get_mut("type").filter(|kind| kind.is_array()) {
         *kind = kind[0].take();
     }
@@ -243,20 +249,38 @@ pub(crate) fn check_reason(reason: Option<String>) -> Result<String, ApiError> {
     Ok(reason)
 }
 
-/// Returns the schema of a query parameter with a name that users choose.
-pub(crate) fn name_schema(_: &mut SchemaGenerator) -> Schema {
-    json_schema!({ "type": "string", "pattern": NAME })
+/// Declares types for query parameters. They are any text: the operation parses it, so that its error can say more.
+macro_rules! text_parameters {
+    ($($(#[doc = $doc:literal])* $name:ident = $schema:tt;)*) => {$(
+        $(#[doc = $doc])*
+        #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+        #[schemars(inline, transform = |schema: &mut Schema| *schema = json_schema!($schema))]
+        pub(crate) struct $name(pub(crate) String);
+
+        impl From<String> for $name {
+            fn from(text: String) -> Self {
+                Self(text)
+            }
+        }
+
+        impl Deref for $name {
+            type Target = str;
+
+            fn deref(&self) -> &str {
+                &self.0
+            }
+        }
+    )*};
 }
 
-/// Returns the schema of a query parameter with a time. The first alternative is the easiest to generate.
-pub(crate) fn time_schema(_: &mut SchemaGenerator) -> Schema {
-    json_schema!({ "anyOf": [
+text_parameters! {
+    /// A name that users choose.
+    NameText = { "type": "string", "pattern": NAME };
+    /// A time. The first alternative is the easiest to generate.
+    TimeText = { "anyOf": [
         { "type": "string", "pattern": "^(-[1-9][0-9]{0,3}(ms|s|m|h|d)|[0-9]{1,14})$" },
         { "type": "string", "format": "date-time" },
-    ], "examples": ["-2h"] })
-}
-
-/// Returns the schema of a query parameter with an IP address.
-pub(crate) fn ip_schema(_: &mut SchemaGenerator) -> Schema {
-    json_schema!({ "anyOf": [{ "type": "string", "format": "ipv4" }, { "type": "string", "format": "ipv6" }] })
+    ], "examples": ["-2h"] };
+    /// An IP address.
+    IpText = { "anyOf": [{ "type": "string", "format": "ipv4" }, { "type": "string", "format": "ipv6" }] };
 }

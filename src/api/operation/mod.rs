@@ -30,8 +30,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 
-use self::error::ApiError;
-use self::list::{ListResponse, PageRequest};
 use self::write::WriteHeaders;
 use super::access::gate::{ApiClient, Caller};
 use super::access::{RequiredAccess, UserRole};
@@ -39,6 +37,23 @@ use super::events::stream::EventBroadcaster;
 use super::problems::finder::Problems;
 use super::restart::control::RestartCell;
 use crate::peer::Handles;
+
+pub(crate) use self::endpoint::{Endpoint, endpoints_of};
+pub(crate) use self::error::{ApiError, ErrorResponse, PlanRejection, SERVER_ERROR_CODES, ServerErrorCode};
+pub(crate) use self::input::{
+    InputLayout, IpText, NameText, TimeText, check_reason, parse_client_ip, parse_duration_field, parse_name,
+};
+pub(crate) use self::list::{ListResponse, PageRequest};
+pub(crate) use self::lookup::{
+    PoolNode, find_catalog_pool, find_name, find_node, find_peer, find_pool, group_by_region, parse_node_id,
+    scaled_regions,
+};
+pub(crate) use self::streaming::{stream_channel, streaming_response};
+pub(crate) use self::values::{
+    HOUR_MS, Open, join_values, now_rfc3339, parse_time, rfc3339, rfc3339_from_ms, round_to_thousandths, to_ms,
+    whole_ms,
+};
+pub(crate) use crate::config::api_users::UserRole::{Admin, Operator, Register, Viewer};
 
 /// An operation of the API. Its fields are its input: see [`InputLayout`](input::InputLayout).
 pub(crate) trait Operation: DeserializeOwned + JsonSchema + Send + 'static {
@@ -108,7 +123,7 @@ impl ApiRoute {
 
     /// Creates the route of a `GET`, which every viewer may use.
     pub(crate) const fn get(path: &'static str, summary: &'static str) -> Self {
-        Self::new(Method::GET, path, UserRole::Viewer, summary)
+        Self::new(Method::GET, path, Viewer, summary)
     }
 
     /// Creates the route of a `GET` whose response is one page of a list.

@@ -15,6 +15,8 @@ use serde_json::json;
 /// End of the year 9999, in milliseconds since 1970. Later times are shown as this one.
 const MS_MAX: u64 = 253_402_300_799_999;
 
+pub(crate) const HOUR_MS: u64 = 3_600_000;
+
 /// Formats a time, as in `2026-11-21T12:07:03.004Z`. Times before 1970 are shown as the start of 1970.
 pub(crate) fn rfc3339(at: SystemTime) -> String {
     rfc3339_from_ms(whole_ms(at.duration_since(UNIX_EPOCH).unwrap_or_default()))

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use evenkeel_control::problems::{Problem, ProblemCode};
+use evenkeel_core::http_client::percent_encode;
 use evenkeel_core::report::format_count;
 use evenkeel_core::view::View;
 use maud::{Markup, html};
 
-use crate::api::dashboard::format::{format_measurement, table_head};
-use crate::api::dashboard::query::percent_encode;
+use crate::api::dashboard::{format_measurement, table_head};
 use crate::api::history::traffic::{NodeTraffic, NodeTrafficList};
 use crate::api::nodes::counts::VerdictCounts;
 

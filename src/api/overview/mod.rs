@@ -12,10 +12,7 @@ use maud::{Markup, html};
 
 use self::first_steps::{first_steps, is_empty};
 use self::groups::{group_table, pool_rows, region_rows};
-use super::dashboard::Dashboard;
-use super::dashboard::layout::health_class_symbol_word;
-use super::dashboard::page_context::PageContext;
-use super::dashboard::time_range::TimeRange;
+use super::dashboard::{Dashboard, PageContext, TimeRange, health_class_symbol_word};
 use super::election::LeaderResponse;
 use super::events::page::event_list;
 use super::health::report::health_status;

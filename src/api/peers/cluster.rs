@@ -8,9 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::all_peers;
 use crate::api::nodes::counts::VerdictCounts;
-use crate::api::operation::error::ApiError;
-use crate::api::operation::values::{Open, now_rfc3339};
-use crate::api::operation::{ApiRoute, Call, Operation};
+use crate::api::operation::{ApiError, ApiRoute, Call, Open, Operation, now_rfc3339};
 use crate::peer::Handles;
 
 /// Maximum number of nodes listed under `disagreements`; the others are only counted.

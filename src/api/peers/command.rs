@@ -1,10 +1,9 @@
 //! `evenkeel peers`: the peers of the cluster with their state, and why connections were rejected.
 
 use super::{ListPeers, PeerResponse};
-use crate::api::client::RequestArgs;
-use crate::api::client::error::CliError;
-use crate::api::client::format::{format_count, format_ms, format_number, or_dash};
-use crate::api::client::table::{Column, format_table};
+use crate::api::client::{
+    CliError, Column, RequestArgs, format_count, format_ms, format_number, format_table, or_dash,
+};
 
 /// Runs `evenkeel peers`.
 pub(crate) async fn peers(request: &RequestArgs, color: bool) -> Result<(), CliError> {

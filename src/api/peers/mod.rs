@@ -17,15 +17,13 @@ use evenkeel_core::sys;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::operation::endpoint::Endpoint;
-use super::operation::error::ApiError;
-use super::operation::list::ListResponse;
-use super::operation::values::{Open, to_ms, whole_ms};
-use super::operation::{ApiRoute, Call, Operation};
+use super::operation::{
+    ApiError, ApiRoute, Call, Endpoint, ListResponse, Open, Operation, endpoints_of, to_ms, whole_ms,
+};
 use crate::peer::{ClusterHandles, Handles};
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
-    vec![Endpoint::of::<cluster::GetCluster>(), Endpoint::of::<ListPeers>(), Endpoint::of::<GetPeer>()]
+    endpoints_of![cluster::GetCluster, ListPeers, GetPeer]
 }
 
 #[derive(Deserialize, JsonSchema, Serialize)]

@@ -7,13 +7,13 @@ use evenkeel_core::model::{PeerState, RegionName};
 use maud::{Markup, html};
 
 use super::{PeerResponse, RefusalResponse, all_peers};
-use crate::api::dashboard::format::{
-    Column, elapsed_time, format_duration, format_measurement, join_names, replace_underscores, table_head,
+use crate::api::dashboard::{
+    Column, PageContext, TimeRange, dashboard_address, elapsed_time, format_duration, format_measurement,
+    replace_underscores, table_head,
 };
-use crate::api::dashboard::page_context::{PageContext, dashboard_address};
-use crate::api::dashboard::time_range::TimeRange;
 use crate::api::election::LeaderResponse;
 use crate::api::events::page::event_section;
+use crate::api::operation::join_values;
 
 /// The columns of the table on the overview.
 const COLUMNS: [Column; 5] =
@@ -157,7 +157,7 @@ fn peer_section(list: &PeerList<'_>, peer: &PeerResponse, now_ms: u64) -> Markup
                     (false, false) => "none",
                 }))
                 (row("Region", &peer.region.as_ref().map_or("\u{2013}", RegionName::as_str)))
-                (row("Address", &join_names(&peer.addresses)))
+                (row("Address", &join_values(&peer.addresses)))
                 @if let Some(link) = &peer.link {
                     (row("Connection", &format!("{} for {}", link.state, format_duration(link.since_ms))))
                     (row("Round trip", &format_measurement(link.rtt_ms, "ms")))

@@ -1,9 +1,7 @@
 //! `evenkeel pools`: the pools with their state and load.
 
 use super::{ListPools, PoolResponse};
-use crate::api::client::PoolArgs;
-use crate::api::client::error::CliError;
-use crate::api::client::table::{Column, format_list};
+use crate::api::client::{CliError, Column, PoolArgs, format_list};
 
 /// Runs `evenkeel pools`.
 pub(crate) async fn pools(args: &PoolArgs, color: bool) -> Result<(), CliError> {

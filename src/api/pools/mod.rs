@@ -4,25 +4,22 @@ pub(crate) mod command;
 pub(crate) mod metrics;
 pub(crate) mod page;
 
+use std::sync::Arc;
+
 use evenkeel_cluster::catalog::{ResourceKind, ResourceName};
 use evenkeel_core::model::{ListenerName, NodeId, PoolName, Strategy};
-use evenkeel_core::view::PoolView;
+use evenkeel_core::view::{PoolView, View};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::resources::ResourceResponse;
 use super::nodes::counts::VerdictCounts;
-use super::operation::endpoint::Endpoint;
-use super::operation::error::ApiError;
-use super::operation::list::ListResponse;
-use super::operation::lookup::find_pool;
-use super::operation::values::Open;
 use super::operation::write::wait_for_current_view;
-use super::operation::{ApiRoute, Call, Operation};
+use super::operation::{ApiError, ApiRoute, Call, Endpoint, ListResponse, Open, Operation, endpoints_of};
 use crate::peer::Handles;
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
-    vec![Endpoint::of::<ListPools>(), Endpoint::of::<GetPool>()]
+    endpoints_of![ListPools, GetPool]
 }
 
 #[derive(Deserialize, JsonSchema, Serialize)]
@@ -53,8 +50,7 @@ impl Operation for GetPool {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let (view, applied) = wait_for_current_view(&call.handles).await;
-        let pool =
-            find_pool(&view, Some(&self.pool))?.and_then(|name| view.pool(&name)).expect("the view has the pool");
+        let pool = find_pool_view(&view, &self.pool)?;
         let (name, shown) =
             (ResourceName { kind: ResourceKind::Pool, id: self.pool }, PoolResponse::from_view(pool, &call.handles));
         Ok(ResourceResponse::new(call, applied.as_deref(), &name, shown))
@@ -96,4 +92,9 @@ impl PoolResponse {
             retries_refused_total: pool.live.retries_refused.load(Relaxed),
         }
     }
+}
+
+fn find_pool_view<'v>(view: &'v View, name: &str) -> Result<&'v Arc<PoolView>, ApiError> {
+    let unknown = || ApiError::unknown("pool", name, view.pools().map(|pool| pool.pool.name.as_str()));
+    view.pools().find(|pool| pool.pool.name.as_str() == name).ok_or_else(unknown)
 }

@@ -5,30 +5,25 @@ use axum::response::Response;
 use evenkeel_cluster::catalog::ManagedShift;
 use evenkeel_control::history::HistoryFilter;
 use evenkeel_control::problems::OtherRegionsStatus;
-use evenkeel_core::model::{PoolName, RegionName};
+use evenkeel_core::model::RegionName;
 use evenkeel_core::sys;
 use evenkeel_core::view::{PoolView, RegionLoad};
 use maud::{Markup, html};
 
-use crate::api::dashboard::format::{TimeStyle, format_measurement, replace_underscores, time_element};
-use crate::api::dashboard::layout::PageError;
-use crate::api::dashboard::page_context::PageContext;
+use super::find_pool_view;
+use crate::api::dashboard::{PageContext, PageError, TimeStyle, format_measurement, replace_underscores, time_element};
 use crate::api::events::page::event_section;
 use crate::api::failover::actions::{pool_action_buttons, region_action_buttons};
 use crate::api::history::page::history_section;
 use crate::api::nodes::list_filter::NodeFilter;
-use crate::api::operation::error::ApiError;
+use crate::api::operation::ApiError;
 use crate::peer::Handles;
 
 /// `GET /ui/pools/{pool}`: a pool.
 pub(crate) async fn show_pool(page: PageContext, Path(name): Path<String>) -> Result<Response, PageError> {
     let PageContext { dashboard, query, .. } = &page;
     let view = dashboard.handles.view.load();
-    let pool = name.parse::<PoolName>().ok().and_then(|name| view.pool(&name));
-    let Some(pool) = pool else {
-        let names = view.pools().map(|pool| pool.pool.name.as_str());
-        return Err(ApiError::unknown("pool", &name, names).into());
-    };
+    let pool = find_pool_view(&view, &name)?;
     let only = HistoryFilter { pool: Some(pool.pool.name.clone()), ..HistoryFilter::default() };
     let filter = NodeFilter { pool: Some(name.clone()), ..NodeFilter::from_query(query) };
     let content = html! {

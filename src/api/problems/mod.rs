@@ -14,27 +14,21 @@ use evenkeel_core::model::{PoolName, RegionName};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::operation::endpoint::Endpoint;
-use super::operation::error::ApiError;
-use super::operation::input::{name_schema, parse_name};
-use super::operation::list::ListResponse;
-use super::operation::values::{Open, rfc3339_from_ms};
-use super::operation::{ApiRoute, Call, Operation};
+use super::operation::{
+    ApiError, ApiRoute, Call, Endpoint, ListResponse, NameText, Open, Operation, endpoints_of, parse_name,
+    rfc3339_from_ms,
+};
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
-    vec![Endpoint::of::<ListProblems>()]
+    endpoints_of![ListProblems]
 }
 
 #[derive(Deserialize, JsonSchema, Serialize)]
 pub(crate) struct ListProblems {
     /// Only this pool.
-    #[serde(default)]
-    #[schemars(schema_with = "name_schema")]
-    pub(crate) pool: Option<String>,
+    pub(crate) pool: Option<NameText>,
     /// Only this region.
-    #[serde(default)]
-    #[schemars(schema_with = "name_schema")]
-    pub(crate) region: Option<String>,
+    pub(crate) region: Option<NameText>,
 }
 
 impl Operation for ListProblems {

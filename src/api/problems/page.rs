@@ -1,10 +1,10 @@
 //! The list at the top of the overview: each problem with its beginning, the next step, and a link to the cause.
 
 use evenkeel_control::problems::{Problem, ProblemCode, Severity};
+use evenkeel_core::http_client::percent_encode;
 use maud::{Markup, html};
 
-use crate::api::dashboard::format::{TimeStyle, elapsed_time, time_element, with_code};
-use crate::api::dashboard::query::{link, percent_encode};
+use crate::api::dashboard::{TimeStyle, elapsed_time, link, time_element, with_code};
 
 /// A problem, and the others with the same cause.
 pub(crate) struct ProblemCard<'p> {

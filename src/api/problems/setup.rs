@@ -11,7 +11,7 @@ use evenkeel_core::settings::Warning;
 use evenkeel_core::view::View;
 use evenkeel_proxy::Protocol;
 
-use crate::api::operation::values::rfc3339_from_ms;
+use crate::api::operation::rfc3339_from_ms;
 use crate::peer::Handles;
 
 /// Describes everything that is wrong with the setup.

@@ -2,10 +2,7 @@
 
 use super::GetReport;
 use super::forecast::{ForecastDetails, ForecastPointResponse, ForecastResponse, GetForecast, MetricForecast};
-use crate::api::client::OperationArgs;
-use crate::api::client::error::CliError;
-use crate::api::client::format::missing_peers_text;
-use crate::api::client::table::{Column, format_table};
+use crate::api::client::{CliError, Column, OperationArgs, format_table, missing_peers_text};
 
 /// Runs `evenkeel report`.
 pub(crate) async fn report(args: &OperationArgs<GetReport>) -> Result<(), CliError> {

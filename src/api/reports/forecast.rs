@@ -8,11 +8,10 @@ use evenkeel_core::sys::{self, spawn_blocking};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{HOUR_MS, query_with_largest_page, report_error};
-use crate::api::operation::error::ApiError;
-use crate::api::operation::lookup::{find_name, group_by_region};
-use crate::api::operation::values::{now_rfc3339, rfc3339_from_ms};
-use crate::api::operation::{ApiRoute, Call, Operation};
+use super::{query_with_largest_page, report_error};
+use crate::api::operation::{
+    ApiError, ApiRoute, Call, HOUR_MS, Operation, find_name, group_by_region, now_rfc3339, rfc3339_from_ms,
+};
 use crate::peer::Handles;
 
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]

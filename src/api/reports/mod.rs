@@ -15,17 +15,15 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinError;
 
-use super::operation::endpoint::Endpoint;
-use super::operation::error::{ApiError, ServerErrorCode};
-use super::operation::values::now_rfc3339;
-use super::operation::{ApiRoute, Call, Operation};
+use super::operation::{
+    ApiError, ApiRoute, Call, Endpoint, HOUR_MS, Operation, ServerErrorCode, endpoints_of, now_rfc3339,
+};
 use crate::peer::Handles;
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
-    vec![Endpoint::of::<GetReport>(), Endpoint::of::<forecast::GetForecast>()]
+    endpoints_of![GetReport, forecast::GetForecast]
 }
 
-pub(crate) const HOUR_MS: u64 = 3_600_000;
 /// Default period of a report: a day.
 const HOURS_DEFAULT: u64 = 24;
 /// Maximum number of history pages that one response reads. This is enough for 10,000 nodes over a day, and limits the

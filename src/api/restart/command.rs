@@ -1,6 +1,6 @@
 //! `evenkeel restart`: replaces the process of a peer by a new one, without downtime.
 
-use std::io::{self};
+use std::io;
 use std::time::Duration;
 
 use evenkeel_core::sys;
@@ -9,13 +9,9 @@ use tokio::time::{sleep, timeout};
 use super::control::RestartStatus;
 use super::{GetRestart, Restart, RestartResponse};
 use crate::api::client::address::ApiAddress;
-use crate::api::client::call::{ApiCallError, Reply};
-use crate::api::client::connection::ApiConnection;
-use crate::api::client::error::CliError;
 use crate::api::client::transport::{ApiRequestError, open_stream};
-use crate::api::client::{OperationArgs, report_progress};
-use crate::api::operation::Operation;
-use crate::api::operation::error::ErrorResponse;
+use crate::api::client::{ApiCallError, ApiConnection, CliError, OperationArgs, Reply, report_progress};
+use crate::api::operation::{ErrorResponse, Operation};
 
 /// Longest time to wait for other peers.
 const TURN_MAX: Duration = Duration::from_secs(600);

@@ -11,13 +11,10 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 use self::control::{NewProcess, RestartControl, RestartError, RestartRequest, RestartStatus};
-use super::operation::endpoint::Endpoint;
-use super::operation::error::ApiError;
-use super::operation::{ApiRoute, ApiState, Call, Operation};
-use crate::config::api_users::UserRole;
+use super::operation::{Admin, ApiError, ApiRoute, ApiState, Call, Endpoint, Operation, endpoints_of};
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
-    vec![Endpoint::of::<GetRestart>(), Endpoint::of::<Restart>()]
+    endpoints_of![GetRestart, Restart]
 }
 
 /// The new process of a peer, which has checked its settings.
@@ -54,7 +51,7 @@ pub(crate) struct Restart {
 }
 
 impl Operation for Restart {
-    const ROUTE: ApiRoute = ApiRoute::post("/api/v1/restart", UserRole::Admin, "Restart the peer without downtime")
+    const ROUTE: ApiRoute = ApiRoute::post("/api/v1/restart", Admin, "Restart the peer without downtime")
         .with_query(&["force"])
         .with_statuses(&[202]);
     type Response = RestartResponse;

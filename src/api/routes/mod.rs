@@ -8,8 +8,7 @@ use evenkeel_core::model::Route;
 use maud::{Markup, html};
 use serde_json::Value;
 
-use super::dashboard::format::table_head;
-use super::dashboard::page_context::PageContext;
+use super::dashboard::{PageContext, table_head};
 use super::overview::groups::pool_link;
 
 /// Maximum number of routes on the page.

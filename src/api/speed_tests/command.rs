@@ -4,29 +4,21 @@ use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
-use clap::{ArgGroup, Args, Subcommand};
+use clap::{ArgGroup, Subcommand};
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde_json::json;
 
 use super::run::{RunSpeedTests, SpeedTestLine, SpeedTestTargets, SpeedTestsResponse, TestSides};
 use super::{GetSpeedMatrix, ListNodeSpeedTests, ListSpeedTests, RegionSpeed, SpeedMatrix, SpeedTestSummary};
-use crate::api::client::call::Reply;
-use crate::api::client::error::CliError;
-use crate::api::client::format::{format_number, missing_peers_text, or_dash};
-use crate::api::client::table::{Column, format_list, format_response, format_table};
 use crate::api::client::transport::ApiRequest;
-use crate::api::client::{OperationArgs, RequestArgs};
-use crate::api::operation::Operation;
-use crate::api::operation::list::ListResponse;
-
-#[derive(Clone, Debug, Args)]
-pub(crate) struct SpeedTestArgs {
-    #[command(subcommand)]
-    command: SpeedTestCommand,
-}
+use crate::api::client::{
+    CliError, Column, OperationArgs, Reply, RequestArgs, format_list, format_number, format_response, format_table,
+    missing_peers_text, or_dash,
+};
+use crate::api::operation::{ListResponse, Operation};
 
 #[derive(Clone, Debug, Subcommand)]
-enum SpeedTestCommand {
+pub(crate) enum SpeedTestCommand {
     /// Measure nodes or links between peers now, and wait for the results
     #[command(after_help = "\
 `speed_test` of the pool defines what is measured; without it, only the time to connect is measured. Ctrl-C \
@@ -50,8 +42,8 @@ Examples:
 const REDRAW_INTERVAL: Duration = Duration::from_millis(120);
 
 /// Runs `evenkeel speed-test` and its subcommands.
-pub(crate) async fn speed_test(args: &SpeedTestArgs, color: bool) -> Result<(), CliError> {
-    match &args.command {
+pub(crate) async fn speed_test(command: &SpeedTestCommand, color: bool) -> Result<(), CliError> {
+    match command {
         SpeedTestCommand::Run(args) => run(args, color).await,
         SpeedTestCommand::Summary(OperationArgs { operation, request }) => {
             let mut list = request.api.call(operation).await?;

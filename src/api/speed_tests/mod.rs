@@ -16,46 +16,30 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::history::filter::{HistoryScope, page_response};
-use super::operation::endpoint::Endpoint;
-use super::operation::error::ApiError;
-use super::operation::input::{name_schema, parse_name};
-use super::operation::list::ListResponse;
-use super::operation::lookup::{find_node, parse_node_id};
-use super::operation::values::{Open, now_rfc3339, rfc3339_from_ms};
-use super::operation::{ApiRoute, Call, Operation};
+use super::operation::{
+    ApiError, ApiRoute, Call, Endpoint, HOUR_MS, ListResponse, NameText, Open, Operation, endpoints_of, find_node,
+    now_rfc3339, parse_name, parse_node_id, rfc3339_from_ms,
+};
 use crate::peer::Handles;
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
-    vec![
-        Endpoint::of::<ListSpeedTests>(),
-        Endpoint::of::<run::RunSpeedTests>(),
-        Endpoint::of::<GetSpeedMatrix>(),
-        Endpoint::of::<ListNodeSpeedTests>(),
-        Endpoint::of::<ListPastSpeedTests>(),
-    ]
+    endpoints_of![ListSpeedTests, run::RunSpeedTests, GetSpeedMatrix, ListNodeSpeedTests, ListPastSpeedTests]
 }
 
 /// Default period of a list of a node's speed tests, if the request has no `hours`: a day.
 const HOURS_DEFAULT: u64 = 24;
-const HOUR_MS: u64 = 3_600_000;
 
 #[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
-struct ListSpeedTests {
+pub(crate) struct ListSpeedTests {
     /// Only this node.
     #[arg(skip)]
-    #[serde(default)]
-    #[schemars(schema_with = "name_schema")]
-    node: Option<String>,
+    node: Option<NameText>,
     /// Only this pool.
     #[arg(long)]
-    #[serde(default)]
-    #[schemars(schema_with = "name_schema")]
-    pool: Option<String>,
+    pool: Option<NameText>,
     /// Only this region.
     #[arg(skip)]
-    #[serde(default)]
-    #[schemars(schema_with = "name_schema")]
-    region: Option<String>,
+    region: Option<NameText>,
 }
 
 impl Operation for ListSpeedTests {

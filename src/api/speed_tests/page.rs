@@ -6,9 +6,8 @@ use std::time::Duration;
 use evenkeel_core::model::{NodeId, SpeedTestResult};
 use maud::{Markup, html};
 
-use crate::api::dashboard::Dashboard;
-use crate::api::dashboard::format::{
-    Column, TimeStyle, format_measurement, replace_underscores, table_head, time_element,
+use crate::api::dashboard::{
+    Column, Dashboard, TimeStyle, format_measurement, replace_underscores, table_head, time_element,
 };
 
 /// Number of speed tests in the table.

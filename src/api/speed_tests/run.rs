@@ -14,12 +14,10 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
 use super::SpeedTestSummary;
-use crate::api::operation::error::{ApiError, ServerErrorCode};
-use crate::api::operation::lookup::{find_name, find_node};
-use crate::api::operation::streaming::{stream_channel, streaming_response};
-use crate::api::operation::values::Open;
-use crate::api::operation::{ApiRoute, Call, Operation};
-use crate::config::api_users::UserRole;
+use crate::api::operation::{
+    ApiError, ApiRoute, Call, Open, Operation, Operator, ServerErrorCode, find_name, find_node, stream_channel,
+    streaming_response,
+};
 use crate::peer::Handles;
 
 /// Maximum number of progress messages of speed tests that wait for a slow client.
@@ -35,7 +33,7 @@ pub(crate) struct RunSpeedTests {
 }
 
 impl Operation for RunSpeedTests {
-    const ROUTE: ApiRoute = ApiRoute::post("/api/v1/speed-tests", UserRole::Operator, "Run speed tests now")
+    const ROUTE: ApiRoute = ApiRoute::post("/api/v1/speed-tests", Operator, "Run speed tests now")
         .with_query(&["follow"])
         .with_media_types("application/json", Some(LINES));
     type Response = SpeedTestsResponse;

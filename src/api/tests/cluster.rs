@@ -414,10 +414,8 @@ async fn a_started_node_belongs_to_the_peer_that_has_moved_it() {
             "at_ms": 1,
         } },
     });
-    let committed = catalog::CatalogRequest {
-        managed: serde_json::from_value(managed).unwrap(),
-        ..catalog::CatalogRequest::default()
-    };
+    let committed =
+        catalog::CatalogBody { managed: serde_json::from_value(managed).unwrap(), ..catalog::CatalogBody::default() };
     let source = catalog::CatalogSource::Committed {
         revision: Revision::new(42).unwrap(),
         etag: catalog::Etag::of(&committed.desired),

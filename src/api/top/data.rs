@@ -7,8 +7,7 @@ use evenkeel_core::sys;
 use serde_json::{Value, json};
 
 use crate::api::alerts::{AlertResponse, ListAlerts};
-use crate::api::client::connection::ApiConnection;
-use crate::api::client::error::CliError;
+use crate::api::client::{ApiConnection, CliError};
 use crate::api::election::{GetLeader, LeaderResponse};
 use crate::api::nodes::{ListNodes, NodeResponse};
 use crate::api::peers::cluster::{ClusterResponse, GetCluster};

@@ -10,10 +10,9 @@ use ratatui::text::{Line, Span};
 use ratatui::widgets::{Cell, Paragraph, Row, Table};
 
 use super::data::{ClusterSnapshot, request_rates};
-use crate::api::client::error::CliError;
-use crate::api::client::format::{format_number, or_dash};
+use crate::api::client::{CliError, format_number, or_dash};
 use crate::api::nodes::{NodeResponse, NodeStateResponse};
-use crate::api::operation::values::join_values;
+use crate::api::operation::join_values;
 
 /// Maximum number of alerts on the screen. The others are only counted.
 const ALERTS_MAX: usize = 3;

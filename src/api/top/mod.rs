@@ -15,9 +15,8 @@ use tokio::time::sleep;
 
 use self::data::{ClusterSnapshot, fetch_snapshot};
 use self::layout::Screen;
-use super::client::RequestArgs;
-use super::client::error::CliError;
 use super::client::transport::block_on;
+use super::client::{CliError, RequestArgs};
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\

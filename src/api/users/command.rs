@@ -8,11 +8,9 @@ use evenkeel_core::login::UserLine;
 use evenkeel_core::sys::{decode_text, read_bounded};
 
 use super::{ListUsers, RemoveUser, SetUsers, UserResponse, UsersChangeResponse};
-use crate::api::client::RequestArgs;
-use crate::api::client::error::CliError;
-use crate::api::client::table::{Column, format_list};
 use crate::api::client::terminal::hash_new_password;
-use crate::api::operation::values::join_values;
+use crate::api::client::{CliError, Column, RequestArgs, format_list};
+use crate::api::operation::join_values;
 
 const FILE_BYTES_MAX: usize = 1024 * 1024;
 

@@ -10,32 +10,24 @@ use evenkeel_core::model::PeerId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::operation::endpoint::Endpoint;
-use super::operation::error::ApiError;
-use super::operation::list::ListResponse;
-use super::operation::values::rfc3339_from_ms;
-use super::operation::{ApiRoute, Call, Operation};
-use crate::config::api_users::UserRole;
+use super::operation::{
+    Admin, ApiError, ApiRoute, Call, Endpoint, ListResponse, Operation, endpoints_of, rfc3339_from_ms,
+};
 
 /// The paths for the users of proxies. The routes of the operations have those for the users of sites.
 const PROXY_USERS: &str = "/api/v1/proxy-users";
 const PROXY_USER: &str = "/api/v1/proxy-users/{user}";
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
-    vec![
-        Endpoint::of::<ListUsers>(),
-        Endpoint::of::<SetUsers>(),
-        Endpoint::of::<RemoveUser>(),
-        Endpoint::variant(PROXY_USERS, "List proxy users", |_| ListUsers { of_proxies: true }),
-        Endpoint::variant(PROXY_USERS, "Add proxy users at all peers, or replace their passwords", |users| SetUsers {
-            of_proxies: true,
-            ..users
-        }),
-        Endpoint::variant(PROXY_USER, "Remove a proxy user at all peers", |user| RemoveUser {
-            of_proxies: true,
-            ..user
-        }),
-    ]
+    let list = |_| ListUsers { of_proxies: true };
+    let set = |users| SetUsers { of_proxies: true, ..users };
+    let remove = |user| RemoveUser { of_proxies: true, ..user };
+    let of_proxies = [
+        Endpoint::variant(PROXY_USERS, "List proxy users", list),
+        Endpoint::variant(PROXY_USERS, "Add proxy users at all peers, or replace their passwords", set),
+        Endpoint::variant(PROXY_USER, "Remove a proxy user at all peers", remove),
+    ];
+    endpoints_of![ListUsers, SetUsers, RemoveUser].into_iter().chain(of_proxies).collect()
 }
 
 /// A user who logs in with a password.
@@ -88,11 +80,8 @@ struct SetUsers {
 }
 
 impl Operation for SetUsers {
-    const ROUTE: ApiRoute = ApiRoute::post(
-        "/api/v1/site-users",
-        UserRole::Admin,
-        "Add site users at all peers, or replace their passwords",
-    );
+    const ROUTE: ApiRoute =
+        ApiRoute::post("/api/v1/site-users", Admin, "Add site users at all peers, or replace their passwords");
     type Response = UsersChangeResponse;
 
     fn path(&self) -> &'static str {
@@ -125,8 +114,7 @@ struct RemoveUser {
 }
 
 impl Operation for RemoveUser {
-    const ROUTE: ApiRoute =
-        ApiRoute::delete("/api/v1/site-users/{user}", UserRole::Admin, "Remove a site user at all peers");
+    const ROUTE: ApiRoute = ApiRoute::delete("/api/v1/site-users/{user}", Admin, "Remove a site user at all peers");
     type Response = UsersChangeResponse;
 
     fn path(&self) -> &'static str {
