@@ -91,7 +91,8 @@ fn describe(endpoint: &Endpoint, requests: &mut SchemaGenerator, responses: &mut
     );
     let in_query = endpoint.layout().query.clone().into_iter().map(|(name, mut schema)| {
         let description = schema.as_object_mut().and_then(|schema| schema.shift_remove("description"));
-        json!({ "name": name, "in": "query", "description": description.unwrap_or_else(|| "".into()), "schema": schema })
+        let description = description.unwrap_or_else(|| "".into());
+        json!({ "name": name, "in": "query", "description": description, "schema": schema })
     });
     let mut content = json!({ route.media_type: { "schema": (endpoint.response_schema)(responses) } });
     if let Some(stream_type) = route.stream_type {

@@ -1,7 +1,7 @@
 //! Everything that a peer knows about its cluster, as one snapshot. Each field has one writer, and all parts read it.
 //!
-//! The state of the nodes is not here but in the [`ViewCell`](evenkeel_core::view::ViewCell), because workers read it for each
-//! request without a lock.
+//! The state of the nodes is not here but in the [`ViewCell`](evenkeel_core::view::ViewCell), because workers read it
+//! for each request without a lock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

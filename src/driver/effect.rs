@@ -114,8 +114,8 @@ pub struct EffectServer {
 /// The result of an effect that succeeded.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct EffectResult {
-    /// New address of the node, in the format of [`NodeAddress`](evenkeel_core::model::NodeAddress); `None` if it has not
-    /// changed.
+    /// New address of the node, in the format of [`NodeAddress`](evenkeel_core::model::NodeAddress); `None` if it has
+    /// not changed.
     #[serde(default)]
     pub address: Option<String>,
     /// Short description of what the driver did, for people.

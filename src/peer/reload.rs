@@ -1,8 +1,8 @@
 //! Applies changed settings to a running peer.
 //!
-//! `process/file_watcher.rs` detects changed files. `process/reload.rs` reads them, and calls a function here for each changed
-//! section that needs no restart. It calls `Peer::bind` first: if a new listener cannot be bound, nothing is applied.
-//! `Peer::listen` then sends the whole list of listeners to the workers.
+//! `process/file_watcher.rs` detects changed files. `process/reload.rs` reads them, and calls a function here for each
+//! changed section that needs no restart. It calls `Peer::bind` first: if a new listener cannot be bound, nothing is
+//! applied. `Peer::listen` then sends the whole list of listeners to the workers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -87,7 +87,8 @@ enum Event {
 }
 
 impl Part for QueryServer {
-    const NAME: &'static str = "peer-requests";
+    /// Metrics and the health report have this name.
+    const NAME: &'static str = "questions";
     type Setup = Self;
     type Event = Event;
 

@@ -117,8 +117,8 @@ impl HandoverStep {
 pub(crate) struct HandoverChannel(UnixStream);
 
 impl HandoverChannel {
-    /// Creates it from one end of [`create_message_channel`](evenkeel_core::sys::create_message_channel), on the current
-    /// runtime.
+    /// Creates it from one end of [`create_message_channel`](evenkeel_core::sys::create_message_channel), on the
+    /// current runtime.
     pub(crate) fn new(socket: OwnedFd) -> io::Result<Self> {
         UnixStream::from_std(StdUnixStream::from(socket)).map(Self)
     }

@@ -1,7 +1,8 @@
 //! The process of `evenkeel run`: starts a peer, reloads its settings, and hands it over to a new process.
 //!
 //! `main_loop/` waits for signals and requests. `file_watcher.rs` and `reload.rs` apply changed files. In a restart,
-//! `launcher.rs` starts the new process, and `handover.rs` has the messages between `predecessor.rs` and `successor.rs`.
+//! `launcher.rs` starts the new process, and `handover.rs` has the messages between `predecessor.rs` and
+//! `successor.rs`.
 
 pub(crate) mod earlier_peers;
 pub(crate) mod file_watcher;

@@ -37,7 +37,7 @@ enum AlertsCommand {
     /// Send a test message to a webhook or a command, and show its response
     Test(OperationArgs<TestReceiver>),
     /// Stop notifications of some alerts for a limited time; the alerts are still shown
-    #[command(group = ArgGroup::new("which").args(["pool", "region", "condition", "all"]).required(true).multiple(true))]
+    #[command(group = ArgGroup::new("of").args(["pool", "region", "condition", "all"]).required(true).multiple(true))]
     Silence(OperationArgs<BeginSilence>),
     /// List the silences
     Silences(RequestArgs),

@@ -89,7 +89,7 @@ impl Operation for AddBan {
 
 #[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
 struct RemoveBan {
-    /// The banned address, or a range such as 203.0.113.0/24. Required.
+    /// The banned address, or a range such as 203.0.113.0/24.
     #[schemars(with = "String", example = &"203.0.113.7")]
     client: Cidr,
 }

@@ -67,7 +67,8 @@ pub(crate) async fn catalog(command: &CatalogCommand, color: bool) -> Result<(),
     match command {
         CatalogCommand::Show(request) => {
             let reply = request.api.call(&GetCatalog {}).await?;
-            request.print(&reply.json, &format!("{:#}\n", json!(reply.read_verbatim()?.desired)))
+            let desired = if request.json { None } else { Some(reply.read_verbatim()?.desired) };
+            request.print(&reply.json, &format!("{:#}\n", json!(desired)))
         }
         CatalogCommand::Diff(DiffArgs { file, request }) => {
             let body = CatalogRequest::new(read_catalog_file(file)?);
@@ -81,9 +82,10 @@ pub(crate) async fn catalog(command: &CatalogCommand, color: bool) -> Result<(),
                 .await
         }
         CatalogCommand::History(RevisionArgs { revision: Some(revision), request }) => {
-            request
-                .show(&GetRevision { revision: revision.to_string() }, |revision| revision_text(revision, color))
-                .await
+            let reply = request.api.call(&GetRevision { revision: revision.to_string() }).await?;
+            // The difference quotes its values, with their line breaks.
+            let difference = reply.read_verbatim().ok().and_then(|revision| revision.difference);
+            request.print_reply(&reply, |revision| revision_text(RevisionResponse { difference, ..revision }, color))
         }
         CatalogCommand::Rollback(args) => roll_back(args).await,
     }

@@ -325,10 +325,18 @@ impl JsonSchema for Definition {
     }
 
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
-        let sections = descriptions().iter().filter(|section| ["region", "server", "route"].contains(&&*section.name));
-        let keys = sections.flat_map(|section| &section.keys).map(|key| (key.name.to_owned(), json!({})));
-        let description = "A region, a server or a route, with the same keys as in a settings file.";
-        json_schema!({ "type": "object", "description": description, "properties": keys.collect::<JsonObject>(), "additionalProperties": true })
+        let is_kind = |name: &str| ["region", "server", "route"].contains(&name);
+        let keys = descriptions().iter().flat_map(|section| match section.name.split_once('.') {
+            None if is_kind(&section.name) => {
+                Vec::from_iter(section.keys.iter().map(|key| (key.name.into(), json!({}))))
+            }
+            Some((kind, table)) if is_kind(kind) && !table.contains('.') => {
+                vec![(table.into(), json!({ "type": "object" }))]
+            }
+            _ => Vec::new(),
+        });
+        let (keys, text) = (JsonObject::from_iter(keys), "A region, a server or a route, as in a settings file.");
+        json_schema!({ "type": "object", "description": text, "properties": keys, "additionalProperties": true })
     }
 }
 

@@ -46,34 +46,14 @@ struct OutputTable {
     width: Option<u16>,
 }
 
-/// Rating of a state in a table, which sets its color.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum StateRating {
-    Plain,
-    Good,
-    Doubtful,
-    Bad,
+/// Returns the color of a health verdict, a status or the state of a component.
+fn state_color(word: &str) -> Option<Color> {
+match word {
+"up" | "healthy" | "running" => Some(Color::Green),
+"degraded" | "restarting" | "starting" | "ejected" | "unknown" => Some(Color::Yellow),
+"down" | "unhealthy" | "given_up" => Some(Color::Red),
+_ => None,
 }
-
-impl StateRating {
-    /// Returns the rating of a health verdict, a status or a component state of the API.
-    fn from_state(word: &str) -> Self {
-        match word {
-            "up" | "healthy" | "running" => Self::Good,
-            "degraded" | "restarting" | "starting" | "ejected" | "unknown" => Self::Doubtful,
-            "down" | "unhealthy" | "given_up" => Self::Bad,
-            _ => Self::Plain,
-        }
-    }
-
-    fn color(self) -> Option<Color> {
-        match self {
-            Self::Plain => None,
-            Self::Good => Some(Color::Green),
-            Self::Doubtful => Some(Color::Yellow),
-            Self::Bad => Some(Color::Red),
-        }
-    }
 }
 
 impl OutputTable {
@@ -103,11 +83,11 @@ impl OutputTable {
         Self { table, color, may_go, width }
     }
 
-    /// Adds a row to the table. States get the color of their rating.
+    /// Adds a row to the table. States get a color.
     fn add_row(&mut self, cells: impl IntoIterator<Item = String>) {
         let color = self.color;
         self.table.add_row(cells.into_iter().map(|text| {
-            let tone = StateRating::from_state(&text).color().filter(|_| color);
+            let tone = state_color(&text).filter(|_| color);
             let cell = Cell::new(text);
             tone.map_or(cell.clone(), |tone| cell.fg(tone))
         }));

@@ -122,6 +122,7 @@ impl Operation for GetSettings {
         let applied = call.handles.catalog.applied();
         let pools = applied.catalog.pools();
         let of_scaled = pools.iter().find_map(|pool| pool.scaling.as_ref());
+        let band = of_scaled.and_then(|scaling| scaling.connections.as_ref());
         let strategies: serde_json::Map<String, Value> =
             pools.iter().map(|pool| (pool.name.to_string(), pool.strategy.name().into())).collect();
         let answer = json!({
@@ -131,8 +132,8 @@ impl Operation for GetSettings {
                 "strategies": strategies,
                 "auto_scale_enabled": of_scaled.is_some(),
                 "max_nodes_per_country": of_scaled.map(|scaling| scaling.max_nodes),
-                "scale_up_threshold": of_scaled.and_then(|scaling| scaling.connections.as_ref()).map(|band| band.up),
-                "scale_down_threshold": of_scaled.and_then(|scaling| scaling.connections.as_ref()).map(|band| band.down),
+                "scale_up_threshold": band.map(|band| band.up),
+                "scale_down_threshold": band.map(|band| band.down),
                 "failover_enabled": pools.iter().any(|pool| pool.failover.is_some()),
             },
             "settings": &**call.api.settings.load(),

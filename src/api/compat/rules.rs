@@ -213,8 +213,8 @@ impl Operation for CreateRule {
         written.warnings.extend(rule.condition.describe_missing_requests(&listeners));
         let mut shown = serde_json::to_value(&rule).unwrap_or_default();
         shown["id"] = id.into();
-        let answer = json!({ "status": "rule_created", "rule": shown, "revision": written.revision, "warnings": written.warnings });
-        Ok(CompatObject(answer))
+        let (revision, warnings) = (written.revision, written.warnings);
+        Ok(CompatObject(json!({ "status": "rule_created", "rule": shown, "revision": revision, "warnings": warnings })))
     }
 }
 

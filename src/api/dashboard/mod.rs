@@ -41,10 +41,10 @@ use tokio::time::timeout;
 use self::cache::{EventList, QueryCache};
 use self::runs::ActionRuns;
 use self::visitor::Visitor;
-use super::access::Authenticator;
 use super::access::gate::ChangeRecord;
+use super::access::{Authenticator, RequiredAccess};
 use super::history::traffic::{NodeTrafficList, TrafficHistory};
-use super::operation::{ApiError, ApiState, Call, InputLayout, Operation};
+use super::operation::{ApiError, ApiState, Call, InputLayout, Operation, REQUEST_TIMEOUT};
 use crate::peer::Handles;
 
 pub(crate) use self::actions::{Action, ActionField, ActionInput, FieldKind, SubjectKind};
@@ -74,8 +74,8 @@ pub(crate) struct Dashboard {
     pub(crate) runs: ActionRuns,
 }
 
-/// Time limit for an operation. Speed tests and checks of slow nodes take the longest.
-const OPERATION_TIMEOUT: Duration = Duration::from_secs(300);
+/// Time limit for an operation that sends programs its progress, such as a speed test.
+const STREAM_TIMEOUT: Duration = Duration::from_secs(300);
 
 impl Dashboard {
     pub(crate) fn new(api: ApiState, gate: Authenticator, actions: &'static [&'static [Action]]) -> Self {
@@ -106,9 +106,13 @@ impl Dashboard {
         let headers = etag.map(|etag| (header::IF_MATCH, etag)).into_iter().collect();
         let mut call = Call::new(self.api.clone(), Some(caller.clone()), *client, headers);
         let running = async {
+            if O::ROUTE.access == RequiredAccess::CommandSocket {
+                return Err(ApiError::unknown_path(path, &[]));
+            }
             caller.require(O::ROUTE.access)?;
+            let limit = O::ROUTE.stream_type.map_or(REQUEST_TIMEOUT, |_| STREAM_TIMEOUT);
             let late = |_| ApiError::from_status(&O::ROUTE.method, StatusCode::SERVICE_UNAVAILABLE);
-            timeout(OPERATION_TIMEOUT, operation.run(&mut call)).await.map_err(late)?
+            timeout(limit, operation.run(&mut call)).await.map_err(late)?
         };
         let result = running.await.map_err(PageError::from);
         let status = result.as_ref().map_or_else(|error| error.status, |_| call.status);

@@ -14,8 +14,8 @@ use tower_http::timeout::TimeoutLayer;
 use super::layout::PageError;
 use super::visitor::require_login;
 use super::{Dashboard, action_pages, assets, login};
+use crate::api::operation::REQUEST_TIMEOUT;
 use crate::api::server::request_body::read_body;
-use crate::api::server::router::REQUEST_TIMEOUT;
 
 /// Maximum size of a form.
 const FORM_BYTES_MAX: usize = 64 * 1024;

@@ -73,7 +73,7 @@ impl Operation for Explain {
             None => {
                 return Err(ApiError::bad_query(
                     "Query parameter \"url\" is missing",
-                    "Set it to a full URL, such as http://shop.example/cart. For a TCP connection, set listener instead.",
+                    "Set it to a full URL, such as http://shop.example/cart. For a TCP connection, set listener.",
                 ));
             }
         };

@@ -46,7 +46,7 @@ const PAUSE: Duration = Duration::from_secs(2);
 pub(crate) async fn health(HealthArgs { retries, request }: &HealthArgs) -> Result<(), CliError> {
     let mut result = request.api.try_call(&GetHealth {}).await;
     let status_of =
-        |reply: &Reply<HealthResponse>| reply.read().map_or(HealthStatus::Unhealthy, |health| health.status);
+        |reply: &Reply<HealthResponse>| reply.read().map_or(HealthStatus::Unhealthy, |health| health.status());
     for _ in 1..*retries {
         if result.as_ref().is_ok_and(|reply| status_of(reply) != HealthStatus::Unhealthy) {
             break;
@@ -54,7 +54,7 @@ pub(crate) async fn health(HealthArgs { retries, request }: &HealthArgs) -> Resu
         sleep(PAUSE).await;
         result = request.api.try_call(&GetHealth {}).await;
     }
-    let text = |health: HealthResponse| format!("{}\n{}", Open::from(health.status), format_problems(&health));
+    let text = |health: HealthResponse| format!("{}\n{}", health.status, format_problems(&health));
     let shown = match result {
         Ok(reply) => request.print_reply(&reply, text).map(|()| status_of(&reply)),
         Err(ApiCallError::Rejected(_, body)) if request.json => {
@@ -93,7 +93,7 @@ pub(crate) async fn status(args: &PoolArgs, color: bool) -> Result<(), CliError>
 const PEER_COLUMNS: [Column<DetailedHealthResponse>; 6] = [
     ("PEER", |report| report.peer.id.to_string()),
     ("REGION", |report| report.peer.region.to_string()),
-    ("STATUS", |report| Open::from(report.health.status).to_string()),
+    ("STATUS", |report| report.health.status.to_string()),
     ("READY", |report| String::from(if report.health.ready { "yes" } else { "no" })),
     ("UPTIME", |report| format_duration(Duration::from_secs(report.uptime_seconds))),
     ("VERSION", |report| report.peer.version.to_string()),
@@ -104,9 +104,9 @@ const LISTENER_COLUMNS: [Column<ListenerResponse>; 7] = [
     ("ADDRESS", |listener| listener.address.to_string()),
     ("PROTOCOL", |listener| listener.protocol.to_string()),
     ("POOL", |listener| listener.pool.to_string()),
-    (">CONN", |listener| or_dash(listener.counts.get("connections_open"))),
-    (">REQUESTS", |listener| or_dash(listener.counts.get("requests_total"))),
-    (">REJECTED", |listener| or_dash(listener.counts.get("requests_refused"))),
+    (">CONN", |listener| listener.counts.connections_open.to_string()),
+    (">REQUESTS", |listener| listener.counts.requests_total.to_string()),
+    (">REJECTED", |listener| listener.counts.requests_refused.to_string()),
 ];
 
 const COMPONENT_COLUMNS: [Column<ChildStatus>; 7] = [

@@ -14,7 +14,7 @@ use evenkeel_cluster::supervise::ChildStatus;
 use evenkeel_control::problems::HealthStatus;
 use evenkeel_core::model::{ListenerName, PeerId, PoolName, RegionName, Revision};
 use evenkeel_core::sys;
-use evenkeel_proxy::FailureCounts;
+use evenkeel_proxy::{FailureCounts, ListenerCounts};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -68,7 +68,7 @@ impl Operation for GetHealth {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let health = HealthResponse::new(&call.handles, &call.api.problems.current());
-        call.status = http_status(health.status);
+        call.status = http_status(health.status());
         Ok(health)
     }
 }
@@ -99,9 +99,9 @@ impl Operation for GetDetailedHealth {
             protocol: listener.protocol.to_owned(),
             pool: listener.pool.clone(),
             role: listener.role.map(|role| role.name().to_owned()),
-            counts: listener.counts.all().map(|(name, count)| (name.to_owned(), count)).collect(),
+            counts: ListenerTotals::new(&listener.counts),
         });
-        call.status = http_status(health.status);
+        call.status = http_status(health.status());
         Ok(DetailedHealthResponse {
             peer: PeerInfoResponse {
                 id: call.handles.id.clone(),
@@ -234,5 +234,24 @@ pub(crate) struct ListenerResponse {
     pub(crate) pool: PoolName,
     /// Role of the PostgreSQL servers to which the listener forwards: `writer` or `reader`.
     pub(crate) role: Option<String>,
-    pub(crate) counts: BTreeMap<String, u64>,
+    pub(crate) counts: ListenerTotals,
+}
+
+/// The counters of a listener, since the peer started.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+pub(crate) struct ListenerTotals {
+    connections_open: u64,
+    requests_total: u64,
+    requests_refused: u64,
+    #[serde(flatten)]
+    other: BTreeMap<String, u64>,
+}
+
+impl ListenerTotals {
+    fn new(counts: &ListenerCounts) -> Self {
+        let mut other: BTreeMap<_, _> = counts.all().map(|(name, count)| (name.to_owned(), count)).collect();
+        let [connections_open, requests_total, requests_refused] =
+            ["connections_open", "requests_total", "requests_refused"].map(|name| other.remove(name).unwrap_or(0));
+        Self { connections_open, requests_total, requests_refused, other }
+    }
 }

@@ -61,9 +61,9 @@ impl HealthArea {
 }
 
 /// Status of one area of the health report.
-#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 pub(crate) struct AreaHealth {
-    pub(crate) status: HealthStatus,
+    pub(crate) status: Open<HealthStatus>,
     /// The reasons in words; `null` if there are none.
     pub(crate) error: Option<String>,
 }
@@ -76,7 +76,7 @@ pub(crate) fn status_by_area(problems: &[Problem]) -> BTreeMap<String, AreaHealt
         let messages: Vec<&str> = reasons().map(|reason| reason.message.as_str()).collect();
         (
             Open::from(area).to_string(),
-            AreaHealth { status: health_status(reasons()), error: (!messages.is_empty()).then(|| messages.join(" ")) },
+            AreaHealth { status: health_status(reasons()).into(), error: (!messages.is_empty()).then(|| messages.join(" ")) },
         )
     };
     HealthArea::ALL.map(result).into()
@@ -85,7 +85,7 @@ pub(crate) fn status_by_area(problems: &[Problem]) -> BTreeMap<String, AreaHealt
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "PeerHealth")]
 pub(crate) struct HealthResponse {
-    pub(crate) status: HealthStatus,
+    pub(crate) status: Open<HealthStatus>,
     /// The time of the report.
     #[serde(default)]
     pub(crate) timestamp: String,
@@ -101,6 +101,9 @@ pub(crate) struct HealthResponse {
 }
 
 impl HealthResponse {
+/// Returns the status. One that only a later version knows counts as unhealthy.
+pub(crate) fn status(&self) -> HealthStatus { self.status.known().unwrap_or(HealthStatus::Unhealthy) }
+
     pub(crate) fn new(handles: &Handles, problems: &[Problem]) -> Self {
         let view = handles.view.load();
         let mut empty: Vec<_> =
@@ -111,7 +114,7 @@ impl HealthResponse {
         };
         let given_up = problems.iter().filter(|problem| problem.code == ProblemCode::ChildGivenUp);
         Self {
-            status: health_status(problems),
+            status: health_status(problems).into(),
             timestamp: now_rfc3339(),
             ready: handles.ready().is_ok(),
             reasons: listed(true),

@@ -28,6 +28,7 @@ pub(crate) enum HistoryCommand {
     /// List events from all peers, in order of time
     Events(EventsArgs),
     /// Show requests, errors, latency and other metrics of nodes over time
+#[command(mut_arg("since", |since| since.help("Start time, such as -2h or 2026-11-21T03:00:00Z; default: -1h")))]
     Samples(OperationArgs<ListSamples>),
     /// List results of speed tests
     SpeedTests(OperationArgs<ListPastSpeedTests>),
@@ -63,12 +64,12 @@ const SAMPLE_COLUMNS: [Column<SampleResponse>; 12] = [
     ("REGION", |of| of.sample.region.to_string()),
     (">REQUESTS", |of| of.sample.requests.to_string()),
     (">ERRORS", |of| of.sample.errors.to_string()),
-    (">CONN MEAN", |of| or_dash(of.sample.connections_mean.as_ref())),
+    (">CONN MEAN", |of| format_number(of.sample.connections_mean, "")),
     (">CONN MAX", |of| or_dash(of.sample.connections_max.as_ref())),
     (">LATENCY", |of| format_number(of.sample.latency_ms, " ms")),
     (">RESPONSE", |of| format_number(of.sample.response_ms, " ms")),
-    (">SCORE", |of| or_dash(of.sample.health_score.as_ref())),
-    (">UP %", |of| or_dash(of.sample.up_percent.as_ref())),
+    (">SCORE", |of| format_number(of.sample.health_score, "")),
+    (">UP %", |of| format_number(of.sample.up_percent, "")),
 ];
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ const AHEAD_MS: u64 = 60_000;
 
 #[derive(Args, Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
 pub(crate) struct HistoryScope {
-    /// Start time: RFC 3339, milliseconds since 1970, or relative to now, such as -2h; default: -24h, for samples -1h.
+    /// Start time: RFC 3339, milliseconds since 1970, or relative to now, such as -2h; default: -24h.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     pub(crate) since: Option<TimeText>,
     /// End time (exclusive), in the same formats; default: now.
@@ -74,8 +74,8 @@ impl HistoryScope {
         Ok(HistoryQuery { what: kind, from_ms, until_ms, after: after.transpose()?, limit: page.limit(), only })
     }
 
-    /// Says that no items are in this scope. `default_period` is the period that the API searches by default, and `more`
-    /// the name and the value of a filter that only one command has.
+    /// Says that no items are in this scope. `default_period` is the period that the API searches by default, and
+    /// `more` the name and the value of a filter that only one command has.
     pub(crate) fn no_match_text(&self, items: &str, default_period: &str, more: Option<(&str, &str)>) -> String {
         let Self { since, until, node, pool, region } = self;
         let period =

@@ -40,10 +40,10 @@ const APPLY_MAX: Duration = Duration::from_secs(10);
 /// Runs `evenkeel drain`.
 pub(crate) async fn drain(DrainArgs { drain, no_wait, request }: &DrainArgs) -> Result<(), CliError> {
     let (node, reply) = (&drain.node, request.api.call(drain).await?);
-    let written = reply.read()?;
     if *no_wait {
-        return request.print(&reply.json, &drain_started_text(node, &written));
+        return request.print_reply(&reply, |written| drain_started_text(node, &written));
     }
+    let written = reply.read()?;
     // With `--json`, the warnings are part of the output.
     for warning in written.warnings.iter().filter(|_| !request.json) {
         report_progress(format_args!("warning: {warning}"));

@@ -72,10 +72,16 @@ impl Endpoint {
     ) -> Result<Response, ApiError> {
         let ((head, body), layout) = (request.into_parts(), self.layout());
         let body = if layout.body.is_some() { to_bytes(body, usize::MAX).await.ok() } else { None };
-        let (fields, page) = layout.read(path.0.into_iter().next(), &head.uri, &body.unwrap_or_default())?;
         let (caller, client) = (head.extensions.get().cloned(), ApiClient::from_extensions(&head.extensions));
         let status = StatusCode::from_u16(self.route.statuses[0]).unwrap_or_default();
-        (self.responder)(layout, fields, Call { page, status, ..Call::new(api, caller, client, head.headers) })?.await
+        let call = Call { status, ..Call::new(api, caller, client, head.headers) };
+        // If a write has several errors, that of its headers comes first.
+        let of_headers = call.write_headers().err().filter(|_| !head.method.is_safe());
+        let responding = async {
+            let (fields, page) = layout.read(path.0.into_iter().next(), &head.uri, &body.unwrap_or_default())?;
+            (self.responder)(layout, fields, Call { page, ..call })?.await
+        };
+        responding.await.map_err(|error| of_headers.unwrap_or(error))
     }
 }
 

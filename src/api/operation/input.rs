@@ -210,7 +210,7 @@ fn convert_parameter(name: &str, text: String, schema: &Value) -> Result<Value, 
         Some("integer") => {
             let (min, max) = (schema["minimum"].as_u64().unwrap_or(0), schema["maximum"].as_u64().unwrap_or(u64::MAX));
             let number = text.parse::<u64>().ok().filter(|number| (min..=max).contains(number));
-            number.map(Value::from).ok_or_else(|| invalid(format!("Use a whole number from {min} to {max}.")))
+            number.map(Value::from).ok_or_else(|| invalid(format!("Use {min} to {max}.")))
         }
         Some("array") => Ok(json!([text])),
         _ => Ok(text.into()),

@@ -1,8 +1,8 @@
 //! What an operation of the API is: one type with its route, its input, its response, and the function that runs it.
 //!
 //! The router, the OpenAPI document, the client of the commands and the dashboard all follow from these types.
-//! `input.rs` assigns their fields to the path, the query and the body, and `endpoint.rs` makes a list of them possible.
-//! The other files have what many operations need: errors, lists, writes to the catalog, and lookups by name.
+//! `input.rs` assigns their fields to the path, the query and the body, and `endpoint.rs` makes a list of them
+//! possible. The other files have what many operations need: errors, lists, writes to the catalog, and lookups by name.
 
 pub(crate) mod body_error;
 pub(crate) mod endpoint;
@@ -15,7 +15,7 @@ pub(crate) mod values;
 pub(crate) mod write;
 
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwap;
 use axum::Json;
@@ -54,6 +54,9 @@ pub(crate) use self::values::{
     whole_ms,
 };
 pub(crate) use crate::config::api_users::UserRole::{Admin, Operator, Register, Viewer};
+
+/// Time limit for a response, from the end of the request body.
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An operation of the API. Its fields are its input: see [`InputLayout`](input::InputLayout).
 pub(crate) trait Operation: DeserializeOwned + JsonSchema + Send + 'static {

@@ -45,7 +45,7 @@ mod tests {
     fn a_forecast_shows_its_values_or_the_reason_why_there_are_none() {
         let point = json!({ "at": "2026-11-21T03:00:00.000Z", "value": 41.5, "low": 30.0, "high": 53.0 });
         let body = json!({
-            "connections": { "level_percent": 90.0, "points": [point] },
+            "connections": { "level_percent": 90.0, "is_daily": false, "values": 12, "step_s": 300, "points": [point] },
             "requests_per_second": { "reason": "it needs 12 consecutive values, and there are 3" },
             "missing_peers": ["waw-1"],
         });

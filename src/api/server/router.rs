@@ -1,17 +1,16 @@
 //! The router, and the layers that all requests pass: checks of host and origin, authentication, and limits for size
 //! and time.
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, OnceLock};
 
 use axum::Router;
-use axum::extract::{DefaultBodyLimit, Request, State};
+use axum::extract::{DefaultBodyLimit, Request};
 use axum::http::{HeaderValue, StatusCode, Uri, header};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::Response;
 use axum::routing::{MethodFilter, any, on};
 use evenkeel_core::model::bounds::API_BODY_BYTES_MAX;
-use tower::ServiceBuilder;
+use tower::{ServiceBuilder, ServiceExt};
 use tower_http::limit::RequestBodyLimitLayer;
 use tower_http::timeout::TimeoutLayer;
 
@@ -21,58 +20,47 @@ use crate::api::access::{Authenticator, RequiredAccess, UserRole, authorize, rej
 use crate::api::dashboard::{Dashboard, add_pages, redirect_browser_to_dashboard, show_error_if_page};
 use crate::api::operation::endpoint::Endpoint;
 use crate::api::operation::error::{ApiError, unify_error_format};
-use crate::api::operation::{ApiRoute, ApiState};
+use crate::api::operation::{ApiRoute, ApiState, REQUEST_TIMEOUT};
 use crate::api::subjects::{ACTIONS, endpoints, pages, public_endpoints};
-
-/// Time limit for a response, from the end of the request body.
-pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Creates the router of the API and the dashboard. `gate` authenticates the callers.
 pub(crate) fn create_router(api: ApiState, gate: Authenticator) -> Router {
-    let public = route_endpoints(endpoints(), &api, &gate);
-    let dashboard = Dashboard::new(api, gate.clone(), &ACTIONS);
+    route_by_socket(endpoints, Dashboard::new(api, gate, &ACTIONS))
+}
+
+/// The socket for commands has a router of its own, so that not even `Allow` tells others of its operations.
+fn route_by_socket(endpoints: fn() -> Vec<Endpoint>, dashboard: Dashboard) -> Router {
+    let public = endpoints().into_iter().filter(|endpoint| endpoint.route.access != RequiredAccess::CommandSocket);
+    let (public, of_owner) = (route_requests(public, dashboard.clone()), Arc::new(OnceLock::new()));
+    let choose = move |request: Request| match ApiClient::from_extensions(request.extensions()) {
+        ApiClient::Owner => of_owner.get_or_init(|| route_requests(endpoints(), dashboard)).clone().oneshot(request),
+        _ => public.oneshot(request),
+    };
+    // The `Allow` header is added only when a response leaves the inner router.
+    Router::new().fallback(choose).layer(from_fn(finish_response))
+}
+
+fn route_requests(endpoints: impl IntoIterator<Item = Endpoint>, dashboard: Dashboard) -> Router {
+    let (gate, in_time) =
+        (dashboard.gate.clone(), TimeoutLayer::with_status_code(StatusCode::SERVICE_UNAVAILABLE, REQUEST_TIMEOUT));
+    let operations = endpoints.into_iter().map(Arc::new).fold(Router::new(), |router, endpoint| {
+        let (ApiRoute { method, path, access, .. }, api) = (endpoint.route.clone(), dashboard.api.clone());
+        let method = MethodFilter::try_from(method).expect("operations have the usual methods");
+        let handler = on(method, move |path, request| async move { endpoint.serve(api, path, request).await })
+            // The body is read only after authentication, and only for methods that the path supports.
+            .route_layer(ServiceBuilder::new().layer(from_fn(read_body)).layer(in_time));
+        router.route(path, handler.layer(from_fn_with_state((gate.clone(), access), authorize)))
+    });
     let no_path = any(path_not_found)
         // Clients that may not read anything do not learn which paths exist.
         .layer(from_fn_with_state((gate.clone(), RequiredAccess::Role(UserRole::Viewer)), authorize))
         .layer(from_fn(redirect_browser_to_dashboard));
-    let router = add_pages(public, pages(), dashboard)
+    add_pages(operations, pages(), dashboard)
         .fallback_service(no_path)
         // The framework has a lower limit of its own, which is too small for a catalog.
         .layer(DefaultBodyLimit::disable())
         .layer(RequestBodyLimitLayer::new(API_BODY_BYTES_MAX))
-        .layer(from_fn_with_state(gate, reject_cross_site_requests));
-    // This needs a second router around the first: the `Allow` header is added only when a response leaves the inner
-    // router.
-    Router::new().fallback_service(router).layer(from_fn(finish_response))
-}
-
-/// Creates the router for these operations.
-pub(crate) fn route_endpoints(endpoints: Vec<Endpoint>, api: &ApiState, gate: &Authenticator) -> Router {
-    let in_time = TimeoutLayer::with_status_code(StatusCode::SERVICE_UNAVAILABLE, REQUEST_TIMEOUT);
-    endpoints.into_iter().map(Arc::new).fold(Router::new(), |router, endpoint| {
-        let (ApiRoute { method, path, access, .. }, api) = (endpoint.route.clone(), api.clone());
-        let method = MethodFilter::try_from(method).expect("operations have the usual methods");
-        let handler = on(method, move |path, request| async move { endpoint.serve(api, path, request).await })
-            // The body is read only after authentication, and only for methods that the path supports.
-            .route_layer(ServiceBuilder::new().layer(from_fn(read_body)).layer(in_time))
-            .layer(from_fn_with_state((gate.clone(), access), authorize));
-        router.route(path, handler.layer(from_fn_with_state((gate.clone(), access), hide_from_other_sockets)))
-    })
-}
-
-/// Responds as for a path that does not exist if an operation is only for the socket for commands.
-async fn hide_from_other_sockets(
-    State((gate, access)): State<(Authenticator, RequiredAccess)>,
-    request: Request,
-    next: Next,
-) -> Result<Response, ApiError> {
-    let client = ApiClient::from_extensions(request.extensions());
-    if access != RequiredAccess::CommandSocket || client == ApiClient::Owner {
-        return Ok(next.run(request).await);
-    }
-    let (head, _) = request.into_parts();
-    gate.authenticate(&head.headers, client).await?.require(RequiredAccess::Role(UserRole::Viewer))?;
-    Err(path_not_found(head.uri).await)
+        .layer(from_fn_with_state(gate, reject_cross_site_requests))
 }
 
 /// Creates the router for a test.
@@ -110,14 +98,14 @@ mod tests {
     use http_body_util::BodyExt;
     use schemars::JsonSchema;
     use serde::Deserialize;
-    use tower::ServiceExt;
 
     use super::*;
     use crate::api::access::UserList;
+    use crate::api::dashboard::visitor::Visitor;
     use crate::api::operation::{Call, Operation};
     use crate::api::tests::{api_state, gate, handles};
 
-    #[derive(Deserialize, JsonSchema)]
+    #[derive(Deserialize, JsonSchema, serde::Serialize)]
     struct ShowKey {}
 
     impl Operation for ShowKey {
@@ -138,7 +126,11 @@ mod tests {
             (response.status(), allow, response.into_body().collect().await.unwrap().to_bytes())
         };
         let gate = gate(UserList::default());
-        let with_key = route_endpoints(vec![Endpoint::of::<ShowKey>()], &api_state(handles()), &gate);
+        let dashboard = Dashboard::new(api_state(handles()), gate.clone(), &ACTIONS);
+        let with_key = route_by_socket(|| vec![Endpoint::of::<ShowKey>()], dashboard.clone());
+        let caller = gate.authenticate(&Default::default(), ApiClient::LOCAL).await.unwrap();
+        let visitor = Visitor { caller, client: ApiClient::LOCAL, token: "".into(), has_session: false };
+        assert_eq!(dashboard.call(&visitor, ShowKey {}, None).await.unwrap_err().status, StatusCode::NOT_FOUND);
         assert_eq!(send(with_key.clone(), "GET", ApiClient::Owner).await, (StatusCode::OK, None, "\"secret\"".into()));
         for (method, client) in [("GET", ApiClient::LOCAL), ("GET", ApiClient::Unix), ("POST", ApiClient::LOCAL)] {
             let unknown_path = send(router(handles(), gate.clone()), method, client).await;

@@ -76,7 +76,7 @@ async fn each_address_of_a_host_name_is_explained() {
 async fn a_name_that_is_not_listed_is_an_error() {
     let mut handles = handles();
     for (query, status, hint) in [
-        ("", StatusCode::BAD_REQUEST, "Set it to a name"),
+        ("", StatusCode::BAD_REQUEST, "such as www.example.com"),
         ("name=*.example", StatusCode::BAD_REQUEST, "list every name"),
         ("name=edge.example&type=MX", StatusCode::BAD_REQUEST, "A or AAAA"),
         ("name=other.example", StatusCode::NOT_FOUND, "edge.example"),

@@ -465,8 +465,8 @@ pub(crate) fn api_state(handles: Handles) -> ApiState {
 /// Reads a response from the fields that matter in a test. The other required fields get the simplest valid value.
 pub(crate) fn complete<T: DeserializeOwned + JsonSchema>(fields: &Value) -> T {
     fn fill(value: &mut Value, schema: &Value) {
-        let alternatives = schema["anyOf"].as_array().into_iter().flatten();
-        let schema = alternatives.into_iter().next().filter(|_| schema["properties"].is_null()).unwrap_or(schema);
+        // Of the forms that an optional value can have, the first one is not `null`.
+        let schema = if schema["anyOf"][1]["type"] == "null" { &schema["anyOf"][0] } else { schema };
         match value {
             Value::Array(items) => items.iter_mut().for_each(|item| fill(item, &schema["items"])),
             Value::Object(fields) if schema["anyOf"].is_null() || !schema["properties"].is_null() => {

@@ -1,9 +1,9 @@
 //! The election of a leader, and consensus about one value, as a pure state machine.
 //!
 //! It is Raft with a log of one entry. The entry is the value of the cluster (the catalog). The machine knows only its
-//! [`EntryHeader`](evenkeel_core::model::EntryHeader): the term of the leader that proposed it, its revision, its hash and the
-//! electors. Every peer has two of them: *accepted*, which may be lost, and *committed*, which a majority has accepted
-//! and which is never lost.
+//! [`EntryHeader`](evenkeel_core::model::EntryHeader): the term of the leader that proposed it, its revision, its hash
+//! and the electors. Every peer has two of them: *accepted*, which may be lost, and *committed*, which a majority has
+//! accepted and which is never lost.
 //!
 //! Invariants, which the model checker and the simulation verify:
 //!

@@ -5,11 +5,11 @@
 //! them (`traffic.rs`).
 //!
 //! Only the leader acts (`notifier/`). It commits an alert to the catalog before it notifies anybody
-//! ([`evenkeel_cluster::catalog::ManagedAlert`]), and commits which receivers were notified. So the next leader continues there.
-//! If a leader is lost after it has sent a notification and before it has committed that, the next one sends it again.
-//! All peers read the same catalog, so each shows the same alerts and records the same events. Only the measured values
-//! are newer than the catalog (`current.rs`). A missing leader is an alert too: one of the remaining peers sends it by
-//! itself.
+//! ([`evenkeel_cluster::catalog::ManagedAlert`]), and commits which receivers were notified. So the next leader
+//! continues there. If a leader is lost after it has sent a notification and before it has committed that, the next one
+//! sends it again. All peers read the same catalog, so each shows the same alerts and records the same events. Only the
+//! measured values are newer than the catalog (`current.rs`). A missing leader is an alert too: one of the remaining
+//! peers sends it by itself.
 //!
 //! `summary/` has the texts for people.
 //!

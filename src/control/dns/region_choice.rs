@@ -31,8 +31,8 @@ pub enum RegionOutcome {
     Shifted,
     /// Nothing is received from the peers of the region any more.
     Lost,
-    /// The nodes or peers there have a worse [rank](evenkeel_core::view::NodeRank) than those of another region, or may not be
-    /// used at all.
+    /// The nodes or peers there have a worse [rank](evenkeel_core::view::NodeRank) than those of another region, or may
+    /// not be used at all.
     LowerRank,
     /// The name has no address there.
     NoAddress,

@@ -108,14 +108,14 @@ pub use scaling::{LoadMetric, LoadTarget, LoadThresholds, Scaling};
 pub use security_headers::SecurityHeaders;
 pub use server::{Server, ServerAddress};
 pub use shift::{RegionFailoverPolicy, RetainedShare, Shift};
-pub use slot::{ClusterId, EntryHeader, EntryId, Revision, ValueHash, ValueHashError};
+pub use slot::{ClusterId, EntryHeader, EntryId, ValueHash, ValueHashError};
 pub use speed_test::{
     EndpointResult, LatencyResult, NodeSpeed, SpeedTestPath, SpeedTestResult, SpeedTestSize, SpeedTestSubject,
 };
 pub use speed_testing::{SpeedTarget, SpeedTargetError, SpeedTestPeers, SpeedTestSettings};
 pub use sticky::{SameSite, Sticky, StickyCookie, StickySettings};
 pub use strategy::{HashKey, Strategy, StrategyError};
-pub use term::Term;
+pub use term::{Revision, Term};
 pub use time::{DailyTime, Day, MinuteOfDay, TimeError, TimeWindow, Zone};
 pub use transport::Transport;
 pub use usage::ResourceUsage;

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use super::address::{NodeAddress, placeholder_address};
 use super::member::Member;
 use super::server::LABELS;
-use super::slot::Revision;
+use super::term::Revision;
 use crate::model::{NodeId, PeerId, RegionName, ServerId};
 use crate::settings::{Bool, Custom, Field, SectionReader, SettingType, defaults, inline, integer, section};
 

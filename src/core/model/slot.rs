@@ -3,49 +3,10 @@
 use std::fmt;
 use std::str::FromStr;
 
-use serde::{Deserialize, Deserializer, Serialize, de};
+use serde::{Deserialize, Serialize};
 
 use super::electors::Electors;
-use super::term::Term;
-
-/// A revision: the version number of the catalog. It increases by one with each change, and begins with 1.
-#[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
-pub struct Revision(u64);
-
-impl Revision {
-    /// The revision before the first commit.
-    pub const ZERO: Self = Self(0);
-    /// The highest revision.
-    pub const MAX: Self = Self(1 << 48);
-
-    /// Creates the revision with this number; `None` above [`Revision::MAX`].
-    pub const fn new(number: u64) -> Option<Self> {
-        if number <= Self::MAX.0 { Some(Self(number)) } else { None }
-    }
-
-    /// Returns the revision as a number.
-    pub const fn get(self) -> u64 {
-        self.0
-    }
-
-    /// Returns the next revision; `None` after the last one.
-    pub fn next(self) -> Option<Self> {
-        Self::new(self.0 + 1)
-    }
-}
-
-impl fmt::Display for Revision {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(&self.0, f)
-    }
-}
-
-impl<'de> Deserialize<'de> for Revision {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let number = u64::deserialize(deserializer)?;
-        Self::new(number).ok_or_else(|| de::Error::custom(format_args!("{number} is not a valid revision")))
-    }
-}
+use super::term::{Revision, Term};
 
 /// The SHA-256 hash of a value that the cluster replicates. Values with the same hash are the same, whichever peer they
 /// came from.

@@ -3,10 +3,7 @@
 //! It ends the connections to a floating address that another peer has taken. Their packets do not arrive here any
 //! more, so without a reset their clients and nodes could wait for each other for hours.
 
-use std::cell::RefCell;
-use std::collections::HashMap;
 use std::io;
-use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +11,7 @@ use std::time::Duration;
 use evenkeel_core::sys;
 use tokio::runtime::LocalOptions;
 use tokio::sync::oneshot;
-use tokio::task::{self, AbortHandle, spawn_local};
+use tokio::task::spawn_local;
 use tokio::time::{sleep, sleep_until};
 
 use super::Worker;
@@ -155,25 +152,6 @@ async fn close_unusable_connections(worker: Rc<Worker>) {
                 }
             }
             () = sleep_until(until.into()) => {}
-        }
-    }
-}
-
-/// The tasks of the client connections of a worker, each with the address to which its client has connected. Empty if
-/// the peer has no floating addresses.
-#[derive(Default)]
-pub(super) struct ConnectionTasks(RefCell<HashMap<task::Id, (IpAddr, AbortHandle)>>);
-
-impl ConnectionTasks {
-    pub(super) fn add(&self, address: IpAddr, task: AbortHandle) {
-        self.0.borrow_mut().insert(task.id(), (address.to_canonical(), task));
-    }
-
-    /// Forgets the current task, which ends.
-    pub(super) fn remove_current(&self) {
-        let mut tasks = self.0.borrow_mut();
-        if !tasks.is_empty() {
-            task::try_id().and_then(|id| tasks.remove(&id));
         }
     }
 }

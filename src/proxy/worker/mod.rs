@@ -11,8 +11,9 @@ pub(crate) mod context;
 mod main_loop;
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::future::poll_fn;
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
@@ -23,9 +24,9 @@ use evenkeel_core::model::{AdminState, ListenerRole, PoolName, TrafficFailure};
 use evenkeel_core::sys::{self, NameResolver, Rng};
 use evenkeel_core::view::{ConnectionClosure, NodeView, PickContext, PickedNode, PoolView, View, ViewCache};
 use tokio::sync::{Notify, Semaphore};
+use tokio::task::AbortHandle;
 
 use self::context::{TrafficPhase, WorkerContext};
-use self::main_loop::ConnectionTasks;
 use super::buffer::BufferPool;
 use super::http::compress::CodecLimiter;
 use super::http::static_files::FileCache;
@@ -137,7 +138,7 @@ impl Worker {
     }
 
     /// Returns true if all requests and connections of this client are rejected.
-    pub(crate) fn is_banned(&self, client: std::net::IpAddr) -> bool {
+    pub(crate) fn is_banned(&self, client: IpAddr) -> bool {
         self.with_view(|view| view.client_lists().banned.contains(client))
     }
 
@@ -332,5 +333,24 @@ pub(crate) struct TaskRegistration<'w> {
 impl Drop for TaskRegistration<'_> {
     fn drop(&mut self) {
         self.worker.wakers.borrow_mut().remove(&self.id);
+    }
+}
+
+/// The tasks of the client connections of a worker, each with the address to which its client has connected. Empty if
+/// the peer has no floating addresses.
+#[derive(Default)]
+struct ConnectionTasks(RefCell<HashMap<tokio::task::Id, (IpAddr, AbortHandle)>>);
+
+impl ConnectionTasks {
+    fn add(&self, address: IpAddr, task: AbortHandle) {
+        self.0.borrow_mut().insert(task.id(), (address.to_canonical(), task));
+    }
+
+    /// Forgets the current task, which ends.
+    fn remove_current(&self) {
+        let mut tasks = self.0.borrow_mut();
+        if !tasks.is_empty() {
+            tokio::task::try_id().and_then(|id| tasks.remove(&id));
+        }
     }
 }

@@ -1,9 +1,9 @@
 //! The elector as a part: it feeds events to the state machine, turns its outputs into effects, and publishes the
 //! status.
 //!
-//! `request.rs` handles the requests of the rest of the peer, and `tasks.rs` the results of effects. `values.rs` fetches,
-//! reads and removes values. The decisions are in `election/machine.rs` and the files beside it, and the files on disk
-//! in `election/store.rs`.
+//! `request.rs` handles the requests of the rest of the peer, and `tasks.rs` the results of effects. `values.rs`
+//! fetches, reads and removes values. The decisions are in `election/machine.rs` and the files beside it, and the files
+//! on disk in `election/store.rs`.
 
 mod request;
 mod tasks;

@@ -11,7 +11,8 @@
 //! for how long a node is usually silent: see [`evenkeel_core::balance::SilenceHistory`].
 //!
 //! A node may also pass its health check and still respond to no client. Once several requests in a row wait there, one
-//! of them is sent to another node. If that node responds, the others follow: see [`evenkeel_core::balance::HangEvidence`].
+//! of them is sent to another node. If that node responds, the others follow: see
+//! [`evenkeel_core::balance::HangEvidence`].
 //!
 //! Sessions stay at a suspected node until it has failed a health check. A node that was removed from the catalog or
 //! from DNS is not checked any more, so its active requests stay there.
