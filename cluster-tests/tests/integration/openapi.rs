@@ -55,13 +55,13 @@ fn responses_match_the_openapi_document_for_every_role() {
 const CLIENT_PROGRAM: &str = "
 import sys
 from evenkeel_client import Client
-from evenkeel_client.api.nodes import get_api_v1_nodes, get_api_v1_nodes_node, post_api_v1_nodes_node_drain
+from evenkeel_client.api.nodes import get_apiv1nodes, get_apiv1nodesnode, post_apiv1nodesnodedrain
 from evenkeel_client.models import Drain
 
 client = Client(sys.argv[1])
-nodes = get_api_v1_nodes.sync(client=client).items
-written = post_api_v1_nodes_node_drain.sync(nodes[0].id, client=client, body=Drain(timeout='30s'))
-node = get_api_v1_nodes_node.sync(nodes[0].id, client=client)
+nodes = get_apiv1nodes.sync(client=client).items
+written = post_apiv1nodesnodedrain.sync(nodes[0].id, client=client, body=Drain(timeout='30s'))
+node = get_apiv1nodesnode.sync(nodes[0].id, client=client)
 print(len(nodes), nodes[0].state.admin, written.changed, node.state.admin, node.drain.timeout_ms)
 ";
 

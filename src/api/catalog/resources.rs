@@ -212,6 +212,8 @@ impl Operation for DeleteResource {
 /// The write that has deleted a node, or the plan that removes one which scaling has started.
 #[derive(JsonSchema, Serialize)]
 #[serde(untagged)]
+// Generated clients expect this schema.
+#[schemars(inline, schema_with = "SchemaGenerator::subschema_for::<WriteReceipt>")]
 enum NodeDeletion {
     Written(WriteReceipt),
     Planned(PlanResponse),

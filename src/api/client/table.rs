@@ -48,12 +48,12 @@ struct OutputTable {
 
 /// Returns the color of a health verdict, a status or the state of a component.
 fn state_color(word: &str) -> Option<Color> {
-match word {
-"up" | "healthy" | "running" => Some(Color::Green),
-"degraded" | "restarting" | "starting" | "ejected" | "unknown" => Some(Color::Yellow),
-"down" | "unhealthy" | "given_up" => Some(Color::Red),
-_ => None,
-}
+    match word {
+        "up" | "healthy" | "running" => Some(Color::Green),
+        "degraded" | "restarting" | "starting" | "ejected" | "unknown" => Some(Color::Yellow),
+        "down" | "unhealthy" | "given_up" => Some(Color::Red),
+        _ => None,
+    }
 }
 
 impl OutputTable {

@@ -146,7 +146,7 @@ impl ActionInput {
 
     pub(crate) fn number<T: FromStr>(&self, field: &str) -> Result<Option<T>, ApiError> {
         let invalid = |text| ApiError::bad_field(field, format_args!("{text} is no whole number, or out of range"));
-self.form.get(field).map(|text| text.parse().map_err(|_| invalid(text))).transpose()
+        self.form.get(field).map(|text| text.parse().map_err(|_| invalid(text))).transpose()
     }
 
     /// Runs an operation as the visitor. If the form has an ETag, the catalog must still have it.

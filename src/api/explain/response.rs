@@ -135,6 +135,7 @@ impl CandidateResponse {
 }
 
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[schemars(inline)]
 pub(crate) struct AuthorizationCheck {
     pub(crate) pool: PoolName,
     pub(crate) path: String,

@@ -76,7 +76,10 @@ pub(crate) fn status_by_area(problems: &[Problem]) -> BTreeMap<String, AreaHealt
         let messages: Vec<&str> = reasons().map(|reason| reason.message.as_str()).collect();
         (
             Open::from(area).to_string(),
-            AreaHealth { status: health_status(reasons()).into(), error: (!messages.is_empty()).then(|| messages.join(" ")) },
+            AreaHealth {
+                status: health_status(reasons()).into(),
+                error: (!messages.is_empty()).then(|| messages.join(" ")),
+            },
         )
     };
     HealthArea::ALL.map(result).into()
@@ -101,8 +104,10 @@ pub(crate) struct HealthResponse {
 }
 
 impl HealthResponse {
-/// Returns the status. One that only a later version knows counts as unhealthy.
-pub(crate) fn status(&self) -> HealthStatus { self.status.known().unwrap_or(HealthStatus::Unhealthy) }
+    /// Returns the status. One that only a later version knows counts as unhealthy.
+    pub(crate) fn status(&self) -> HealthStatus {
+        self.status.known().unwrap_or(HealthStatus::Unhealthy)
+    }
 
     pub(crate) fn new(handles: &Handles, problems: &[Problem]) -> Self {
         let view = handles.view.load();

@@ -28,7 +28,7 @@ pub(crate) enum HistoryCommand {
     /// List events from all peers, in order of time
     Events(EventsArgs),
     /// Show requests, errors, latency and other metrics of nodes over time
-#[command(mut_arg("since", |since| since.help("Start time, such as -2h or 2026-11-21T03:00:00Z; default: -1h")))]
+    #[command(mut_arg("since", |since| since.help("Start time, such as -2h or 2026-11-21T03:00:00Z; default: -1h")))]
     Samples(OperationArgs<ListSamples>),
     /// List results of speed tests
     SpeedTests(OperationArgs<ListPastSpeedTests>),

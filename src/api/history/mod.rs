@@ -53,7 +53,8 @@ pub(crate) struct ListSamples {
 }
 
 impl Operation for ListSamples {
-    const ROUTE: ApiRoute = ApiRoute::list("/api/v1/history/samples", "List metrics of nodes over time, by default of the last hour");
+    const ROUTE: ApiRoute =
+        ApiRoute::list("/api/v1/history/samples", "List metrics of nodes over time, by default of the last hour");
     type Response = ListResponse<SampleResponse>;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {

@@ -106,7 +106,7 @@ pub(crate) async fn drain_progress(handles: &Handles, id: &NodeId) -> Option<Dra
 
 /// The progress of a drain on all peers.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
-#[schemars(rename = "DrainState")]
+#[schemars(inline)]
 pub(crate) struct DrainResponse {
     since: String,
     pub(super) by: String,

@@ -32,7 +32,7 @@ pub(crate) struct GetForecast {
     /// The region.
     region: String,
     /// Number of hours to forecast, 1 to 24; default: 1.
-    #[arg(long, default_value = "1", hide_default_value = true)]
+    #[arg(long, default_value = "1", help = "Number of hours to forecast, 1 to 24")]
     #[schemars(range(min = 1, max = 24))]
     hours: Option<u16>,
 }

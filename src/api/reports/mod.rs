@@ -33,7 +33,7 @@ const PAGES_MAX: usize = 64;
 #[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
 pub(crate) struct GetReport {
     /// Number of hours to look back, 1 to 744; default: 24.
-    #[arg(long, default_value = "24", hide_default_value = true)]
+    #[arg(long, default_value = "24", help = "Number of hours to look back, 1 to 744")]
     #[schemars(range(min = 1, max = 744))]
     hours: Option<u16>,
 }

@@ -93,7 +93,7 @@ pub(crate) struct ListNodeSpeedTests {
     /// The node.
     pub(crate) node: String,
     /// Number of hours to look back; default: 24.
-    #[arg(long, default_value = "24", hide_default_value = true)]
+    #[arg(long, default_value = "24", help = "Number of hours to look back")]
     #[schemars(range(min = 1, max = 8784))]
     pub(crate) hours: Option<u32>,
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::changes::LEAVING_MIN;
 use super::*;
+use crate::balance::hash;
 use crate::model::{
     AdminState, Capacity, Catalog, CatalogParts, Check, CheckKind, HashKey, Health, Member, Members, Node,
     NodeHealthReport, NodeId, NodeKey, Observation, PanicMode, PeerId, Pool, PoolName, PostgresCheck, PostgresRole,
@@ -205,7 +206,7 @@ fn sessions_by_hash_move_only_once_when_an_instance_leaves() {
         let name = "web".parse().unwrap();
         let pick = |session: u32| {
             let mut request = request(&name);
-            request.ask.stick = Affinity::Key(hash_bytes(&session.to_be_bytes()));
+            request.ask.stick = Affinity::Key(hash::hash_bytes(&session.to_be_bytes()));
             let picked = view.pick_node(&request, &AttemptedNodes::default(), &mut Rng::from_seed(1)).unwrap();
             picked.node().addresses[0]
         };
