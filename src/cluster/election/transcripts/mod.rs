@@ -120,6 +120,7 @@ fn run_transcript(text: &str) -> String {
 fn transcripts_match_their_files() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("election/transcripts");
     let mut files: Vec<_> = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+    files.retain(|file| file.extension().is_some_and(|extension| extension == "txt"));
     files.sort();
     assert!(files.len() > 5);
     #[expect(clippy::disallowed_methods, reason = "the environment tells the test to update the files")]
