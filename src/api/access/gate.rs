@@ -84,11 +84,6 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    /// Returns true if the role of the caller is enough for this access.
-    pub(crate) fn may(&self, access: RequiredAccess) -> bool {
-        self.require(access).is_ok()
-    }
-
     /// Returns an error unless the role of the caller is enough for this access.
     pub(crate) fn require(&self, access: RequiredAccess) -> Result<(), ApiError> {
         let role = match access {

@@ -32,7 +32,7 @@ pub(crate) struct Visitor {
 impl Visitor {
     /// Returns true if the user may use the operation with this route.
     pub(crate) fn may(&self, route: &ApiRoute) -> bool {
-        self.caller.may(route.access)
+        self.caller.require(route.access).is_ok()
     }
 
     /// Returns the name of the user, or the address of the client if the API has no users. The history of the catalog

@@ -155,7 +155,7 @@ impl RegisterArgs {
 
     async fn deregister(&self) -> Result<(), CliError> {
         let (pool, address) = (self.pool.to_string(), self.address.map(|ip| ip.to_string()));
-        self.call(&Deregister { pool, port: self.port, address }).await.map(drop).map_err(|(error, _)| error)
+        self.call(&Deregister { pool, port: Some(self.port), address }).await.map(drop).map_err(|(error, _)| error)
     }
 
     /// Calls an operation about this instance. An error has the status of the response, if there is one.

@@ -87,7 +87,7 @@ impl Operation for RegisterInstance {
 pub(super) struct Deregister {
     pub(super) pool: String,
     /// The registered port. Required.
-    pub(super) port: NonZeroU16,
+    pub(super) port: Option<NonZeroU16>,
     /// The registered IP address. Default: the one from which the request comes.
     #[schemars(extend("format" = "ipv4"))]
     pub(super) address: Option<String>,
@@ -100,8 +100,9 @@ impl Operation for Deregister {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let pool = find_permitted_pool(call, &self.pool)?;
+        let port = self.port.ok_or_else(|| ApiError::bad_query("The port is missing", "Example: ?port=8000"))?;
         let ip = permit_address(call, parse_client_ip("address", self.address.as_deref())?)?;
-        let address = SocketAddr::new(ip, self.port.get());
+        let address = SocketAddr::new(ip, port.get());
         let (node, removed, delivery) =
             call.handles.discovery.deregister(&pool, address).await.map_err(to_api_error)?;
         ApiError::unless_saved(&delivery.unsaved)?;
