@@ -84,7 +84,7 @@ struct CatalogResponse {
     source: String,
     /// Pools, regions, servers, routes and policies, with the same keys as in a settings file.
     desired: JsonObject,
-    /// What operators and the cluster have changed on top of it, such as drains.
+    /// The changes that operators and the cluster have made on top of `desired`, such as drains.
     #[schemars(with = "JsonObject")]
     managed: Value,
     behind: Option<UnusableRevision>,

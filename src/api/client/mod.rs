@@ -1,4 +1,4 @@
-//! What the commands of all subjects share: their options, the connection to a peer, and their output.
+//! The options, the connection to a peer, and the output that the commands of all subjects share.
 //!
 //! `call.rs` calls operations, `transport.rs` sends the requests, and `connection.rs` finds the address and the login.
 

@@ -94,7 +94,7 @@ impl Operation for GetStats {
     }
 }
 
-/// Of several nodes with the best score, the one with the fewest connections. Backups count only if there is no other.
+/// Selects the node with the best score, and then with the fewest connections. Backups count only if there is no other.
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct GetBestNode {
     country: String,

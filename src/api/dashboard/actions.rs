@@ -1,5 +1,5 @@
-//! What an action of the dashboard is: its form, and the function that performs it with operations of the API. The
-//! folders of the subjects define the actions.
+//! The type of an action of the dashboard: its form, and the function that performs it with operations of the API.
+//! The folders of the subjects define the actions.
 
 use std::pin::Pin;
 use std::str::FromStr;

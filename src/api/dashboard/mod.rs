@@ -1,4 +1,4 @@
-//! What the pages of the dashboard share. The pages and actions themselves are in the folders of their subjects. Every
+//! The shared parts of the dashboard. The pages and actions themselves are in the folders of their subjects. Every
 //! peer serves them at the address of its API, under `/ui/`.
 //!
 //! Pages are rendered here, and work without JavaScript. The script only replaces parts of an open page by newer ones.

@@ -1,4 +1,4 @@
-//! How a request would be routed, and why.
+//! Explains how a request would be routed, and why.
 
 pub(crate) mod command;
 pub(crate) mod page;

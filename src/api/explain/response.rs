@@ -217,7 +217,7 @@ impl LimitResponse {
     }
 }
 
-/// What happens to a request. Each action has only the fields that it needs.
+/// The result of routing a request. Each action has only the fields that it needs.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
 pub(crate) struct ExplainedEnd {
     /// Such as `forward`, `redirect`, `answer`, `refuse` or `file`.

@@ -162,7 +162,7 @@ pub(super) struct ShiftStatus {
     pub(super) stays_percent: u8,
     /// True if the traffic returns in steps.
     pub(super) returning: bool,
-    /// How often the return was interrupted.
+    /// The number of times that the return was interrupted.
     pub(super) taken_back: u32,
     pub(super) since: String,
     pub(super) step_since: String,

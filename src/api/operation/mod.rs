@@ -1,4 +1,4 @@
-//! What an operation of the API is: one type with its route, its input, its response, and the function that runs it.
+//! Operations of the API: each is one type with its route, its input, its response, and the function that runs it.
 //!
 //! The router, the OpenAPI document, the client of the commands and the dashboard all follow from these types.
 //! `input.rs` assigns their fields to the path, the query and the body, and `endpoint.rs` makes a list of them
@@ -179,7 +179,7 @@ impl ApiRoute {
     }
 }
 
-/// What all operations of a peer share.
+/// The state that all operations of a peer share.
 #[derive(Clone, Debug)]
 pub(crate) struct ApiState {
     /// Wall-clock time at which the peer started. It is computed once, so that it is the same in every response.
