@@ -17,7 +17,7 @@ const INHERITED: &str = include_str!("reference_compat.md");
 /// Generates `docs/reference/settings.md`, a page in Markdown with all settings.
 pub(super) fn reference() -> String {
     let mut page = HEAD.replace("NAME_CHARACTERS", &show_signs(NAME_CHARACTERS));
-    for SectionDescription { name, header, doc, keys } in descriptions() {
+    for SectionDescription { name, header, doc, keys, .. } in descriptions() {
         page += &format!(
             "\n## `{header}`\n\n{doc}\n\n| key | allowed | default | what it does |\n| --- | --- | --- | --- |\n"
         );

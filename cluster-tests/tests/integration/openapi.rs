@@ -51,11 +51,12 @@ fn responses_match_the_openapi_document_for_every_role() {
     }
 }
 
-/// Lists the nodes, and drains the first one.
+/// Lists the nodes, drains the first one, and reads a route.
 const CLIENT_PROGRAM: &str = "
 import sys
 from evenkeel_client import Client
 from evenkeel_client.api.nodes import get_apiv1nodes, get_apiv1nodesnode, post_apiv1nodesnodedrain
+from evenkeel_client.api.routes import get_apiv1routes
 from evenkeel_client.models import Drain
 
 client = Client(sys.argv[1])
@@ -63,6 +64,8 @@ nodes = get_apiv1nodes.sync(client=client).items
 written = post_apiv1nodesnodedrain.sync(nodes[0].id, client=client, body=Drain(timeout='30s'))
 node = get_apiv1nodesnode.sync(nodes[0].id, client=client)
 print(len(nodes), nodes[0].state.admin, written.changed, node.state.admin, node.drain.timeout_ms)
+route = get_apiv1routes.sync(client=client).items[0]
+print(route.when.host, route.when.header.name, route.then.rate_limit.burst)
 ";
 
 #[test]
@@ -70,7 +73,9 @@ print(len(nodes), nodes[0].state.admin, written.changed, node.state.admin, node.
 fn a_generated_client_lists_nodes_and_drains_one() {
     let programs = need::installed("python-client/bin");
     let nodes = [TestNode::start("web-1"), TestNode::start("web-2")];
-    let peer = Peer::start(&Settings::one("web", "http", nodes.iter().map(TestNode::address)));
+    let route = "[[route]]\nname = \"api\"\nwhen = { host = [\"a.test\"], header = { name = \"beta\" } }\n\
+        then = { rate_limit = { rate = \"1/s\", burst = 5 } }\n";
+    let peer = Peer::start(&Settings::one("web", "http", nodes.iter().map(TestNode::address)).pool_line(route));
     let (folder, api) = (tempfile::tempdir().expect("a temporary folder"), format!("http://{}", peer.api()));
     let run = |program: &str, arguments: &[&str]| {
         let mut command = Command::new(programs.join(program));
@@ -82,5 +87,5 @@ fn a_generated_client_lists_nodes_and_drains_one() {
     };
     fs::write(folder.path().join("openapi.json"), peer.json("/api/openapi.json").to_string()).expect("a file");
     run("openapi-python-client", &["generate", "--path", "openapi.json", "--meta", "none"]);
-    assert_eq!(run("python", &["-c", CLIENT_PROGRAM, &api]), "2 enabled True draining 30000\n");
+    assert_eq!(run("python", &["-c", CLIENT_PROGRAM, &api]), "2 enabled True draining 30000\n['a.test'] beta 5\n");
 }

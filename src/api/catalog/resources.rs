@@ -327,16 +327,8 @@ impl JsonSchema for Definition {
     }
 
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
-        let is_kind = |name: &str| ["region", "server", "route"].contains(&name);
-        let keys = descriptions().iter().flat_map(|section| match section.name.split_once('.') {
-            None if is_kind(&section.name) => {
-                Vec::from_iter(section.keys.iter().map(|key| (key.name.into(), json!({}))))
-            }
-            Some((kind, table)) if is_kind(kind) && !table.contains('.') => {
-                vec![(table.into(), json!({ "type": "object" }))]
-            }
-            _ => Vec::new(),
-        });
+        let kinds = descriptions().iter().filter(|section| ["region", "server", "route"].contains(&&*section.name));
+        let keys = kinds.flat_map(|section| section.json_properties(descriptions()));
         let (keys, text) = (JsonObject::from_iter(keys), "A region, a server or a route, as in a settings file.");
         json_schema!({ "type": "object", "description": text, "properties": keys, "additionalProperties": true })
     }

@@ -1,5 +1,7 @@
 //! The declaration of keys: the macro [`section!`], and the fields that it consists of.
 
+use serde_json::{Value, json};
+
 use super::document::ValueContent;
 use super::error::ValueError;
 use super::level::CatalogLevel;
@@ -199,6 +201,9 @@ pub trait SettingType: Sized + 'static {
     /// The Rust type of a parsed value.
     type Out;
 
+    /// The type of the values in JSON, if [`Self::json_schema`] has nothing else to say.
+    const JSON_TYPE: &'static str = "string";
+
     /// Describes the allowed values, for error messages and the reference.
     fn allowed(&self) -> String;
 
@@ -207,6 +212,11 @@ pub trait SettingType: Sized + 'static {
 
     /// Formats a value as a user would write it. Secrets are not shown, only that they are set.
     fn format_value(&self, value: &Self::Out) -> String;
+
+    /// Returns the JSON schema of the values, without their ranges.
+    fn json_schema(&self) -> Value {
+        json!({ "type": Self::JSON_TYPE })
+    }
 
     /// Returns true if messages must not repeat this value, because it may be a secret.
     fn is_secret(&self, _content: &ValueContent) -> bool {

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
+use serde_json::{Map, Value, json};
 
 use super::document::DocumentTable;
 use super::error::{DocumentError, DocumentFault, FAULTS_MAX, Warning, escape};
@@ -11,6 +12,7 @@ use super::level::{CatalogLevel, KeyLevels};
 use super::names::Names;
 use super::origin::ValueOrigin;
 use super::section_reader::SectionReader;
+use super::value::one_or_list_schema;
 
 /// A setting and its value, formatted as a user would write it. Secrets are not shown, only that they are set.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]
@@ -32,8 +34,22 @@ pub struct SectionDescription {
     pub header: String,
     /// Explanation of the section for users.
     pub doc: &'static str,
+    /// True if several sections may be written as a list.
+    pub may_be_list: bool,
     /// Keys of the section.
     pub keys: Vec<KeyDescription>,
+}
+
+impl SectionDescription {
+    /// Returns the JSON schemas of the keys, and of those among all sections that are inside this one.
+    pub fn json_properties(&self, all: &[Self]) -> Map<String, Value> {
+        let inner = all.iter().filter_map(|section| {
+            let (_, key) = section.name.rsplit_once('.').filter(|(outer, _)| *outer == self.name)?;
+            let table = json!({ "type": "object", "properties": section.json_properties(all) });
+            Some((key.to_owned(), if section.may_be_list { one_or_list_schema(&table) } else { table }))
+        });
+        self.keys.iter().map(|key| (key.name.to_owned(), key.json_schema.clone())).chain(inner).collect()
+    }
 }
 
 /// Description of a key, for the reference.
@@ -43,6 +59,8 @@ pub struct KeyDescription {
     pub name: &'static str,
     /// Values that the key allows.
     pub allowed: String,
+    /// Type of the values in the catalog.
+    pub json_schema: Value,
     /// Default of the key, or what happens without it.
     pub default: String,
     /// The other setting without which this key has no effect.

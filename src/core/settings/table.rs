@@ -87,7 +87,8 @@ impl<'a> SectionReader<'a> {
         let header = if is_list { format!("[[{name}]]") } else { format!("[{name}]") };
         let single = |value| Some(vec![(format!("{path}."), value)]);
         if let Pass::Describe(sections) = &mut self.reader.pass {
-            sections.push(SectionDescription { name, header, doc: key.doc.trim(), keys: Vec::new() });
+            let may_be_list = !matches!(shape, Shape::Table | Shape::OptionalTable);
+            sections.push(SectionDescription { name, header, doc: key.doc.trim(), may_be_list, keys: Vec::new() });
             return single(None);
         }
         self.known_keys.push(key.name);

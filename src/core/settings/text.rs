@@ -7,6 +7,8 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use serde_json::{Value, json};
+
 use super::document::ValueContent;
 use super::error::{NOT_SHOWN, ValueError};
 use super::key::SettingType;
@@ -60,6 +62,10 @@ impl<T> Text<T> {
 
 impl<T: 'static> SettingType for Text<T> {
     type Out = T;
+
+    fn json_schema(&self) -> Value {
+        json!({ "type": if self.accepts_numbers { json!(["string", "integer"]) } else { json!("string") } })
+    }
 
     fn allowed(&self) -> String {
         self.allowed.to_owned()
@@ -187,6 +193,10 @@ impl<T> TextTable<T> {
 
 impl<T: for<'t> From<&'t str> + AsRef<str> + Ord + 'static> SettingType for TextTable<T> {
     type Out = BTreeMap<T, T>;
+
+    fn json_schema(&self) -> Value {
+        json!({ "type": "object", "additionalProperties": { "type": "string" } })
+    }
 
     fn allowed(&self) -> String {
         let Self { example, texts_max, bytes_max, .. } = self;

@@ -3,6 +3,8 @@
 use std::marker::PhantomData;
 use std::num::{NonZeroU8, NonZeroU16, NonZeroU32, NonZeroUsize};
 
+use serde_json::{Value, json};
+
 use super::document::{DocumentValue, ValueContent};
 use super::error::{ValueError, shorten};
 use super::key::SettingType;
@@ -49,6 +51,7 @@ pub const fn integer<T>(min: u64, max: u64) -> Integer<T> {
 
 impl<T: IntegerValue> SettingType for Integer<T> {
     type Out = T;
+    const JSON_TYPE: &'static str = "integer";
 
     fn allowed(&self) -> String {
         format!("a whole number from {} to {}", self.0, self.1)
@@ -98,6 +101,7 @@ pub struct Decimal<T> {
 
 impl<T: 'static> SettingType for Decimal<T> {
     type Out = T;
+    const JSON_TYPE: &'static str = "number";
 
     fn allowed(&self) -> String {
         self.allowed.to_owned()
@@ -117,6 +121,7 @@ pub struct Positive(pub f64);
 
 impl SettingType for Positive {
     type Out = f64;
+    const JSON_TYPE: &'static str = "number";
 
     fn allowed(&self) -> String {
         format!("a number above 0, at most {}", self.0)
@@ -137,6 +142,10 @@ pub struct Never<S>(pub S);
 
 impl<S: SettingType> SettingType for Never<S> {
     type Out = Option<S::Out>;
+
+    fn json_schema(&self) -> Value {
+        json!({ "anyOf": [self.0.json_schema(), { "const": "never" }] })
+    }
 
     fn allowed(&self) -> String {
         format!("{}, or \"never\"", self.0.allowed())
@@ -159,6 +168,7 @@ pub struct Bool;
 
 impl SettingType for Bool {
     type Out = bool;
+    const JSON_TYPE: &'static str = "boolean";
 
     fn allowed(&self) -> String {
         "true or false".to_owned()
@@ -269,6 +279,10 @@ pub struct Custom<T> {
 impl<T: 'static> SettingType for Custom<T> {
     type Out = T;
 
+    fn json_schema(&self) -> Value {
+        json!({})
+    }
+
     fn allowed(&self) -> String {
         (self.allowed)()
     }
@@ -287,6 +301,10 @@ pub struct ListOf<S>(pub S, pub usize);
 
 impl<S: SettingType> SettingType for ListOf<S> {
     type Out = Vec<S::Out>;
+
+    fn json_schema(&self) -> Value {
+        json!({ "type": "array", "items": self.0.json_schema() })
+    }
 
     fn allowed(&self) -> String {
         format!("a list of up to {} values: {}", self.1, self.0.allowed())
@@ -322,6 +340,10 @@ pub struct OneOrMore<S>(pub S, pub usize);
 impl<S: SettingType> SettingType for OneOrMore<S> {
     type Out = Vec<S::Out>;
 
+    fn json_schema(&self) -> Value {
+        one_or_list_schema(&self.0.json_schema())
+    }
+
     fn allowed(&self) -> String {
         format!("one value, or a list of up to {} values: {}", self.1, self.0.allowed())
     }
@@ -339,6 +361,11 @@ impl<S: SettingType> SettingType for OneOrMore<S> {
     fn format_value(&self, list: &Self::Out) -> String {
         format_list(&self.0, list)
     }
+}
+
+/// Returns the JSON schema of a value that may also be written as a list of such values.
+pub(super) fn one_or_list_schema(element: &Value) -> Value {
+    json!({ "anyOf": [element, { "type": "array", "items": element }] })
 }
 
 /// Parses all elements of a list, or returns one error that covers every faulty element.

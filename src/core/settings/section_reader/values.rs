@@ -29,7 +29,7 @@ impl SectionReader<'_> {
                 Absent::Value(.., Some(text)) | Absent::Optional(text) => text.to_owned(),
                 Absent::Required(_) => "required".to_owned(),
             };
-            self.describe_key(key, setting_type.allowed(), default);
+            self.describe_key(key, setting_type, default);
             return None;
         }
         self.known_keys.push(name);
@@ -65,12 +65,13 @@ impl SectionReader<'_> {
         Some(Some(value))
     }
 
-    fn describe_key(&mut self, Declaration { name, doc }: Declaration, allowed: String, default: String) {
+    fn describe_key(&mut self, Declaration { name, doc }: Declaration, setting: &impl SettingType, default: String) {
         let Pass::Describe(sections) = &mut self.reader.pass else { return };
         let default = self.inherited.map_or(default, |(_, text)| text.to_owned());
         let only_with = self.condition.map(|condition| condition.text);
         if let Some(section) = sections.iter_mut().find(|section| section.name == self.name) {
-            section.keys.push(KeyDescription { name, allowed, default, only_with, level: None, doc: doc.trim() });
+            let (allowed, json_schema, doc) = (setting.allowed(), setting.json_schema(), doc.trim());
+            section.keys.push(KeyDescription { name, allowed, json_schema, default, only_with, level: None, doc });
         }
     }
 
