@@ -1,6 +1,8 @@
 //! Calls operations at the API of a peer: reads all pages of a list, and repeats a write whose outcome is unknown.
 
+use std::io::{self, Write};
 use std::marker::PhantomData;
+use std::sync::Once;
 
 use axum::http::StatusCode;
 use evenkeel_cluster::catalog::{Etag, InvalidSetting};
@@ -43,7 +45,13 @@ impl<T: DeserializeOwned> Reply<T> {
 
     /// Returns the response for a terminal: spaces replace control characters, which could move the cursor.
     pub(crate) fn read(&self) -> Result<T, CliError> {
-        Self::new(without_control_characters(&self.json)).read_verbatim()
+        let mut json = without_control_characters(&self.json);
+        loop {
+            match serde_path_to_error::deserialize(&json) {
+                Err(error) if remove_unknown_item(&mut json, &error).is_some() => {}
+                result => return result.map_err(unreadable_response),
+            }
+        }
     }
 
     /// Returns a part of the response for the output of `--json`.
@@ -53,11 +61,27 @@ impl<T: DeserializeOwned> Reply<T> {
 
     /// Returns the response with its texts as they are.
     pub(crate) fn read_verbatim(&self) -> Result<T, CliError> {
-        serde_path_to_error::deserialize(&self.json).map_err(|error| {
-            let hint = "Check the address of the API. If the peer has another version, use its program, or --json.";
-            CliError::new(format_args!("Cannot read the response: {error}"), hint)
-        })
+        serde_path_to_error::deserialize(&self.json).map_err(unreadable_response)
     }
+}
+
+fn unreadable_response(error: impl std::fmt::Display) -> CliError {
+    let hint = "Check the address of the API. If the peer has another version, use its program, or --json.";
+    CliError::new(format_args!("Cannot read the response: {error}"), hint)
+}
+
+/// Removes the item of a list in which a later version has sent a value that this one does not know, and warns once.
+/// Returns `None` for other errors.
+fn remove_unknown_item(json: &mut Value, error: &serde_path_to_error::Error<serde_json::Error>) -> Option<()> {
+    static WARNING: Once = Once::new();
+    let path = error.path().to_string();
+    let (list, rest) = path.rsplit_once('[').filter(|_| error.inner().to_string().starts_with("unknown variant"))?;
+    let index: usize = rest.split_once(']')?.0.parse().ok()?;
+    let items = json.pointer_mut(&format!("/{}", list.replace(['.', '['], "/").replace(']', "")))?.as_array_mut()?;
+    (index < items.len()).then(|| items.remove(index))?;
+    let warning = format!("warning: items with values of a later version are left out; --json shows them ({path})");
+    WARNING.call_once(|| drop(writeln!(io::stderr(), "{warning}")));
+    Some(())
 }
 
 impl<T: DeserializeOwned> Reply<ListResponse<T>> {
@@ -431,5 +455,18 @@ mod tests {
         node["weight"] = json!("heavy");
         let error = Reply::<NodeResponse>::new(node).read().unwrap_err().to_string();
         assert!(error.starts_with("Cannot read the response: weight: invalid type"), "{error}");
+    }
+
+    #[test]
+    fn only_the_items_with_an_unknown_value_are_left_out() {
+        let child = |state: &str| json!({ "name": state, "state": state, "critical": false, "restarts": 0 });
+        let read = |items: Value| {
+            let list = json!({ "items": items, "next": null, "as_of": "", "missing_peers": [] });
+            let list = Reply::<ListResponse<evenkeel_cluster::supervise::ChildStatus>>::new(list).read();
+            list.map(|list| Vec::from_iter(list.items.into_iter().map(|item| item.name))).ok()
+        };
+        let names = read(json!([child("paused"), child("running"), child("asleep"), child("stopped")]));
+        assert_eq!(names.unwrap(), ["running", "stopped"]);
+        assert_eq!(read(json!([child("running"), { "name": 7 }])), None);
     }
 }
