@@ -5,7 +5,9 @@ use super::sources::SettingsSources;
 /// Reads `bytes` as a settings file. Panics if the file is rejected without an error message.
 pub(crate) fn fuzz_settings(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
-    if let Err(refused) = super::read_text("evenkeel.toml", text, None, &SettingsSources::default()) {
+    if let Err(refused) =
+        super::read_text(crate::config::FileKind::Settings, "evenkeel.toml", text, None, &SettingsSources::default())
+    {
         assert!(refused.faults.count() > 0, "who is refused is told why");
     }
 }

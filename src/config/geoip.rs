@@ -40,7 +40,7 @@ mod tests {
         let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/src/core/geo/fixture.mmdb");
         let load = |file: &str| {
             let text = format!("{POOL}[geoip]\nfile = {file:?}\n");
-            read_text("evenkeel.toml", &text, None, &SettingsSources::default())
+            read_text(crate::config::FileKind::Settings, "evenkeel.toml", &text, None, &SettingsSources::default())
         };
         let geo = load(fixture).unwrap_or_else(|error| panic!("{error}")).settings.peer.geo.expect("a GeoIP database");
         assert_eq!(geo.type_and_build_time().0, "Test-Country");

@@ -70,7 +70,9 @@ pub fn load(sources: &SettingsSources) -> Result<LoadedSettings, SettingsError> 
 
 /// Loads the settings like [`load`], from a file of this kind.
 pub(crate) fn load_as(kind: FileKind, sources: &SettingsSources) -> Result<LoadedSettings, SettingsError> {
-    let Some(path) = sources.file() else { return read_text("no settings file", "", None, sources) };
+    let Some(path) = sources.file() else {
+        return read_text(FileKind::Settings, "no settings file", "", None, sources);
+    };
     let text = file::read_file(path, traffic::MINIMAL_FILE).map_err(|mut errors| {
         for hint in errors.faults.iter_mut().filter_map(|fault| fault.hint.as_mut()).filter(|_| sources.file.is_none())
         {
@@ -78,25 +80,16 @@ pub(crate) fn load_as(kind: FileKind, sources: &SettingsSources) -> Result<Loade
         }
         errors
     })?;
-    read_text_as(kind, &path.display().to_string(), &text, path.parent(), sources)
+    read_text(kind, &path.display().to_string(), &text, path.parent(), sources)
 }
 
 /// Loads the settings like [`load`], with `text` in place of a settings file. Errors call it `settings`.
 pub fn load_text(text: &str, sources: &SettingsSources) -> Result<LoadedSettings, SettingsError> {
-    read_text("settings", text, None, sources)
+    read_text(FileKind::Settings, "settings", text, None, sources)
 }
 
 /// Loads the settings from the text of a file in `folder`, whose name in messages is `path`.
 fn read_text(
-    path: &str,
-    text: &str,
-    folder: Option<&Path>,
-    sources: &SettingsSources,
-) -> Result<LoadedSettings, SettingsError> {
-    read_text_as(FileKind::Settings, path, text, folder, sources)
-}
-
-fn read_text_as(
     kind: FileKind,
     path: &str,
     text: &str,

@@ -31,6 +31,7 @@ impl BootTime {
     }
 
     /// Returns the duration from `now` until this time; 0 if it has passed.
+    #[cfg(test)]
     pub fn from_now(self, now: ClockReading) -> Duration {
         self.0.saturating_duration_since(now.boot_time().0)
     }

@@ -88,7 +88,7 @@ mod tests {
     async fn a_seed_that_has_moved_is_found_before_its_ttl_ends() {
         let [old, new]: [SocketAddr; 2] = ["10.0.0.6:7940", "10.0.0.5:7940"].map(|text| text.parse().unwrap());
         let (ips, now) = (Arc::new(Mutex::new(vec![old.ip()])), sys::now());
-        let names = NameResolver::with_name_server(start_name_server(Arc::clone(&ips), 600).await);
+        let names = NameResolver::with_name_servers(&[start_name_server(Arc::clone(&ips), 600).await]);
         let (mut resolver, seeds) = (SeedResolver { names, expires_at: now }, [Seed::Name("lb-2.test".into(), 7940)]);
         assert_eq!(resolver.resolve(&seeds, now).await, [[old]]);
         *ips.lock().unwrap() = vec![new.ip()];

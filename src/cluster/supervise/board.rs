@@ -108,19 +108,6 @@ pub enum ChildState {
     Stopped,
 }
 
-impl ChildState {
-    /// Returns the name of the state for display.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Starting => "starting",
-            Self::Running => "running",
-            Self::Restarting => "restarting",
-            Self::GivenUp => "given_up",
-            Self::Stopped => "stopped",
-        }
-    }
-}
-
 impl ChildStatusBoard {
     /// Returns the status of all children, in the order in which they were added.
     pub fn children(&self) -> Vec<ChildStatus> {

@@ -13,7 +13,7 @@ use crate::config::{LoadedSettings, SettingsError, SettingsFlags, SettingsSource
 const POOL: &str = "[[pool]]\nname = \"web\"\nnode = [{ id = \"web-1\", address = \"127.0.0.1:3000\" }]\n";
 
 fn load(cluster: &str, sources: &SettingsSources) -> Result<LoadedSettings, SettingsError> {
-    read_text("evenkeel.toml", &format!("{POOL}{cluster}"), None, sources)
+    read_text(crate::config::FileKind::Settings, "evenkeel.toml", &format!("{POOL}{cluster}"), None, sources)
 }
 
 fn settings(cluster: &str, sources: &SettingsSources) -> ClusterSettings {

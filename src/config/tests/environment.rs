@@ -17,7 +17,7 @@ fn the_environment_overrides_the_file_and_flags_override_both() {
         ("HOME", "/root"),
     ]);
     sources.flags.id = Some("of-flag".to_owned());
-    let loaded = read_text("evenkeel.toml", &text, None, &sources).unwrap();
+    let loaded = read_text(FileKind::Settings, "evenkeel.toml", &text, None, &sources).unwrap();
     let value = |key: &str| {
         let setting = loaded.values.iter().find(|setting| setting.key == key).unwrap_or_else(|| panic!("{key}"));
         (setting.value.as_str(), setting.origin.to_string())

@@ -27,7 +27,7 @@ fn sources(environment: &[(&str, &str)]) -> SettingsSources {
 }
 
 fn of_text(text: &str) -> Result<LoadedSettings, SettingsError> {
-    read_text("evenkeel.toml", text, None, &SettingsSources::default())
+    read_text(FileKind::Settings, "evenkeel.toml", text, None, &SettingsSources::default())
 }
 
 fn of_environment(environment: &[(&str, &str)]) -> Result<LoadedSettings, SettingsError> {
@@ -35,7 +35,7 @@ fn of_environment(environment: &[(&str, &str)]) -> Result<LoadedSettings, Settin
 }
 
 fn with_environment(text: &str, environment: &[(&str, &str)]) -> Result<LoadedSettings, SettingsError> {
-    read_text("evenkeel.toml", text, None, &sources(environment))
+    read_text(FileKind::Settings, "evenkeel.toml", text, None, &sources(environment))
 }
 
 fn faults(result: Result<LoadedSettings, SettingsError>) -> DocumentError {
@@ -268,7 +268,7 @@ fn each_kind_of_file_may_refer_to_the_other() {
         (FileKind::Catalog, &format!("{catalog}[acme]\n[[certificate]]"), false),
         (FileKind::Catalog, &format!("{catalog}[acme]\ndirectory = \"http://a.example\""), false),
     ] {
-        let warnings = read_text_as(kind, "a.toml", text, None, &SettingsSources::default()).map(|of| of.warnings);
+        let warnings = read_text(kind, "a.toml", text, None, &SettingsSources::default()).map(|of| of.warnings);
         assert_eq!(warnings.ok(), is_valid.then(Vec::new), "{kind:?}: {text}");
     }
 }

@@ -234,7 +234,7 @@ mod tests {
         let listener = TcpListener::bind(("127.0.0.2", silent_address.port())).await.unwrap();
         let address = listener.local_addr().unwrap();
         let ips = Arc::new(Mutex::new(vec![silent_address.ip(), address.ip()]));
-        let names = NameResolver::with_name_server(start_name_server(ips, 60).await);
+        let names = NameResolver::with_name_servers(&[start_name_server(ips, 60).await]);
         let host = Host::Name("hooks.test".into());
         let connected = timeout(Duration::from_secs(10), connect(&host, address.port(), &names)).await;
         assert_eq!(connected.expect("the second address accepts").unwrap().peer_addr().unwrap(), address);

@@ -17,7 +17,6 @@ pub enum ValueOrigin {
     /// The settings file.
     File {
         /// Path of the settings file, as the user wrote it.
-        #[serde(serialize_with = "serialize_text")]
         path: Arc<str>,
         /// Line number of the value, counted from 1. 0 means the file as a whole.
         line: u32,
@@ -41,10 +40,6 @@ impl ValueOrigin {
     pub fn is_document(&self) -> bool {
         matches!(self, Self::File { .. } | Self::Catalog)
     }
-}
-
-fn serialize_text<S: serde::Serializer>(text: &Arc<str>, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_str(text)
 }
 
 impl fmt::Display for ValueOrigin {

@@ -12,17 +12,6 @@ pub enum Kind {
     Histogram,
 }
 
-impl Kind {
-    /// Returns the name of the metric type in OpenMetrics.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Counter => "counter",
-            Self::Gauge => "gauge",
-            Self::Histogram => "histogram",
-        }
-    }
-}
-
 /// The unit of a metric.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Unit {
@@ -343,22 +332,23 @@ pub const OF_LISTENER: &[(&str, Metric)] = &[
     ("mirrors_total", LISTENER_MIRRORS),
 ];
 
-/// Returns the reference page of all metrics, in Markdown.
-pub fn render_reference() -> String {
-    let mut page = String::from(
-        "# Metrics\n\nEvery peer serves these metrics at `/metrics`, in the OpenMetrics format. Counters start at 0 \
-            when the process starts. Series of removed nodes, pools and listeners disappear. Generated from \
-            `src/core/telemetry/metrics.rs`.\n\n| metric | type | labels | description |\n| --- | --- | --- | --- |\n",
-    );
-    for Metric { name, help, kind, labels } in ALL {
-        page.push_str(&format!("| `{name}` | {} | {} | {help} |\n", kind.name(), labels.join(", ")));
-    }
-    page
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Returns the reference page of all metrics, in Markdown.
+    fn render_reference() -> String {
+        let mut page = String::from(
+            "# Metrics\n\nEvery peer serves these metrics at `/metrics`, in the OpenMetrics format. Counters start at 0 \
+                when the process starts. Series of removed nodes, pools and listeners disappear. Generated from \
+                `src/core/telemetry/metrics.rs`.\n\n| metric | type | labels | description |\n| --- | --- | --- | --- |\n",
+        );
+        for Metric { name, help, kind, labels } in ALL {
+            let kind = format!("{kind:?}").to_lowercase();
+            page.push_str(&format!("| `{name}` | {kind} | {} | {help} |\n", labels.join(", ")));
+        }
+        page
+    }
 
     #[test]
     #[expect(clippy::disallowed_methods, reason = "writes the page instead of comparing it, on request")]

@@ -12,7 +12,7 @@ use std::time::SystemTime;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, TrustAnchor, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
@@ -65,8 +65,8 @@ impl TrustStore {
     }
 
     /// Returns a verifier for server certificates, for the client side of TLS.
-    pub(super) fn server_verifier(&self, provider: &CryptoProvider) -> Arc<dyn ServerCertVerifier> {
-        Arc::new(ServerVerifier { trusted: self.clone(), algorithms: provider.signature_verification_algorithms })
+    pub(super) fn server_verifier(&self, provider: &Arc<CryptoProvider>) -> Arc<dyn ServerCertVerifier> {
+        Arc::new(ServerVerifier { trusted: self.clone(), provider: Arc::clone(provider) })
     }
 
     /// Returns a verifier for client certificates, for the server side of TLS. `required`: clients without a
@@ -139,10 +139,37 @@ fn unix_time(time: SystemTime) -> UnixTime {
     UnixTime::since_unix_epoch(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default())
 }
 
+/// Implements the methods that are equal in the verifiers of servers and clients.
+macro_rules! signature_methods {
+    () => {
+        fn verify_tls12_signature(
+            &self,
+            message: &[u8],
+            cert: &CertificateDer<'_>,
+            dss: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            verify_tls12_signature(message, cert, dss, &self.provider.signature_verification_algorithms)
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            cert: &CertificateDer<'_>,
+            dss: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            verify_tls13_signature(message, cert, dss, &self.provider.signature_verification_algorithms)
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            self.provider.signature_verification_algorithms.supported_schemes()
+        }
+    };
+}
+
 #[derive(Debug)]
 struct ServerVerifier {
     trusted: TrustStore,
-    algorithms: WebPkiSupportedAlgorithms,
+    provider: Arc<CryptoProvider>,
 }
 
 impl ServerCertVerifier for ServerVerifier {
@@ -158,7 +185,7 @@ impl ServerCertVerifier for ServerVerifier {
             let old = x509::parse_certificate(end_entity).as_ref().and_then(X509VersionError::from_certificate);
             old.map_or(error, Error::from)
         })?;
-        let algorithms = self.algorithms.all;
+        let algorithms = self.provider.signature_verification_algorithms.all;
         let verify_with = |authorities: &Arc<RootCertStore>| {
             verify_server_cert_signed_by_trust_anchor(&certificate, authorities, intermediates, now, algorithms)
         };
@@ -169,27 +196,7 @@ impl ServerCertVerifier for ServerVerifier {
         Ok(ServerCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, cert, dss, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, cert, dss, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
+    signature_methods!();
 }
 
 #[derive(Debug)]
@@ -230,27 +237,7 @@ impl ClientCertVerifier for ClientVerifier {
         Ok(ClientCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, cert, dss, &self.provider.signature_verification_algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, cert, dss, &self.provider.signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
-    }
+    signature_methods!();
 }
 
 #[cfg(test)]
@@ -282,7 +269,8 @@ mod tests {
     }
 
     fn verify_server(trusted: &TrustStore, shown: &CertificateDer<'_>, name: &'static str) -> Result<(), Error> {
-        let (verifier, name) = (trusted.server_verifier(&default_provider()), ServerName::try_from(name).unwrap());
+        let (verifier, name) =
+            (trusted.server_verifier(&Arc::new(default_provider())), ServerName::try_from(name).unwrap());
         verifier.verify_server_cert(shown, &[], &name, &[], NOW).map(|_| ())
     }
 
@@ -381,7 +369,7 @@ mod tests {
             assert!(matches!(error_of(&by_early), CertificateError::NotValidYetContext { .. }));
         }
         // The same store is used before and after an authority expires.
-        let verifier = trusted.server_verifier(&default_provider());
+        let verifier = trusted.server_verifier(&Arc::new(default_provider()));
         let verify_in = |year: u64| {
             let now = UnixTime::since_unix_epoch(Duration::from_secs((year - 1_970) * 31_557_600));
             verifier.verify_server_cert(&by_expired, &[], &ServerName::try_from(NAME).unwrap(), &[], now).is_ok()

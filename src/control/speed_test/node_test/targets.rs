@@ -83,7 +83,7 @@ mod tests {
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
         let addresses = Arc::new(Mutex::new(vec![ip("203.0.113.7")]));
         let context = test_context(AllowedTargets::default());
-        let names = NameResolver::with_name_server(start_name_server(Arc::clone(&addresses), 0).await);
+        let names = NameResolver::with_name_servers(&[start_name_server(Arc::clone(&addresses), 0).await]);
         let target: NodeAddress = "http://speed.example".parse().unwrap();
         let mut targets = ResolvedTargets { context: &context, names: names.clone(), addresses: HashMap::new() };
         targets.resolve_hosts([target.host.clone()].into_iter()).await;

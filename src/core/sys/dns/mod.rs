@@ -95,11 +95,6 @@ impl NameResolver {
         Self::with_files("/etc/hosts".into(), "/etc/resolv.conf".into())
     }
 
-    /// Creates a resolver that sends every query to this name server, and reads no files.
-    pub fn with_name_server(address: SocketAddr) -> Self {
-        Self::with_name_servers(&[address])
-    }
-
     /// Creates a resolver that sends its queries to these name servers, and reads no files.
     pub fn with_name_servers(addresses: &[SocketAddr]) -> Self {
         let server = |address: &SocketAddr| {
@@ -342,7 +337,7 @@ mod tests {
 
     /// Returns a resolver whose DNS server responds with the current value of `addresses`.
     async fn with_dns(addresses: Arc<Mutex<Vec<IpAddr>>>, ttl_s: u32) -> NameResolver {
-        NameResolver::with_name_server(start_name_server(addresses, ttl_s).await)
+        NameResolver::with_name_servers(&[start_name_server(addresses, ttl_s).await])
     }
 
     fn ips(addresses: &[&str]) -> Vec<IpAddr> {
@@ -382,7 +377,7 @@ mod tests {
     async fn addresses_of_containers_are_valid_for_a_few_seconds() {
         let addresses = ips(&["172.18.0.2", "172.18.0.3"]);
         let docker = start_name_server_at(Ipv4Addr::new(127, 0, 0, 11), addresses.clone(), 600).await;
-        let found = NameResolver::with_name_server(docker).resolve("web").await.unwrap();
+        let found = NameResolver::with_name_servers(&[docker]).resolve("web").await.unwrap();
         assert_eq!(found.addresses, addresses);
         assert!(found.valid_for <= Duration::from_secs(5), "{found:?}");
     }
@@ -397,7 +392,7 @@ mod tests {
     #[tokio::test]
     async fn an_error_for_one_address_family_is_not_taken_for_a_missing_one() {
         let addresses = ips(&["fd00::1", "fd00::2"]);
-        let resolver = NameResolver::with_name_server(start_ipv6_name_server(addresses.clone()).await);
+        let resolver = NameResolver::with_name_servers(&[start_ipv6_name_server(addresses.clone()).await]);
         let found = resolver.resolve("web.test").await.unwrap();
         assert_eq!((found.addresses, found.partial_hosts), (addresses.clone(), vec!["web.test".into()]));
         let complete = with_dns(Arc::new(Mutex::new(addresses)), 60).await.resolve("web.test").await.unwrap();

@@ -108,7 +108,7 @@ mod tests {
         // Each record: priority, weight, port, host.
         let records = [(10, 5, 8_001, "b.test"), (10, 60, 8_000, "a.test"), (20, 0, 8_000, "gone.invalid")];
         let server = start_service_name_server(&records, &[("a.test", "10.0.0.1"), ("b.test", "10.0.0.2")]).await;
-        let resolver = NameResolver::with_name_server(server);
+        let resolver = NameResolver::with_name_servers(&[server]);
         let found = resolver.resolve_service("_http._tcp.web.test").await.unwrap();
         let instance = |priority, host: &str, port, weight, addresses: &[&str]| ServiceInstance {
             priority,
