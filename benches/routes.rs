@@ -154,6 +154,7 @@ fn table(kind: &Kind, count: usize) -> Table {
     let routes: Vec<Route> = (0..count)
         .map(|n| Route {
             name: format!("route-{n}").parse().expect("a name"),
+            site: None,
             priority: Route::PRIORITY_DEFAULT,
             enabled: true,
             when: (kind.conditions)(n),

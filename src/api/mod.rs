@@ -31,6 +31,7 @@ pub(crate) mod health;
 pub(crate) mod history;
 pub(crate) mod instances;
 pub(crate) mod listeners;
+pub(crate) mod membership;
 pub(crate) mod metrics;
 pub(crate) mod nodes;
 pub(crate) mod openapi;

@@ -9,8 +9,8 @@ use super::dashboard::{Action, Dashboard};
 use super::operation::Endpoint;
 use super::{
     addresses, alerts, bans, catalog, certificates, compat, dns, election, events, explain, failover, health, history,
-    instances, listeners, metrics, nodes, openapi, overview, peers, pools, problems, reports, restart, routes,
-    speed_tests, users,
+    instances, listeners, membership, metrics, nodes, openapi, overview, peers, pools, problems, reports, restart,
+    routes, speed_tests, users,
 };
 
 /// Returns all operations of the API.
@@ -22,6 +22,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         peers::endpoints,
         restart::endpoints,
         election::endpoints,
+        membership::endpoints,
         catalog::endpoints,
         pools::endpoints,
         nodes::endpoints,

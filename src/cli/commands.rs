@@ -18,7 +18,7 @@ use crate::api::client::transport::block_on;
 use crate::api::client::{OperationArgs, PoolArgs, RequestArgs};
 use crate::api::{
     addresses, alerts, bans, catalog, certificates, election, events, explain, failover, health, history, instances,
-    nodes, peers, pools, reports, restart, speed_tests, users,
+    membership, nodes, peers, pools, reports, restart, speed_tests, users,
 };
 
 #[derive(Clone, Debug, Subcommand)]
@@ -43,6 +43,12 @@ Not for containers: replace the container instead.")]
     Peers(RequestArgs),
     /// Show how a request would be routed, and why: routes, limits, regions and nodes
     Explain(explain::command::ExplainArgs),
+    /// Print an invitation with which other machines join the cluster of this one
+    Invite(membership::invite::InviteArgs),
+    /// Join a cluster with an invitation
+    Join(membership::join::JoinArgs),
+    /// Take this machine out of its cluster, and delete its key and secrets
+    Leave(membership::leave::LeaveArgs),
     /// Show the leader and the electors, or why there is no leader
     Leader(RequestArgs),
     /// List, add or remove electors, the peers that elect the leader
@@ -128,6 +134,9 @@ impl Command {
             Self::Nodes(args) => block_on(nodes::command::nodes(args, color)),
             Self::Peers(request) => block_on(peers::command::peers(request, color)),
             Self::Explain(args) => block_on(explain::command::explain(args, color)),
+            Self::Invite(args) => block_on(membership::invite::invite(args)),
+            Self::Join(args) => block_on(membership::join::join(args)),
+            Self::Leave(args) => block_on(membership::leave::leave(args)),
             Self::Leader(request) => block_on(election::command::leader(request, color)),
             Self::Electors(args) => block_on(election::command::electors(args, color)),
             Self::Apply(args) => block_on(catalog::command::apply(args)),

@@ -61,6 +61,8 @@ pub struct OwnReport {
     pub is_restarting: bool,
     /// True if this peer shuts down.
     pub is_leaving: bool,
+    /// True if this peer will not be in the cluster after its next start.
+    pub has_left_cluster: bool,
 }
 
 impl State {

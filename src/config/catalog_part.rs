@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use evenkeel_cluster::catalog::JsonObject;
 use evenkeel_cluster::catalog::schema::PARTS;
+use evenkeel_core::model::CatalogParts;
+use evenkeel_core::settings::DocumentReader;
 use evenkeel_core::settings::{
     DocumentError, DocumentFault, DocumentTable, ValueOrigin, find_nearest, parse_toml, shorten,
 };
@@ -13,10 +15,11 @@ use evenkeel_core::settings::{
 use super::descriptions::descriptions;
 use super::file::read_file;
 use super::short_forms;
+use super::sites::{self, SitePlaces};
 
 /// Description of the catalog in a file, for hints.
-const CATALOG: &str = "a catalog consists of [[pool]], [[region]], [[server]], [[route]], [[certificate]], [acme], \
-    [failover] and [alerts]";
+const CATALOG: &str = "a catalog consists of [[site]], [[pool]], [[region]], [[server]], [[route]], \
+    [[certificate]], [acme], [failover] and [alerts]";
 
 /// The two kinds of files that users write.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -33,15 +36,15 @@ impl FileKind {
         // A pipe can be read only once.
         let text = path.is_file().then(|| read_file(path, CATALOG).ok()).flatten();
         let root = text.and_then(|text| parse_toml(&Arc::from(""), &text).ok());
-        let is_catalog =
-            root.is_some_and(|root| !root.0.is_empty() && root.0.iter().all(|(key, _)| PARTS.contains(&key.as_str())));
+        let is_part = |key: &str| key == "site" || PARTS.contains(&key);
+        let is_catalog = root.is_some_and(|root| !root.0.is_empty() && root.0.iter().all(|(key, _)| is_part(key)));
         if is_catalog { Self::Catalog } else { Self::Settings }
     }
 }
 
 /// Reads the catalog sections of a file. Every section must be one of a settings file, because a misspelled one would
-/// otherwise remove a pool. The values are not checked here, because the peer may run a later version.
-pub(crate) fn read_catalog_sections(path: &Path) -> Result<JsonObject, DocumentError> {
+/// otherwise remove a pool. Only the values of sites are checked here, because the peer may run a later version.
+pub(crate) fn read_catalog_sections(path: &Path) -> Result<(JsonObject, SitePlaces), DocumentError> {
     let shown: Arc<str> = path.display().to_string().into();
     let mut root = parse_toml(&shown, &read_file(path, CATALOG)?)?;
     let mut errors = DocumentError::default();
@@ -57,13 +60,28 @@ pub(crate) fn read_catalog_sections(path: &Path) -> Result<JsonObject, DocumentE
     }
     // Values without quotes are errors in every section.
     root.0.iter().try_for_each(|(_, value)| value.to_json().map(drop))?;
+    let mut reader = DocumentReader::for_file(None, descriptions());
+    let sites = sites::expand(&mut reader, &mut root);
     short_forms::expand(&mut root);
+    check_sites(reader, &root, &sites)?;
     let desired = catalog_document(&root)?;
     if desired.is_empty() {
         let fault = DocumentFault::new(ValueOrigin::File { path: shown, line: 0 }, "", "the file has no catalog part");
-        return Err(fault.with_hint(format!("{CATALOG}; add a [[pool]]")).into());
+        return Err(fault.with_hint(format!("{CATALOG}; add a [[site]] or a [[pool]]")).into());
     }
-    Ok(desired)
+    Ok((desired, sites))
+}
+
+/// Returns the errors in the sites of a document with their long forms. The peer does not know their lines.
+fn check_sites(mut reader: DocumentReader, root: &DocumentTable, sites: &SitePlaces) -> Result<(), DocumentError> {
+    let parts: DocumentTable = PARTS.iter().filter_map(|part| Some((*part, root.get(part)?.clone()))).collect();
+    reader.read(&parts, ValueOrigin::Default, CatalogParts::read);
+    for reference in reader.broken_references().iter().filter(|reference| reference.targets == ["pool"]) {
+        reader.report_reference(reference);
+    }
+    sites.reword_errors(&mut reader.faults);
+    let faults: Vec<_> = reader.faults.faults.into_iter().filter(|fault| fault.key.starts_with("site")).collect();
+    if faults.is_empty() { Ok(()) } else { Err(DocumentError { faults, ..DocumentError::default() }.sort_by_origin()) }
 }
 
 /// Returns the catalog sections of a document as JSON. Fails if one of their values is not valid TOML.
@@ -80,7 +98,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("evenkeel.toml");
         std::fs::write(&path, text).unwrap();
-        read_catalog_sections(&path).map_err(|faults| faults.to_string())
+        read_catalog_sections(&path).map(|(desired, _)| desired).map_err(|faults| faults.to_string())
     }
 
     #[test]

@@ -133,7 +133,10 @@ impl<'p> Hosts<'p> {
 
     /// Returns the pool that gets the requests at an end; `Some(None)`: that of a listener which is not known.
     fn pool_at(&self, entrance: Entrance<'p>, end: Option<&'p Route>) -> Option<Option<&'p PoolName>> {
-        end.map_or(Some(entrance.listener.map(|listener| &listener.pool)), |route| self.pool_of(route).map(Some))
+        let of_listener = entrance.listener.map(|listener| &listener.pool);
+        end.map_or(Some(of_listener).filter(|pool| !pool.is_some_and(PoolName::is_none)), |route| {
+            self.pool_of(route).map(Some)
+        })
     }
 
     /// Returns the pool to which a route forwards.

@@ -31,12 +31,14 @@ pub(super) fn find_missing_fallbacks(peer: &PeerSettings) -> impl Iterator<Item 
     })
 }
 
-/// Finds TLS listeners for which neither a file nor the catalog in this file has a certificate.
+/// Finds TLS listeners for which neither a file nor the catalog in this file has a certificate. One without a pool is
+/// only waiting for the first site with HTTPS.
 fn find_listeners_without_certificates(peer: &PeerSettings) -> impl Iterator<Item = MissingPart> {
     let orders_none = peer.follow_file && peer.catalog.certificates().is_empty();
     let has_none =
         |listener: &&ListenerSettings| listener.tls.iter().any(|tls| tls.server.certificates().next().is_none());
-    peer.proxy.listeners.iter().filter(has_none).filter(move |_| orders_none).map(|listener| {
+    let with_pool = peer.proxy.listeners.iter().filter(|listener| !listener.pool.is_none());
+    with_pool.filter(has_none).filter(move |_| orders_none).map(|listener| {
         let message =
             "it has no certificate, so every handshake fails; add `certificates`, or [[certificate]] and [acme]";
         MissingPart::new("listener", listener.name.as_str(), "tls", message)

@@ -39,6 +39,7 @@ mod routes;
 mod sections;
 mod settings;
 mod short_forms;
+mod sites;
 mod sources;
 #[cfg(test)]
 mod tests;
@@ -48,11 +49,13 @@ mod traffic;
 pub(crate) use api::parse_time_or_date;
 pub(crate) use catalog_part::{FileKind, read_catalog_sections};
 pub(crate) use catalog_warnings::find_catalog_warnings;
+pub(crate) use cluster::PORT as CLUSTER_PORT;
 pub use evenkeel_core::settings::{DocumentError, DocumentFault, Setting, ValueOrigin, Warning};
 pub use loaded::{LoadedSettings, SettingsError};
 pub(crate) use overrides::PREDECESSOR_VARIABLE;
 pub(crate) use overrides::{os_user_name, secret_variable, user_file_path};
 pub use settings::Settings;
+pub(crate) use sites::SitePlaces;
 pub use sources::{Environment, MachineDefaults, SettingsFlags, SettingsSources, StateFolder};
 
 use std::path::Path;
@@ -100,9 +103,9 @@ fn read_text(
     let mut root = parse_toml(&path, text)?;
     let mut reader = DocumentReader::for_file(folder, descriptions::descriptions());
     overrides::apply(&mut reader, &mut root, sources);
-    short_forms::expand(&mut root);
-
     let parts = OptionalParts::from_document(&root);
+    let sites = sites::expand(&mut reader, &mut root);
+    short_forms::expand(&mut root);
     let sections =
         reader.read(&root, ValueOrigin::File { path, line: 0 }, |s| FileSections::read(s, &sources.machine, parts));
     let follows_file = sections.as_ref().is_none_or(FileSections::follows_file);
@@ -119,7 +122,11 @@ fn read_text(
         compat::warn_of_confused_strategies(&mut reader, peer.catalog.pools(), &sources.environment);
     }
 
-    let warnings = reader.take_warnings();
+    let mut warnings = reader.take_warnings();
+    for Warning { key, message, .. } in &mut warnings {
+        (*key, *message) = (sites.reword(key), sites.reword(message));
+    }
+    sites.reword_errors(&mut reader.faults);
     match settings {
         Some(settings) => Ok(LoadedSettings { settings, warnings, values: reader.settings, files: reader.files }),
         None => Err(SettingsError { faults: reader.faults.sort_by_origin(), warnings, files: reader.files }),

@@ -10,6 +10,8 @@ use super::{cluster, dns};
 pub(super) struct OptionalParts {
     pub(super) has_cluster: bool,
     pub(super) has_dns: bool,
+    /// True if the file has sites, or says where its catalog comes from.
+    pub(super) has_catalog: bool,
 }
 
 impl OptionalParts {
@@ -17,6 +19,7 @@ impl OptionalParts {
         Self {
             has_cluster: is_enabled(root, "cluster", &cluster::JOINING_KEYS),
             has_dns: is_enabled(root, "dns", &dns::ENABLING_KEYS),
+            has_catalog: root.get("site").is_some() || is_enabled(root, "catalog", &[]),
         }
     }
 }

@@ -36,6 +36,8 @@ pub(super) fn warn_of_unmatched_requests(
                 let takers: Vec<&Route> = routes.iter().filter(|taker| takers.contains(&&taker.name)).collect();
                 Some(describe_covering_routes(reader, route, &takers))
             }
+            // A peer need not have listeners for both HTTP and HTTPS.
+            None if route.site.is_some() && route.when.scheme.is_some() => None,
             None => no_requests_reason(route, listeners).map(str::to_owned),
         };
         let message = reason.map(|reason| format!("it never matches: {reason}"));
@@ -67,6 +69,9 @@ fn describe_covering_routes(reader: &DocumentReader, route: &Route, takers: &[&R
     let named: Vec<String> = takers.iter().map(|taker| with_origin(format!("route \"{}\"", taker.name))).collect();
     let (come, them) =
         if named.len() == 1 { ("comes first and takes", "that route") } else { ("come first and take", "them") };
+    if route.site.is_some() {
+        return format!("{} {come} all of its requests; give {them} priority = 65535", named.join(" and "));
+    }
     let is_before = takers.iter().any(|taker| taker.priority < route.priority);
     let hint = if is_before { "give it a lower `priority` than" } else { "write it before" };
     format!("{} {come} all of its requests; {hint} {them}", named.join(" and "))

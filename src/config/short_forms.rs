@@ -64,23 +64,25 @@ fn expand_nodes(pool: &mut DocumentTable) {
 /// Returns the id of a node that has only an address: `web-10.0.1.10-8000`. It must never change, because histories,
 /// session cookies and drained nodes are known by it.
 fn node_id(pool: &str, address: &str) -> String {
-    /// Number of hexadecimal digits that tell ids apart which are cut.
-    const HASH_DIGITS: usize = 8;
     let place = match (NodeAddress::SETTING.parse)(address) {
         Ok(NodeAddress { host, port: 0, .. }) => host.to_string(),
         Ok(NodeAddress { host, port, .. }) => format!("{host}-{port}"),
         Err(_) => address.to_owned(),
     };
     let whole = format!("{pool}-{}", place.trim_start_matches('/').replace(['[', ']'], ""));
-    let id = whole.to_ascii_lowercase().replace(|c: char| !c.is_ascii_alphanumeric() && !"._".contains(c), "-");
-    if id.len() <= ID_BYTES_MAX {
-        return id;
+    generated_name(&whole, &whole, false)
+}
+
+/// Makes a valid name of a text. If it is too long or `is_ambiguous`, it ends with a hash of `source`.
+pub(super) fn generated_name(text: &str, source: &str, is_ambiguous: bool) -> String {
+    /// Number of hexadecimal digits that tell names apart which are otherwise equal.
+    const HASH_DIGITS: usize = 8;
+    let mut name = text.to_ascii_lowercase().replace(|c: char| !c.is_ascii_alphanumeric() && !"._".contains(c), "-");
+    if name.len() <= ID_BYTES_MAX && !is_ambiguous {
+        return name;
     }
-    format!(
-        "{}-{:0HASH_DIGITS$x}",
-        &id[..ID_BYTES_MAX - 1 - HASH_DIGITS],
-        xxhash_rust::xxh3::xxh3_64(whole.as_bytes()) >> 32
-    )
+    name.truncate(ID_BYTES_MAX - 1 - HASH_DIGITS);
+    format!("{name}-{:0HASH_DIGITS$x}", xxhash_rust::xxh3::xxh3_64(source.as_bytes()) >> 32)
 }
 
 /// Adds `pool` to a route that has only `then.region`, if all of its listeners have the same pool.

@@ -15,6 +15,7 @@ use evenkeel_proxy::{ListenerSettings, Protocol, StaticFolder};
 use super::api_settings::ApiSettings;
 use super::geoip::read_geoip;
 use super::optional_parts::OptionalParts;
+
 use super::tls_profile::read_profile;
 use super::{addresses, routes};
 
@@ -45,7 +46,10 @@ section! {
         /// Authoritative DNS answers: each client gets the addresses of peers or nodes in its region. Without this
         /// section, the peer answers no queries, and no answer of other peers names it.
         dns: Option<DnsSettings> = table(DnsSettings::read).map(|dns| parts.has_dns.then_some(dns)),
-        catalog: CatalogParts = inline(CatalogParts::read),
+        catalog: CatalogParts = inline(|s| {
+            super::sites::describe(s);
+            CatalogParts::read(s)
+        }),
     }
 }
 
@@ -67,7 +71,8 @@ impl TrafficSections {
         if let Some(dns) = &mut traffic.dns {
             super::dns::complete(s.reader, dns, &traffic.listeners);
         }
-        if traffic.listeners.is_empty() && traffic.catalog.pools.is_empty() && !parts.has_cluster && !parts.has_dns {
+        let has_other_job = parts.has_cluster || parts.has_dns || parts.has_catalog;
+        if traffic.listeners.is_empty() && traffic.catalog.pools.is_empty() && !has_other_job {
             s.error("", "the settings have neither a listener nor a pool", MINIMAL_FILE);
         }
         addresses::report_conflicts(s.reader, &traffic, api);

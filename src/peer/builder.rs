@@ -48,6 +48,7 @@ use super::missing_pools::{missing_pools_child, missing_profiles_child};
 use super::resources::PeerResources;
 use super::rpc_server::peer_requests_child;
 use super::running_peer::PeerDns;
+use super::saved_electors;
 use super::session_cookie_keys::cookie_key_child;
 use super::settings::PeerSettings;
 
@@ -126,7 +127,7 @@ impl<'p> PartBuilder<'p> {
         let (catalog, child) = CatalogHandle::new(self.context, setup);
         let file = CatalogFile::new(catalog.clone(), desired, *follow_file);
         self.children.extend([child].into_iter().chain(file.child()));
-        self.children.extend(cluster.as_ref().map(|_| catalog.electors_child()));
+        self.children.extend(cluster.as_ref().map(|cluster| catalog.electors_child(&cluster.seeds)));
         (catalog, file)
     }
 
@@ -269,6 +270,8 @@ impl<'p> PartBuilder<'p> {
     pub(super) fn gossip(&mut self, messages: mpsc::Receiver<ReceivedMessage>) {
         let Some((cluster, of_cluster)) = self.cluster.zip(self.settings.cluster.as_ref()) else { return };
         let ClusterHandles { name, preset, advertise, api, link, gossip: counts, .. } = cluster.handles.clone();
+        let (saved, has_pools) = (&self.resources.saved, !self.settings.catalog.pools().is_empty());
+        let electors = saved.electors.values().map(|of| gossip::Seed::Address(of.address));
         let settings = GossipSettings {
             cluster: name,
             id: self.settings.id.clone(),
@@ -276,8 +279,8 @@ impl<'p> PartBuilder<'p> {
             advertise,
             api,
             public_addresses: self.settings.dns.as_ref().map(|dns| dns.public_addresses.clone()).unwrap_or_default(),
-            setup: gossip::PeerSetup { preset, has_pools: !self.settings.catalog.pools().is_empty() },
-            seeds: of_cluster.seeds.clone(),
+            setup: gossip::PeerSetup { preset, has_pools, has_joined: of_cluster.founders == Founders::Nobody },
+            seeds: of_cluster.seeds.iter().cloned().chain(electors).collect(),
             timing: GossipTiming::from_preset(preset),
         };
         let (inbox, incarnations) = (Arc::new(Mutex::new(messages)), cluster.incarnations.clone());
@@ -286,6 +289,7 @@ impl<'p> PartBuilder<'p> {
             drain_start_times_child(self.context),
             founding_child(self.context, &of_cluster.founders, &of_cluster.seeds, advertise),
         ]);
+        self.children.extend(saved_electors::children(self.context, &saved.folder, &saved.electors));
     }
 
     /// Adds the paths for traffic through other peers.

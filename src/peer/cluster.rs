@@ -19,8 +19,6 @@ use super::start_error::PeerStartError;
 /// The running link of a peer to its cluster.
 #[derive(Debug)]
 pub(super) struct ClusterLink {
-    /// The link in `handles`, unless it is simulated.
-    pub(super) quic: Option<Arc<QuicLink>>,
     pub(super) handles: ClusterHandles,
     pub(super) incarnations: Incarnations,
 }
@@ -62,7 +60,7 @@ impl ClusterLink {
         let (api, gossip) = (api.to_owned(), Arc::default());
         let paths =
             settings.cluster.as_ref().filter(|_| quic.is_some()).map(|of| create_paths(settings, of, incarnation));
-        let handles = ClusterHandles { name, preset, advertise, api, incarnation, link, paths, gossip };
-        Ok((Some(Self { quic, handles, incarnations }), inboxes))
+        let handles = ClusterHandles { name, preset, advertise, api, incarnation, link, quic, paths, gossip };
+        Ok((Some(Self { handles, incarnations }), inboxes))
     }
 }

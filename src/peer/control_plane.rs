@@ -35,7 +35,11 @@ impl ControlPlane {
     pub(super) async fn announce_shutdown(&self) -> Sleep {
         self.recorder.record_shutdown();
         self.catalog.resign().await;
-        self.catalog.context().state.update(|state| state.report.is_leaving = true);
+        self.catalog.context().state.update(|state| {
+            state.report.is_leaving = true;
+            // The others must not wait for it.
+            state.report.is_restarting &= !state.report.has_left_cluster;
+        });
         let timing = self.cluster.as_ref().map(|cluster| GossipTiming::from_preset(cluster.handles.preset));
         sleep(timing.map_or(Duration::ZERO, |timing| timing.interval * 2))
     }

@@ -11,6 +11,7 @@ use evenkeel_cluster::context::PeerContext;
 use evenkeel_cluster::election::ElectionStatus;
 use evenkeel_cluster::gossip::GossipCounters;
 use evenkeel_cluster::link::Link;
+use evenkeel_cluster::link::QuicLink;
 use evenkeel_cluster::readiness::{NotReadyError, Readiness};
 use evenkeel_cluster::secrets::Secrets;
 use evenkeel_cluster::state::{State, StateCell};
@@ -142,6 +143,8 @@ pub struct ClusterHandles {
     /// The links to other peers. Public for the tests of the workspace only.
     #[doc(hidden)]
     pub link: Arc<dyn Link>,
+    /// The same links, for invitations; `None` in a simulation.
+    pub(crate) quic: Option<Arc<QuicLink>>,
     /// The paths for traffic through other peers; `None` in a simulation.
     pub(crate) paths: Option<Paths>,
     /// Counters of gossip traffic.

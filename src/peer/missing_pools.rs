@@ -24,7 +24,7 @@ impl Handles {
 }
 
 fn find_without_pool<'l>(listeners: &'l [BoundListener], view: &'l View) -> impl Iterator<Item = &'l BoundListener> {
-    listeners.iter().filter(|listener| view.pool(&listener.pool).is_none())
+    listeners.iter().filter(|listener| !listener.pool.is_none() && view.pool(&listener.pool).is_none())
 }
 
 /// Returns the child that logs when a listener loses its pool, and when the pool is back.

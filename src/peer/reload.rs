@@ -30,7 +30,8 @@ impl Peer {
     /// affected. In a peer without a cluster, only the cookie keys change. If the peers share no cookie keys any more,
     /// this peer uses its own key, which it reads from the data folder.
     pub fn rekey(&self, settings: &ClusterSettings) -> Result<(), TrustError> {
-        self.control.cluster.iter().flat_map(|of| &of.quic).try_for_each(|link| link.set_trust(&settings.trust))?;
+        let mut links = self.handles.cluster.iter().flat_map(|of| &of.quic);
+        links.try_for_each(|link| link.set_trust(&settings.trust))?;
         self.paths.get().into_iter().for_each(|paths| paths.set_trust(settings.trust.clone()));
         let folder = &self.handles.data_folder;
         if let Some(keys) = cookie_keys_after_reload(settings, &self.data.own_cookie_key, folder) {

@@ -15,6 +15,8 @@ use evenkeel_core::model::NodeId;
 use evenkeel_core::sys::DataFolder;
 use evenkeel_proxy::{CookieKeys, CookieKeysCell};
 
+use super::fresh_start::{ELECTION_FOLDER, prepare_folder};
+use super::saved_electors::{ELECTORS, SavedElectors};
 use super::session_cookie_keys::{load_or_create_own_cookie_key, shared_cookie_keys};
 use super::settings::PeerSettings;
 use super::start_error::PeerStartError;
@@ -39,6 +41,7 @@ pub(super) struct SavedState {
     pub(super) discovered: Reports,
     /// The bans and lists of clients.
     pub(super) clients: SavedClients,
+    pub(super) electors: Arc<SavedElectors>,
 }
 
 impl SavedState {
@@ -50,12 +53,15 @@ impl SavedState {
                 failing,
                 "Cannot write to the data folder. This peer serves traffic, but it does not vote and saves nothing."
             );
+        } else if let Err(error) = prepare_folder(&folder, settings.cluster.as_ref()) {
+            tracing::error!(%error, "Cannot remove the previous cluster from the data folder");
         }
-        let store = ElectionStore::new(folder.create_subfolder("election"));
+        let store = ElectionStore::new(folder.create_subfolder(ELECTION_FOLDER));
         let store = match folder.disk_error() {
             None => store,
             Some(failing) => store.into_read_only(failing),
         };
+        store.mark_if_new();
         let committed = load_committed_value(&store);
         let applied = initial_catalog(settings, committed.as_ref());
         let containers = match applied.managed() {
@@ -66,14 +72,14 @@ impl SavedState {
             }
         };
         let containers = Arc::new(containers);
-        let shared = shared_cookie_keys(settings.cluster.as_ref());
+        let shared = shared_cookie_keys(settings.cluster.as_ref(), &folder);
         let own_cookie_key = shared.is_none().then(|| load_or_create_own_cookie_key(&folder)).flatten();
-        let keys = shared.or(own_cookie_key.as_ref()).ok_or(PeerStartError::NoRandom)?;
+        let keys = shared.as_ref().or(own_cookie_key.as_ref()).ok_or(PeerStartError::NoRandom)?;
         let cookie_keys = CookieKeysCell::from(CookieKeys::from_key_ring(keys));
         let versions = VersionStore::new(folder.create_subfolder("catalog"));
         let (names, alerts) = (Arc::new(HOST_ADDRESSES.load(&folder)), Arc::new(OWN_ALERTS.load(&folder)));
         let (secrets, discovered) = (load_secrets(&folder), DISCOVERED.load(&folder));
-        let clients = SavedClients::load(&folder);
+        let (clients, electors) = (SavedClients::load(&folder), Arc::new(ELECTORS.load(&folder)));
         Ok((
             Self {
                 folder,
@@ -87,6 +93,7 @@ impl SavedState {
                 secrets,
                 discovered,
                 clients,
+                electors,
             },
             applied,
         ))

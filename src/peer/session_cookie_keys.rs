@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_cluster::election::Founders;
 use evenkeel_cluster::link::TrustSource;
 use evenkeel_cluster::secrets::{SecretChange, SecretScope, Secrets};
 use evenkeel_cluster::supervise::{ChildSpec, next_change};
@@ -12,6 +13,7 @@ use evenkeel_core::sys::{self, DataFolder, DurableError, DurableFile};
 use evenkeel_proxy::{CookieKeys, CookieKeysCell};
 use tokio::sync::watch;
 use tokio::time::sleep;
+use zeroize::Zeroizing;
 
 use super::settings::ClusterSettings;
 
@@ -22,13 +24,30 @@ const SECRET: &str = "cookie-key";
 /// Interval at which a peer without that key checks whether it may offer its own.
 const OFFER_PAUSE: Duration = Duration::from_millis(50);
 
-/// Returns the keys for session cookies that all peers of the cluster share; `None`: they share none.
-pub(super) fn shared_cookie_keys(cluster: Option<&ClusterSettings>) -> Option<&KeyRing> {
+/// Returns the keys for session cookies that all peers of the cluster share; `None`: they share none. Blocks.
+pub(super) fn shared_cookie_keys(cluster: Option<&ClusterSettings>, folder: &DataFolder) -> Option<KeyRing> {
     let cluster = cluster?;
     match (&cluster.cookie_keys, &cluster.trust) {
-        (Some(ring), _) | (None, TrustSource::Keys(ring)) => Some(ring),
+        // This peer may have served clients before `evenkeel invite`.
+        (None, TrustSource::Keys(ring)) if cluster.founders == Founders::Nobody => Some(with_earlier_key(ring, folder)),
+        (Some(ring), _) | (None, TrustSource::Keys(ring)) => Some(ring.clone()),
         (None, TrustSource::Authority(_)) => None,
     }
+}
+
+/// Adds the key with which this peer signed cookies before it had the shared ones, so that their sessions go on. That
+/// key is valid until the shared key that has replaced it is removed, which a comment in its file names. Blocks.
+fn with_earlier_key(shared: &KeyRing, folder: &DataFolder) -> KeyRing {
+    const NOTE: &str = "# replaced by ";
+    let file = DurableFile::new(folder.path(), FILE, KEY_FILE_BYTES_MAX);
+    let text = Zeroizing::new(file.read().ok().flatten().and_then(|of| String::from_utf8(of).ok()).unwrap_or_default());
+    let Ok(earlier) = KeyRing::parse(&text) else { return shared.clone() };
+    let is_valid = match text.split_once(NOTE) {
+        Some((_, successor)) => shared.trusted().any(|key| key.fingerprint().to_string() == successor.trim()),
+        None => file.replace(format!("{}\n{NOTE}{}\n", text.trim(), shared.issuing().fingerprint()).as_bytes()).is_ok(),
+    };
+    let ring = if is_valid { shared.with_issuing(earlier.issuing().clone()) } else { shared.clone() };
+    ring.with_issuing(shared.issuing().clone())
 }
 
 /// Returns the keys for session cookies after a reload of the settings; `None`: the current ones stay. `own_key` has
@@ -38,9 +57,9 @@ pub(super) fn cookie_keys_after_reload(
     own_key: &watch::Sender<Option<KeyRing>>,
     folder: &DataFolder,
 ) -> Option<KeyRing> {
-    if let Some(shared) = shared_cookie_keys(Some(cluster)) {
+    if let Some(shared) = shared_cookie_keys(Some(cluster), folder) {
         own_key.send_replace(None);
-        return Some(shared.clone());
+        return Some(shared);
     }
     // A key that could not be saved cannot be loaded again, so the current one stays.
     if own_key.borrow().is_some() {
@@ -129,7 +148,6 @@ pub(super) fn load_or_create_own_cookie_key(folder: &DataFolder) -> Option<KeyRi
 mod tests {
     use std::fs;
 
-    use evenkeel_cluster::election::Founders;
     use evenkeel_cluster::link::{AuthorityFiles, Protocols};
     use evenkeel_core::model::Preset;
 
@@ -190,5 +208,19 @@ mod tests {
         assert!(fs::symlink_metadata(&file).unwrap().is_symlink(), "the unreadable file is not overwritten");
         fs::rename(&elsewhere, &file).unwrap();
         assert_eq!(load_or_create_own_cookie_key(&folder).unwrap(), first);
+    }
+
+    #[test]
+    fn the_own_key_stays_valid_until_the_shared_key_that_replaced_it_is_removed() {
+        let folder = tempfile::tempdir().unwrap();
+        let folder = DataFolder::open_and_lock(folder.path()).unwrap();
+        let [first, second] = [(); 2].map(|()| ClusterKey::generate().unwrap());
+        let keys = |ring: &KeyRing| Vec::from_iter(with_earlier_key(ring, &folder).trusted().cloned());
+        let shared = KeyRing::of(first.clone());
+        assert_eq!(with_earlier_key(&shared, &folder), shared);
+        let own = load_or_create_own_cookie_key(&folder).unwrap().issuing().clone();
+        assert_eq!(keys(&shared), [first.clone(), own.clone()]);
+        assert_eq!(keys(&shared.with_issuing(second.clone())), [second.clone(), own, first]);
+        assert_eq!(keys(&KeyRing::of(second.clone())), [second]);
     }
 }

@@ -371,7 +371,7 @@ enum CatalogReload {
 
 /// Returns a listener whose pool is missing in the catalog of the same settings file, with the name of the pool.
 fn find_listener_without_pool(new_settings: &PeerSettings) -> Option<(ListenerName, PoolName)> {
-    let mut listeners = new_settings.proxy.listeners.iter();
+    let mut listeners = new_settings.proxy.listeners.iter().filter(|listener| !listener.pool.is_none());
     let missing = listeners.find(|listener| new_settings.catalog.pools().iter().all(|pool| pool.name != listener.pool));
     missing.map(|listener| (listener.name.clone(), listener.pool.clone()))
 }

@@ -318,7 +318,14 @@ mod tests {
     use crate::settings::{HttpSettings, Protocol, TcpSettings};
 
     fn route(name: &str, then: Actions) -> Route {
-        Route { name: name.parse().unwrap(), priority: 100, enabled: true, when: Conditions::default(), then }
+        Route {
+            name: name.parse().unwrap(),
+            site: None,
+            priority: 100,
+            enabled: true,
+            when: Conditions::default(),
+            then,
+        }
     }
 
     fn limit_actions(rate: Option<&str>, max: Option<u32>) -> Actions {

@@ -67,6 +67,7 @@ impl<'r> RouteAction<'r> {
     /// if the node of the route no longer exists.
     pub(crate) fn from_route_end(end: Option<&'r FinalAction>, pool: &'r PoolName, view: &View) -> Option<Self> {
         Some(match end {
+            None if pool.is_none() => Self::Refuse(404),
             None => Self::Forward(UpstreamTarget::new(pool)),
             Some(FinalAction::Forward(Forward { to: ForwardTarget::Pool(pool), regions, fallback, passthrough })) => {
                 Self::Forward(UpstreamTarget {

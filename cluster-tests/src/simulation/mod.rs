@@ -9,6 +9,7 @@
 //! | `faults.rs` | injects random faults |
 //! | `scenario.rs`, `invariants.rs`, `catalogs.rs` | scenarios and invariants for gossip and health checks |
 //! | `regions.rs` | the scenario for peers that are far from each other |
+//! | `unused_peers.rs` | the scenario for peers that have run alone, and get a list of seeds |
 //! | `shared_state/` | clients and invariants for everything else that peers share |
 
 mod authority;
@@ -27,6 +28,7 @@ mod setup;
 mod shared_state;
 pub mod system;
 pub mod trace;
+mod unused_peers;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

@@ -10,6 +10,7 @@ use super::invariants::{InvariantChecker, Rules};
 use super::peers::{Peers, STEP};
 use super::setup::Setup;
 use super::trace::Trace;
+use super::unused_peers;
 use super::{Violation, catalogs, random_time, regions, shared_state};
 
 /// Time limit after the last fault for all peers to agree on which peers are alive and on every node.
@@ -48,6 +49,8 @@ pub enum Scenario {
     /// Five peers in three distant regions with private addresses: two peers have no link, a node fails, and a region
     /// is cut off. It has peers and nodes of its own.
     Regions,
+    /// Three peers that have run alone get the same seeds, while they crash and one of them may get a catalog.
+    UnusedPeers,
 }
 
 /// The parameters of a simulation.
@@ -82,6 +85,7 @@ pub fn simulate(plan: &Plan, trace: &mut Trace) -> Result<u64, Violation> {
         Scenario::Catalogs => return catalogs::simulate(plan, trace),
         Scenario::SharedState => return shared_state::simulate(plan, trace),
         Scenario::Regions => return regions::simulate(plan.seed, trace),
+        Scenario::UnusedPeers => return unused_peers::simulate(plan, trace),
         _ => {}
     }
     let mut rng = Rng::from_seed(plan.seed);
@@ -95,7 +99,7 @@ pub fn simulate(plan: &Plan, trace: &mut Trace) -> Result<u64, Violation> {
         Scenario::Starved => run.starved(end)?,
         Scenario::Doubtful => run.doubtful(end)?,
         Scenario::Crowd => run.crowd(end)?,
-        Scenario::Catalogs | Scenario::SharedState | Scenario::Regions => {}
+        Scenario::Catalogs | Scenario::SharedState | Scenario::Regions | Scenario::UnusedPeers => {}
     }
     if let Some(restarted) = run.peers.restarted_part() {
         return Err(Violation(restarted));

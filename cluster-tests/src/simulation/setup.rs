@@ -26,6 +26,8 @@ pub(super) struct Setup {
     pub(super) witness: Option<usize>,
     /// The region of each peer. With regions, the peers have the preset `wan`.
     pub(super) regions: Vec<&'static str>,
+    /// The peers whose settings have no `[cluster]` at their next start.
+    pub(super) alone: Vec<usize>,
 }
 
 impl Setup {
@@ -54,6 +56,7 @@ impl Setup {
         // Without a cluster key, the peers have to share the key for sessions.
         let (authorities, certificate, key) = Default::default();
         cluster.trust = TrustSource::Authority(AuthorityFiles { authorities, certificate, key });
+        settings.peer.cluster.take_if(|_| self.alone.contains(&peer));
         settings
     }
 }

@@ -35,6 +35,7 @@ mod listeners;
 mod live_api;
 mod manual;
 mod many_clients;
+mod membership;
 mod network;
 mod new_cluster;
 mod node_slots;

@@ -41,15 +41,14 @@ fn apply(peer: &Peer, flag: &str, catalog: &str) -> String {
     output
 }
 
-/// Starts a peer with the settings of the package, and further sections.
-fn start_packaged(sections: &str) -> Peer {
-    let settings = fs::read_to_string(Path::new(SOURCE).join("deploy/debian/evenkeel.toml")).expect("the settings");
-    Peer::start_file(&(settings.replace("0.0.0.0:80", "127.0.0.1:0") + sections), &[API])
+/// Starts a peer whose catalog is changed with `evenkeel apply`, with further sections.
+fn start_without_catalog(sections: &str) -> Peer {
+    Peer::start_file(&format!("[catalog]\nfollow_file = false\n{LISTENER}{sections}"), &[API])
 }
 
 #[test]
 fn apply_health_and_the_dashboard_show_the_warnings_about_a_catalog() {
-    let (node, peer) = (TestNode::start("web"), start_packaged(""));
+    let (node, peer) = (TestNode::start("web"), start_without_catalog(""));
     assert!(peer.users(&["set", "eve"], PASSWORD).status.success());
     let login = |when: &str| format!("[[route]]\nname = 'staff'\nwhen = {{ {when} }}\nthen.login.users = 'eve'\n");
     let first = "[[route]]\nname = 'all'\nthen.pool = 'web'\n";
@@ -78,7 +77,7 @@ fn a_list_that_blocks_nobody_gets_a_warning() {
     let (node, list) = (TestNode::start("web"), tempfile::NamedTempFile::new().unwrap());
     fs::write(&list, "192.0.2.7\n").unwrap();
     let relay = "[[listener]]\nname = 'mqtt'\nlisten = '127.0.0.1:0'\npool = 'web'\nprotocol = 'tcp'\n";
-    let peer = start_packaged(&format!("{relay}[[list]]\nname = 'bots'\nfile = {:?}\n", list.path()));
+    let peer = start_without_catalog(&format!("{relay}[[list]]\nname = 'bots'\nfile = {:?}\n", list.path()));
     for (when, expected) in [
         ("client = '@bost'", &["this peer has no [[list]] with the name \"bost\""][..]),
         ("client = '@bots'", &["it blocks nobody at listener \"mqtt\""]),
@@ -95,12 +94,16 @@ fn a_list_that_blocks_nobody_gets_a_warning() {
 
 #[test]
 fn no_other_host_reaches_the_logins_of_the_manual() {
-    let peer = start_packaged("");
-    let [page, catalog] = ["docs/manual/login.md", "deploy/debian/catalog.toml"]
-        .map(|file| fs::read_to_string(Path::new(SOURCE).join(file)).unwrap());
+    let [page, catalog, settings] =
+        ["docs/manual/login.md", "deploy/debian/catalog.toml", "deploy/debian/evenkeel.toml"]
+            .map(|file| fs::read_to_string(Path::new(SOURCE).join(file)).unwrap());
+    let settings = settings.replace("0.0.0.0:80", "127.0.0.1:0").replace("0.0.0.0:443", "127.0.0.1:0");
+    let peer = Peer::start_file(&settings, &[API]);
     let blocks = page.split("```toml\n# catalog.toml\n").skip(1).map(|rest| rest.split_once("```").unwrap().0);
     let outputs: Vec<String> = blocks.map(|block| apply(&peer, "--dry-run", &(catalog.clone() + block))).collect();
-    assert!(outputs.len() >= 4 && outputs.iter().all(|output| !output.contains("warning")), "{outputs:#?}");
+    // The catalog of the package has no `[acme]`.
+    let is_closed = |output: &String| output.matches("warning").count() == output.matches("no certificate for").count();
+    assert!(outputs.len() >= 4 && outputs.iter().all(is_closed), "{outputs:#?}");
 }
 
 #[test]
@@ -108,7 +111,7 @@ fn health_and_explain_name_a_host_without_a_certificate() {
     let folder = tempfile::tempdir().unwrap();
     let file = cluster_tests::certificates::Authority::new().issue_in_one(folder.path(), &["*.shop.test"]);
     let listener = "[[listener]]\nname = 'https'\nlisten = '127.0.0.1:0'\npool = 'web'\n";
-    let peer = start_packaged(&format!("{listener}tls.certificates = {{ certificate_file = {file:?} }}\n"));
+    let peer = start_without_catalog(&format!("{listener}tls.certificates = {{ certificate_file = {file:?} }}\n"));
     let node = TestNode::start("web");
     let routes = "[[route]]\nname = 'secure'\nwhen.scheme = 'http'\nthen.redirect.to = 'https://{host}{target}'\n\
         [[route]]\nname = 'sites'\nwhen.host = ['eu.shop.test', 'blog.test']\nthen.pool = 'web'\n";

@@ -330,7 +330,8 @@ fn a_demo_without_a_terminal_lists_no_keys() {
 fn the_settings_of_the_package_may_name_pools_that_only_the_catalog_has() {
     let folder = tempfile::tempdir().unwrap();
     let token = folder.path().join("token").display().to_string();
-    let package = include_str!("../../../deploy/debian/evenkeel.toml").replace("0.0.0.0:80", "127.0.0.1:0");
+    let package = include_str!("../../../deploy/debian/evenkeel.toml").replace("0.0.0.0:443", "127.0.0.1:0");
+    let package = package.replace("\"0.0.0.0:80\"", "'127.0.0.1:0'\npool = 'web'");
     let user = evenkeel(&["token", "api", &token, "--role", "register", "--pool", "api"], &[]).out;
     let sources = "[[command]]\nname = 'none'\ncommand = ['/bin/true']\n\
         [[discover]]\nfrom = 'exec'\ncommand = 'none'\npool = 'jobs'\n";

@@ -109,3 +109,10 @@ fn many_peers_discover_each_other_and_detect_a_death_within_two_seconds() {
         assert_simulation(&format!("--peers {peers} --nodes 20 --minutes 0.05 --scenario crowd"));
     }
 }
+
+#[test]
+fn unused_peers_with_the_same_seeds_form_one_cluster_and_lose_no_catalog() {
+    for seed in seeds(&[1, 2], 200) {
+        assert_simulation(&format!("--seed {seed} --minutes {} --scenario unused-peers", minutes(1.5, 5.0)));
+    }
+}

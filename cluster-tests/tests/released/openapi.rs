@@ -152,6 +152,8 @@ impl<'d> Comparison<'d> {
     }
 
     fn compare_schema(&mut self, at: &str, released: &'d Value, now: &'d Value, sender: Sender) {
+        // A name may be empty for settings that the release did not accept: the pool of a listener.
+        let now = if sender == Sender::Peer && now["anyOf"][1]["const"] == "" { &now["anyOf"][0] } else { now };
         if let Some(name) = released["$ref"].as_str() {
             if now["$ref"] != name {
                 self.report(at, &format!("was {} and is {now}", schema_name(name)));

@@ -8,7 +8,7 @@ use evenkeel_core::model::Cidr;
 use tokio::time::{sleep, timeout};
 
 use super::{AddressPeerResponse, FloatingAddressResponse, ListAddresses, MoveAddress, MoveResponse};
-use crate::api::client::{CliError, Column, RequestArgs, format_list, or_dash, report_progress};
+use crate::api::client::{ApiConnection, CliError, Column, Reply, RequestArgs, format_list, or_dash, report_progress};
 use crate::api::operation::{ListResponse, join_values};
 
 /// Longest time to wait for the end of a move, which may need a command.
@@ -54,14 +54,24 @@ pub(crate) async fn addresses(args: &AddressesArgs, color: bool) -> Result<(), C
 }
 
 async fn move_address(MoveArgs { address, to, request }: &MoveArgs) -> Result<(), CliError> {
-    let begun = request.api.call(&MoveAddress { address: address.to_string(), to: to.clone() }).await?;
+    let moved = move_and_wait(&request.api, *address, to.clone()).await?;
+    request.print_reply(&moved, |MoveResponse { to, .. }| format!("{to} holds {address}\n"))
+}
+
+/// Moves an address to the peer `to`, or to the best other one, and waits until that holds it.
+pub(crate) async fn move_and_wait(
+    api: &ApiConnection,
+    address: IpAddr,
+    to: Option<String>,
+) -> Result<Reply<MoveResponse>, CliError> {
+    let begun = api.call(&MoveAddress { address: address.to_string(), to }).await?;
     let MoveResponse { from, to, .. } = begun.read()?;
     report_progress(format_args!("Moving {address} from {from} to {to}"));
     let ended = async {
         loop {
             sleep(MOVE_CHECK_INTERVAL).await;
-            let list = request.api.call(&ListAddresses {}).await?.read()?;
-            let found = list.items.iter().find(|of| of.address == *address);
+            let list = api.call(&ListAddresses {}).await?.read()?;
+            let found = list.items.iter().find(|of| of.address == address);
             let is_moving = |peer: &AddressPeerResponse| peer.state == "handing_over" || peer.state == "taking";
             if !found.is_some_and(|of| of.peers.iter().any(is_moving)) {
                 return Ok::<_, CliError>(found.is_some_and(|of| of.holder.as_ref() == Some(&to)));
@@ -71,7 +81,7 @@ async fn move_address(MoveArgs { address, to, request }: &MoveArgs) -> Result<()
     if !timeout(MOVE_MAX, ended).await.unwrap_or(Ok(false))? {
         return Err(CliError::new(format_args!("{to} has not taken {address}"), "`evenkeel addresses` shows why."));
     }
-    request.print_reply(&begun, |_| format!("{to} holds {address}\n"))
+    Ok(begun)
 }
 
 const COLUMNS: [Column<FloatingAddressResponse>; 5] = [

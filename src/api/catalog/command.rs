@@ -15,7 +15,7 @@ use crate::api::client::{
     CliError, Column, RequestArgs, confirm, describe_revision, format_list, format_table, format_warnings,
     with_warnings,
 };
-use crate::config;
+use crate::config::{self, SitePlaces};
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum CatalogCommand {
@@ -71,10 +71,11 @@ pub(crate) async fn catalog(command: &CatalogCommand, color: bool) -> Result<(),
             request.print(&reply.json, &format!("{:#}\n", json!(desired)))
         }
         CatalogCommand::Diff(DiffArgs { file, request }) => {
-            let body = CatalogRequest::new(read_catalog_file(file)?);
+            let (desired, sites) = read_catalog_file(file)?;
+            let body = CatalogRequest::new(desired);
             let difference = request.api.call(&DiffCatalog { body }).await?.read_verbatim()?.difference;
             let summary = if difference.is_empty() { "No differences\n" } else { "" };
-            request.print(&json!(difference), &format!("{difference}{summary}"))
+            request.print(&json!(difference), &(difference_text(&difference, &sites) + summary))
         }
         CatalogCommand::History(RevisionArgs { revision: None, request }) => {
             request
@@ -131,7 +132,7 @@ async fn roll_back(RollbackArgs { revision, dry_run, yes, request }: &RollbackAr
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
-Applies [[pool]], [[region]], [[server]], [[route]], [[certificate]], [acme], [failover] and [alerts]. \
+Applies [[site]], [[pool]], [[region]], [[server]], [[route]], [[certificate]], [acme], [failover] and [alerts]. \
 What the file does not contain is deleted. Drained nodes stay drained. If somebody else changes the catalog \
 before you confirm, nothing is applied.")]
 pub(crate) struct ApplyArgs {
@@ -150,10 +151,11 @@ pub(crate) struct ApplyArgs {
 
 /// Runs `evenkeel apply`.
 pub(crate) async fn apply(ApplyArgs { file, yes, dry_run, request }: &ApplyArgs) -> Result<(), CliError> {
-    let diff = DiffCatalog { body: CatalogRequest::new(read_catalog_file(file)?) };
+    let (desired, sites) = read_catalog_file(file)?;
+    let diff = DiffCatalog { body: CatalogRequest::new(desired) };
     let etag = request.api.call(&GetCatalog {}).await?.read()?.etag;
     let DiffResponse { difference, warnings } = request.api.call(&diff).await?.read_verbatim()?;
-    let preview = format!("{difference}{}", format_warnings(&warnings));
+    let preview = difference_text(&difference, &sites) + &sites.reword(&format_warnings(&warnings));
     if difference.is_empty() || *dry_run {
         let summary = if difference.is_empty() { "No changes: the catalog matches the file\n" } else { "" };
         let result = json!({ "changed": false, "difference": difference, "warnings": warnings });
@@ -169,11 +171,20 @@ pub(crate) async fn apply(ApplyArgs { file, yes, dry_run, request }: &ApplyArgs)
     let mut written = reply.read_verbatim()?;
     written.warnings.retain(|warning| !warnings.contains(warning));
     let result = json!({ "changed": true, "difference": difference, "warnings": warnings, "written": reply.json });
-    request.print(&result, &written_text(&written))
+    request.print(&result, &sites.reword(&written_text(&written)))
+}
+
+/// Formats the difference to a file, with the lines of its sites.
+fn difference_text(difference: &CatalogDiff, sites: &SitePlaces) -> String {
+    let place = |site: &str| format!(" ({})", sites.origin(site).map_or("removed".to_owned(), ToString::to_string));
+    let mut text = String::new();
+    // Writing to a string cannot fail.
+    let _ = difference.write_with_places(&mut text, place);
+    text
 }
 
 /// Reads the catalog sections of a settings file.
-fn read_catalog_file(file: &Path) -> Result<JsonObject, CliError> {
+fn read_catalog_file(file: &Path) -> Result<(JsonObject, SitePlaces), CliError> {
     config::read_catalog_sections(file).map_err(|error| CliError::Settings(error.to_string()))
 }
 

@@ -123,7 +123,7 @@ fn warnings(handles: &Handles, status: &ElectionStatus) -> Vec<String> {
     warnings.extend(strangers.map(|(peer, cluster)| {
         format!(
             "Peer {peer} belongs to another cluster with the same name ({cluster}). To let it join this one, \
-            clear its data folder."
+            run `evenkeel invite` here, and `evenkeel join --discard` there."
         )
     }));
     warnings
@@ -154,9 +154,9 @@ impl Operation for ListElectors {
 
 /// The electors after a change.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
-struct ElectorsChanged {
+pub(crate) struct ElectorsChanged {
     electors: Vec<PeerId>,
-    warning: Option<String>,
+    pub(crate) warning: Option<String>,
     /// True if only the peer that responds has made the change.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     here_alone: bool,
@@ -165,11 +165,11 @@ struct ElectorsChanged {
 #[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Elector")]
-struct AddElector {
+pub(crate) struct AddElector {
     /// The peer's id.
     #[arg(value_name = "PEER")]
     #[schemars(with = "PeerId")]
-    id: String,
+    pub(crate) id: String,
 }
 
 impl Operation for AddElector {
@@ -184,13 +184,13 @@ impl Operation for AddElector {
 }
 
 #[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
-struct RemoveElector {
+pub(crate) struct RemoveElector {
     /// The peer's id.
-    peer: String,
+    pub(crate) peer: String,
     /// Remove the elector on this peer only, to recover from a permanent loss of quorum.
     #[arg(skip)]
     #[serde(default)]
-    forget: bool,
+    pub(crate) forget: bool,
 }
 
 impl Operation for RemoveElector {

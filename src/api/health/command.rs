@@ -103,7 +103,7 @@ const LISTENER_COLUMNS: [Column<ListenerResponse>; 7] = [
     ("LISTENER", |listener| listener.name.to_string()),
     ("ADDRESS", |listener| listener.address.to_string()),
     ("PROTOCOL", |listener| listener.protocol.to_string()),
-    ("POOL", |listener| listener.pool.to_string()),
+    ("POOL", |listener| or_dash(Some(&listener.pool).filter(|pool| !pool.is_empty()))),
     (">CONN", |listener| listener.counts.connections_open.to_string()),
     (">REQUESTS", |listener| listener.counts.requests_total.to_string()),
     (">REJECTED", |listener| listener.counts.requests_refused.to_string()),

@@ -15,7 +15,7 @@ use evenkeel_control::problems::HealthStatus;
 use evenkeel_core::model::{ListenerName, PeerId, PoolName, RegionName, Revision};
 use evenkeel_core::sys;
 use evenkeel_proxy::{FailureCounts, ListenerCounts};
-use schemars::JsonSchema;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
 use self::report::{AreaHealth, HealthResponse, http_status, status_by_area};
@@ -97,7 +97,7 @@ impl Operation for GetDetailedHealth {
             name: listener.name.clone(),
             address: listener.address,
             protocol: listener.protocol.to_owned(),
-            pool: listener.pool.clone(),
+            pool: listener.pool.to_string(),
             role: listener.role.map(|role| role.name().to_owned()),
             counts: ListenerTotals::new(&listener.counts),
         });
@@ -231,10 +231,16 @@ pub(crate) struct ListenerResponse {
     pub(crate) name: ListenerName,
     pub(crate) address: SocketAddr,
     pub(crate) protocol: String,
-    pub(crate) pool: PoolName,
+    /// Empty if the listener has no pool.
+    #[schemars(schema_with = "pool_or_empty_schema")]
+    pub(crate) pool: String,
     /// Role of the PostgreSQL servers to which the listener forwards: `writer` or `reader`.
     pub(crate) role: Option<String>,
     pub(crate) counts: ListenerTotals,
+}
+
+fn pool_or_empty_schema(generator: &mut SchemaGenerator) -> Schema {
+    json_schema!({ "anyOf": [generator.subschema_for::<PoolName>(), { "const": "" }] })
 }
 
 /// The counters of a listener, since the peer started.

@@ -43,6 +43,7 @@ pub(crate) async fn show(page: PageContext) -> Response {
                                 td { (listener.protocol) }
                                 td {
                                     @if view.pool(&listener.pool).is_some() { (pool_link(listener.pool.as_str())) }
+                                    @else if listener.pool.is_none() { "none" }
                                     @else { span.critical { "\u{2715} " (listener.pool) " is not in the catalog" } }
                                     @match listener.role {
                                         Some(ListenerRole::Writer) => ", writes",

@@ -7,7 +7,8 @@ use maud::{Markup, html};
 
 use crate::peer::Handles;
 
-const LISTENER: &str = "[[listener]]\nname = \"web\"\nlisten = \"0.0.0.0:80\"\npool = \"web\"\n";
+const LISTENER: &str = "[[listener]]\nname = \"web\"\nlisten = \"0.0.0.0:80\"\n";
+const SITE: &str = "[[site]]\nhost = \"shop.example.com\"\nnodes = [\"10.0.1.10:8000\", \"10.0.1.11:8000\"]\n";
 
 /// Returns true if the first catalog is still in use, and it has no node, starts none, and has no route that does more
 /// than send a fixed text. If a later change removes all nodes, that is a problem, and not a beginning.
@@ -21,12 +22,10 @@ pub(crate) fn is_empty(handles: &Handles) -> bool {
 /// Shows what to write for the listeners of this peer.
 pub(crate) fn first_steps(handles: &Handles) -> Markup {
     let listeners = handles.listeners.now();
-    let mut pools: BTreeSet<&str> = listeners.iter().map(|listener| listener.pool.as_str()).collect();
-    if pools.is_empty() {
-        pools.insert("web");
-    }
+    let pools = listeners.iter().filter(|listener| !listener.pool.is_none());
+    let pools: BTreeSet<&str> = pools.map(|listener| listener.pool.as_str()).collect();
     let pool = |name: &str| format!("[[pool]]\nname = \"{name}\"\nnodes = [\"10.0.1.10:8000\", \"10.0.1.11:8000\"]\n");
-    let lines = pools.into_iter().map(pool).collect::<Vec<_>>().join("\n");
+    let lines = if pools.is_empty() { SITE.to_owned() } else { Vec::from_iter(pools.into_iter().map(pool)).join("\n") };
     html! {
         h1 { "Add your servers" }
         p { "Evenkeel is running, but has no servers to send requests to." }

@@ -33,6 +33,11 @@ pub(crate) async fn restart(OperationArgs { operation, request }: &OperationArgs
     request.print(&reply.json, &restarted_text(begun))
 }
 
+/// Restarts the peer for another command, and waits until the new process accepts connections.
+pub(crate) async fn restart_and_wait(api: &ApiConnection) -> Result<(), CliError> {
+    wait_restarted(api, &request_restart(api, &Restart { force: false }).await?.read()?).await
+}
+
 /// Formats the result of a successful restart. `begun`: the response to the request.
 fn restarted_text(begun: &RestartResponse) -> String {
     let text = format!("Restarted: process {} accepts connections\n", begun.new_process);

@@ -84,6 +84,7 @@ pub(crate) fn in_cluster() -> Handles {
     let peers = Arc::new(vec![row("fra-1", PeerState::Alive), row("waw-1", PeerState::Dead)]);
     let cluster = ClusterHandles {
         paths: None,
+        quic: None,
         name: "prod".parse().unwrap(),
         preset: evenkeel_core::model::Preset::Lan,
         advertise: "10.0.0.1:7940".parse().unwrap(),

@@ -79,7 +79,7 @@ async fn a_pool_without_nodes_that_gets_no_requests_does_not_affect_the_health()
     let view_with_route = |listener: &str| {
         let when = Conditions { listeners: vec![listener.parse().unwrap()], ..Conditions::default() };
         let then = Actions { end: Some(FinalAction::Refuse(404)), ..Actions::default() };
-        let route = Route { name: "all".parse().unwrap(), priority: 1, enabled: true, when, then };
+        let route = Route { name: "all".parse().unwrap(), site: None, priority: 1, enabled: true, when, then };
         let pools = vec![pool("web", Vec::new())];
         let catalog = Catalog::of(CatalogParts { pools, routes: vec![route], ..CatalogParts::default() }).unwrap();
         let own = Member { id: "ams-1".parse().unwrap(), region: RegionName::default() };

@@ -7,7 +7,14 @@ fn add_limited_route(handles: &Handles) {
     let view = handles.view.load();
     let rate = RateLimit::new(LimitKeySource::Route, "1/s".parse().unwrap(), std::num::NonZeroU32::MIN, 429).unwrap();
     let then = Actions { rate_limit: Some(rate), ..Actions::default() };
-    let route = Route { name: "api".parse().unwrap(), priority: 1, enabled: true, when: Conditions::default(), then };
+    let route = Route {
+        name: "api".parse().unwrap(),
+        site: None,
+        priority: 1,
+        enabled: true,
+        when: Conditions::default(),
+        then,
+    };
     let pools = view.pools().map(|pool| Pool::clone(&pool.pool)).collect();
     let catalog = Catalog::of(CatalogParts { pools, routes: vec![route], ..CatalogParts::default() }).unwrap();
     let mut changes = ViewChanges::default();

@@ -51,6 +51,9 @@ pub struct ResourceDiff {
     /// Pool of the node. `None` for other resources.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pool: Option<String>,
+    /// First host of the site that the resource was made for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<String>,
     /// Changed keys. Empty for a resource that is removed.
     pub keys: Vec<KeyDiff>,
 }
@@ -88,6 +91,12 @@ const CHECKS: &str = "health";
 
 /// Compares two catalog documents.
 pub fn compare_documents(before: &JsonObject, after: &JsonObject, managed: &ManagedState) -> CatalogDiff {
+    let site_in = |resource: &JsonObject| Some(resource.get("site")?.as_str()?.to_owned());
+    let pools = [before, after].into_iter().flat_map(|document| list_resources(document, ResourceKind::Pool));
+    let pool_sites: BTreeMap<&str, String> = pools.filter_map(|(id, _, pool)| Some((id, site_in(pool)?))).collect();
+    let site_of = |pool: &Option<String>, resource: &JsonObject| {
+        site_in(resource).or_else(|| pool_sites.get(pool.as_deref()?).cloned())
+    };
     let mut changes = Vec::new();
     for kind in ResourceKind::ALL {
         let index = |document| -> BTreeMap<String, (Option<String>, JsonObject)> {
@@ -106,12 +115,13 @@ pub fn compare_documents(before: &JsonObject, after: &JsonObject, managed: &Mana
                 keys.insert(0, KeyDiff { key: "pool".to_owned(), before: value(was_in), after: value(pool) });
             }
             if operation == DiffOperation::Add || !keys.is_empty() {
-                changes.push(ResourceDiff { operation, name: name(id), pool: pool.clone(), keys });
+                let site = site_of(pool, resource);
+                changes.push(ResourceDiff { operation, name: name(id), pool: pool.clone(), site, keys });
             }
         }
-        for (id, (pool, _)) in old.iter().filter(|(id, _)| !new.contains_key(*id)) {
-            let (operation, keys) = (DiffOperation::Remove, Vec::new());
-            changes.push(ResourceDiff { operation, name: name(id), pool: pool.clone(), keys });
+        for (id, (pool, resource)) in old.iter().filter(|(id, _)| !new.contains_key(*id)) {
+            let (operation, site, keys) = (DiffOperation::Remove, site_of(pool, resource), Vec::new());
+            changes.push(ResourceDiff { operation, name: name(id), pool: pool.clone(), site, keys });
         }
     }
     let mut other = compare_non_resource_keys(before, after);
@@ -263,6 +273,20 @@ impl DiffOperation {
     }
 }
 
+impl ResourceDiff {
+    fn write(&self, f: &mut impl fmt::Write, indent: &str) -> fmt::Result {
+        write!(f, "{indent}{} {}", self.operation.sign(), self.name)?;
+        match &self.pool {
+            Some(pool) if self.site.is_none() => writeln!(f, " of pool {pool:?}")?,
+            _ => writeln!(f)?,
+        }
+        // Nobody has written these keys.
+        let is_made =
+            |of: &KeyDiff| self.site.is_some() && of.before.is_none() && ["site", "priority"].contains(&&*of.key);
+        self.keys.iter().filter(|of| !is_made(of)).try_for_each(|key| writeln!(f, "{indent}    {key}"))
+    }
+}
+
 impl fmt::Display for KeyDiff {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { key, before, after } = self;
@@ -289,19 +313,26 @@ fn escape_control_characters(value: &Value) -> String {
     text
 }
 
-/// Prints one line for each resource and each key.
 impl fmt::Display for CatalogDiff {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for change in &self.changes {
-            write!(f, "{} {}", change.operation.sign(), change.name)?;
-            match &change.pool {
-                Some(pool) => writeln!(f, " of pool {pool:?}")?,
-                None => writeln!(f)?,
-            }
-            change.keys.iter().try_for_each(|key| writeln!(f, "    {key}"))?;
+        self.write_with_places(f, |_| String::new())
+    }
+}
+
+impl CatalogDiff {
+    /// Writes one line for each resource and each key. Those of a site are below its name, which is followed by the
+    /// text of the function `place`.
+    pub fn write_with_places(&self, f: &mut impl fmt::Write, place: impl Fn(&str) -> String) -> fmt::Result {
+        let mut changes: Vec<&ResourceDiff> = self.changes.iter().collect();
+        changes.sort_by_key(|change| &change.site);
+        for of_site in changes.chunk_by(|one, next| one.site == next.site) {
+            let site = of_site[0].site.as_deref();
+            site.iter().try_for_each(|site| writeln!(f, "site {site:?}{}:", place(site)))?;
+            of_site.iter().try_for_each(|change| change.write(f, if site.is_some() { "  " } else { "" }))?;
         }
         for (operation, keys) in self.other_changes() {
-            keys.iter().try_for_each(|key| writeln!(f, "{} {key}", operation.sign()))?;
+            let mut keys = keys.iter().filter(|of| operation == DiffOperation::Change || !of.key.ends_with(".site"));
+            keys.try_for_each(|key| writeln!(f, "{} {key}", operation.sign()))?;
         }
         if self.reordered {
             writeln!(f, "~ only the order of lists, which has no effect")?;

@@ -1,7 +1,8 @@
 //! Decides which electors the leader adds and removes by itself, one at a time:
 //!
-//! - If the only elector founded the cluster and no user has ever changed the electors, it adds two peers. It
-//!   does not if the settings name the electors, or if a release that does not record the founder created the cluster.
+//! - If the only elector founded the cluster and no user has ever changed the electors, it adds two peers: at once
+//!   if they are its seeds or have joined by invitation, and else after an hour. It does not if the settings name the
+//!   electors, or if a release that does not record the founder created the cluster.
 //! - If several electors lost their votes, they wait for each other, because each needs the status of all others. It
 //!   removes them until the last one can vote again, and then adds them again.
 //!
@@ -9,6 +10,7 @@
 //! next leader continues. A change of the electors by a user removes it.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use evenkeel_core::model::{Electors, PeerId, PeerState};
@@ -45,18 +47,22 @@ struct RunningPeer {
     since: Instant,
     /// False if no path to the leader works. Such a peer cannot become an elector.
     knows_leader: bool,
+    /// Time for which it must have run to become the second or third elector.
+    tenure_min: Duration,
 }
 
 impl ElectorPlanner {
-    /// Records the state of the other peers.
-    pub(super) fn observe(&mut self, rows: &[PeerRow], now: Instant) {
+    /// Records the state of the other peers. `seeds` has the addresses of this peer's seeds.
+    pub(super) fn observe(&mut self, rows: &[PeerRow], seeds: &[SocketAddr], now: Instant) {
         let living = rows.iter().filter(|row| row.state != PeerState::Dead && !row.leaving);
         let running = living.filter_map(|row| {
             let (incarnation, report) = (row.incarnation, row.election.as_ref()?);
             let is_same = |peer: &&RunningPeer| (peer.incarnation, peer.memory) == (incarnation, report.memory);
             let since = self.running.get(&row.id).filter(is_same).map_or(now, |before| before.since);
             let knows_leader = report.leader.is_some();
-            Some((row.id.clone(), RunningPeer { incarnation, memory: report.memory, since, knows_leader }))
+            let is_meant_to_stay = seeds.contains(&row.address) || row.setup.is_some_and(|setup| setup.has_joined);
+            let tenure_min = if is_meant_to_stay { Duration::ZERO } else { TENURE_MIN };
+            Some((row.id.clone(), RunningPeer { incarnation, memory: report.memory, since, knows_leader, tenure_min }))
         });
         self.running = running.collect();
     }
@@ -86,7 +92,8 @@ impl ElectorPlanner {
             return Some(ElectorStep::Aim(None));
         }
         if electors.len() == 1 {
-            let mut tenured = self.running.keys().filter(|id| is_ready(id, TENURE_MIN)).cloned();
+            let mut tenured =
+                self.running.iter().filter(|(id, of)| is_ready(id, of.tenure_min)).map(|(id, _)| id.clone());
             let (first, second) = (tenured.next()?, tenured.next()?);
             let three = Electors::new([own.clone(), first.clone(), second]).ok()?;
             let is_written = *target == three;
@@ -118,7 +125,7 @@ mod tests {
     use evenkeel_core::sys;
 
     use super::*;
-    use crate::gossip::ElectionReport;
+    use crate::gossip::{ElectionReport, PeerSetup};
 
     /// A cluster whose leader is `a` and executes each step at once.
     struct Cluster {
@@ -126,6 +133,7 @@ mod tests {
         electors: Electors,
         target: Option<Electors>,
         rows: Vec<PeerRow>,
+        seeds: Vec<SocketAddr>,
         now: Instant,
     }
 
@@ -142,7 +150,7 @@ mod tests {
             };
             let rows = others.split(',').map(row).collect();
             let (planner, target) = (ElectorPlanner::default(), target.map(electors));
-            Self { planner, electors: electors(ids), target, rows, now }
+            Self { planner, electors: electors(ids), target, rows, seeds: Vec::new(), now }
         }
 
         fn set(&mut self, id: &str, state: PeerState, memory: BallotMemory) {
@@ -156,7 +164,7 @@ mod tests {
             let mut changes = Vec::new();
             for _ in 0..seconds {
                 self.now += Duration::from_secs(1);
-                self.planner.observe(&self.rows, self.now);
+                self.planner.observe(&self.rows, &self.seeds, self.now);
                 match self.planner.next_step(&"a".parse().unwrap(), &self.electors, self.target.as_ref(), self.now) {
                     None => continue,
                     Some(ElectorStep::Aim(target)) => self.target = target,
@@ -242,5 +250,17 @@ mod tests {
         cluster.set("b", PeerState::Dead, BallotMemory::Whole);
         ["f", "g"].into_iter().for_each(|id| cluster.set(id, PeerState::Alive, BallotMemory::Lost));
         assert_eq!((cluster.run(60), cluster.target), (vec![], None));
+    }
+
+    #[test]
+    fn seeds_and_invited_peers_become_electors_at_once_unless_a_user_has_chosen_them() {
+        for (target, expected) in [(Some("a"), &["a,c", "a,c,d"][..]), (None, &[])] {
+            let mut cluster = Cluster::new("a", target, "b,c,d");
+            cluster.rows[1].setup = Some(PeerSetup { has_joined: true, ..PeerSetup::default() });
+            assert_eq!(cluster.run(60), [""; 0]);
+            cluster.rows[2].address = "192.0.2.4:7940".parse().unwrap();
+            cluster.seeds = vec![cluster.rows[2].address];
+            assert_eq!(cluster.run(5), expected);
+        }
     }
 }

@@ -19,6 +19,8 @@ pub enum Founders {
     Named(Electors),
     /// All known peers, including this one, once there are exactly this many.
     Expect(NonZeroU8),
+    /// The cluster exists already, and this peer never takes part in creating one.
+    Nobody,
 }
 
 /// A peer and the address on which others connect to it.
@@ -58,6 +60,12 @@ pub enum FoundersError {
         /// Number of peers according to the settings.
         expected: usize,
     },
+    /// The peer only joins a cluster that exists.
+    #[error(
+        "this peer has `cluster.existing`, and has not met its cluster yet; start the other peers, and see \
+         `evenkeel peers` for refused connections. To create a new cluster, remove that key"
+    )]
+    Existing,
     /// The peers cannot be electors, for example because there are too many.
     #[error(transparent)]
     Electors(#[from] ElectorsError),
@@ -74,6 +82,7 @@ impl Founders {
     ) -> Result<Electors, FoundersError> {
         match self {
             Self::Named(electors) => Ok(electors.clone()),
+            Self::Nobody => Err(FoundersError::Existing),
             Self::Seeds if seeds.is_empty() => Ok(Electors::alone(own.0.clone())),
             Self::Seeds => {
                 let mut electors = BTreeSet::new();

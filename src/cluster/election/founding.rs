@@ -27,7 +27,7 @@ pub fn founding_child(context: &PeerContext, founders: &Founders, seeds: &[Seed]
     let seeds: Arc<[Seed]> = if *founders == Founders::Seeds { seeds.into() } else { Arc::default() };
     let state = (context.clone(), founders.clone(), seeds, advertise);
     ChildSpec::task("founding", state, |(context, founders, seeds, advertise)| async move {
-        let mut resolver = SeedResolver { names: NameResolver::from_system_files(), expires_at: sys::now() };
+        let mut resolver = SeedResolver::new();
         let own = &context.own.id;
         while context.state.load().election.committed.is_none() {
             let seeds = resolver.resolve(&seeds, sys::now()).await;
@@ -49,15 +49,19 @@ pub fn founding_child(context: &PeerContext, founders: &Founders, seeds: &[Seed]
 }
 
 /// Resolves the names of seeds.
-struct SeedResolver {
+pub(crate) struct SeedResolver {
     names: NameResolver,
     /// The time from which cached addresses are too old.
     expires_at: Instant,
 }
 
 impl SeedResolver {
+    pub(crate) fn new() -> Self {
+        Self { names: NameResolver::from_system_files(), expires_at: sys::now() }
+    }
+
     /// Returns the current addresses of each seed.
-    async fn resolve(&mut self, seeds: &[Seed], now: Instant) -> Vec<Vec<SocketAddr>> {
+    pub(crate) async fn resolve(&mut self, seeds: &[Seed], now: Instant) -> Vec<Vec<SocketAddr>> {
         if now >= self.expires_at {
             self.names.clear_cache().await;
             self.expires_at = now + ADDRESS_AGE_MAX;

@@ -82,6 +82,7 @@ pub use completed_writes::{
 };
 pub use event::{ElectorsChange, Event, Leadership, Output, ProposalError};
 pub use founders::{Founders, FoundersError, PeerAddress};
+pub(crate) use founding::SeedResolver;
 pub use founding::founding_child;
 pub use lease::LeaderLease;
 pub use machine::Election;

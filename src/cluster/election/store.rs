@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -19,6 +20,8 @@ const BALLOT: &str = "ballot";
 /// Name for a ballot that could not be read. Only the last one is kept.
 const DAMAGED: &str = "ballot.damaged";
 const VALUE: &str = "value-";
+/// Name of an empty file that exists from the first start with a folder until the first link to another peer.
+const UNLINKED: &str = "unlinked";
 /// Maximum number of values in memory: the accepted one, the committed one, and a new one.
 const CACHED_MAX: usize = 3;
 
@@ -83,6 +86,27 @@ impl ElectionStore {
     /// Returns the folder with the files of the elector.
     pub fn folder(&self) -> &Path {
         &self.folder
+    }
+
+    /// Notes in an empty folder that its peer has never had a link. Without that note, it only counts as used.
+    pub fn mark_if_new(&self) {
+        if self.sealed.is_none() && fs::read_dir(&self.folder).is_ok_and(|mut files| files.next().is_none()) {
+            let _ = DurableFile::new(&self.folder, UNLINKED, 0).replace(&[]);
+        }
+    }
+
+    /// Returns true if the folder proves that its peer has never had a link to another one.
+    pub fn is_unlinked(&self) -> bool {
+        self.folder.join(UNLINKED).exists()
+    }
+
+    /// Removes that proof. It is gone from the disk when this returns.
+    pub fn mark_as_linked(&self) -> io::Result<()> {
+        if self.is_unlinked() {
+            fs::remove_file(self.folder.join(UNLINKED))?;
+            fs::File::open(&self.folder)?.sync_all()?;
+        }
+        Ok(())
     }
 
     /// Returns the files as found, for an elector that starts.

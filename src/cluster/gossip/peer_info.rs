@@ -48,18 +48,21 @@ pub struct PeerRow {
     pub election: Option<ElectionReport>,
 }
 
-/// The settings of a peer that matter to the others, as it publishes them: `wan pools`, or `lan empty`.
+/// The settings of a peer that matter to the others, as it publishes them: `wan pools`, or `lan empty joined`.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct PeerSetup {
     /// The preset of its timers.
     pub preset: Preset,
     /// True if its settings file has pools for the catalog of a new cluster.
     pub has_pools: bool,
+    /// True if it has `cluster.existing`, like a peer that has joined by invitation.
+    pub has_joined: bool,
 }
 
 impl fmt::Display for PeerSetup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.preset.name(), if self.has_pools { "pools" } else { "empty" })
+        let joined = if self.has_joined { " joined" } else { "" };
+        write!(f, "{} {}{joined}", self.preset.name(), if self.has_pools { "pools" } else { "empty" })
     }
 }
 
@@ -67,7 +70,8 @@ impl PeerSetup {
     /// Reads the text that a peer has published; `None` if this version does not know its form.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let mut words = text.split(' ');
-        Some(Self { preset: words.next()?.parse().ok()?, has_pools: words.next()? != "empty" })
+        let (preset, has_pools) = (words.next()?.parse().ok()?, words.next()? != "empty");
+        Some(Self { preset, has_pools, has_joined: words.next() == Some("joined") })
     }
 }
 

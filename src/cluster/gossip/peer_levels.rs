@@ -23,8 +23,9 @@ impl PeerLevels {
     /// Returns the levels after a round of gossip, which forgets the values of a dead peer, and later the peer itself.
     #[must_use]
     pub fn updated(&self, rows: &[PeerRow], electors: Option<&Electors>) -> Self {
-        let of_electors = electors.into_iter().flat_map(Electors::iter);
-        let of_electors = of_electors.filter_map(|id| Some((id.clone(), *self.0.get(id)?)));
+        // After a start, the electors are not known for a moment.
+        let is_elector = |id: &PeerId| electors.is_none_or(|electors| electors.contains(id));
+        let of_electors = self.0.iter().filter(|(id, _)| is_elector(id)).map(|(id, seen)| (id.clone(), *seen));
         let of_rows = rows.iter().filter_map(|row| {
             let level = row.level.or_else(|| Some(self.0.get(&row.id)?.level))?;
             let is_shut_down = row.state == PeerState::Dead && row.leaving && !row.restarting;
@@ -38,9 +39,21 @@ impl PeerLevels {
         self.0.iter().filter(move |(_, seen)| seen.level < level && !seen.is_shut_down).map(|(id, _)| id)
     }
 
-    /// Returns true if this process has seen the level of a peer.
+    /// Returns the last level of a peer; `None` if it is not known.
+    pub fn get(&self, peer: &PeerId) -> Option<CatalogLevel> {
+        self.0.get(peer).map(|seen| seen.level)
+    }
+
+    /// Returns true if the level of a peer is known.
     pub fn knows(&self, peer: &PeerId) -> bool {
         self.0.contains_key(peer)
+    }
+}
+
+/// Restores the levels that an earlier process has seen.
+impl FromIterator<(PeerId, CatalogLevel)> for PeerLevels {
+    fn from_iter<I: IntoIterator<Item = (PeerId, CatalogLevel)>>(levels: I) -> Self {
+        Self(levels.into_iter().map(|(id, level)| (id, LastSeen { level, is_shut_down: false })).collect())
     }
 }
 
@@ -80,6 +93,6 @@ mod tests {
         let levels = levels.updated(&[], Some(&electors));
         assert_eq!(outdated(&levels), ["crashed"]);
         assert!(electors.iter().all(|id| levels.knows(id)));
-        assert_eq!(outdated(&levels.updated(&[], None)), [""; 0]);
+        assert_eq!(outdated(&levels.updated(&[], None)), ["crashed"], "after a start, the electors are not known yet");
     }
 }

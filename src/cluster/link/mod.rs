@@ -12,6 +12,7 @@
 
 mod call;
 mod events;
+mod invitation;
 mod machine;
 pub mod memory;
 mod outbox;
@@ -42,8 +43,9 @@ use crate::wire::{AdvertisedAddress, Hello, SoftwareVersion};
 
 pub use call::{CallError, Forwarded, PeerCall, Relayed};
 pub use events::{LinkEvent, LinkEvents};
+pub use invitation::{Admission, Invitation, InvitationError};
 pub use protocols::Protocols;
-pub use quic::{LinkStartError, QuicLink};
+pub use quic::{InviteError, LinkStartError, OnAdmission, QuicLink};
 pub use rejections::SeenRefusal;
 pub(crate) use silence::SilenceTimer;
 pub use table::{ChannelCounts, LinkCounts, LinkState, LinksSnapshot, PeerLink};

@@ -4,6 +4,9 @@
 //! common version do not link. Within a version, later software may send new kinds of messages: unknown ones are
 //! rejected one by one, and the link stays.
 
+/// The name for ALPN with which a machine presents an invitation.
+pub(super) const INVITATION_ALPN: &[u8] = b"evenkeel-invite/1";
+
 /// The protocol versions that a peer supports, from the oldest to the newest.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Protocols {

@@ -23,13 +23,13 @@ use rcgen::{
 use rustls::client::verify_server_name;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName};
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use rustls::server::{ClientCertVerifierBuilder, ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use zeroize::Zeroizing;
 
-use super::protocols::Protocols;
+use super::protocols::{INVITATION_ALPN, Protocols};
 
 /// Suffix of the cluster's name in a certificate.
 const CLUSTER_SUFFIX: &str = ".cluster.evenkeel";
@@ -147,11 +147,25 @@ impl PeerTlsConfig {
             let both = names.map(|name| name.to_str().into_owned());
             return Err(TrustError::NameMissing { missing: missing.to_str().into_owned(), both });
         }
+        let clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider));
         Ok(Self {
             client: Arc::new(client_config(&provider, &roots, protocols, chain.clone(), key.clone_key())?),
-            server: Arc::new(server_config(&provider, roots, protocols, chain, key)?),
+            server: Arc::new(server_config(&provider, clients, protocols, chain, key)?),
             cluster_name,
         })
+    }
+
+    /// Changes the configuration for the time in which invitations are open. The peer then also shows the authority,
+    /// and accepts clients without a certificate. Those must get nothing but the response to an invitation.
+    pub(super) fn add_guests(&mut self, ring: &KeyRing, protocols: Protocols, id: &PeerId) -> Result<(), TrustError> {
+        let mut local = LocalCertificate::issue(ring, [&name_of_peer(id)?.to_str(), &self.cluster_name.to_str()])?;
+        local.chain.push(derive_authority(ring.issuing())?.der().clone());
+        let provider = Arc::new(aws_lc_rs::default_provider());
+        let clients = WebPkiClientVerifier::builder_with_provider(local.roots, Arc::clone(&provider));
+        let mut config = server_config(&provider, clients.allow_unauthenticated(), protocols, local.chain, local.key)?;
+        config.alpn_protocols.push(INVITATION_ALPN.to_vec());
+        self.server = Arc::new(config);
+        Ok(())
     }
 
     /// Returns whether the other side of a connection has the certificate of the peer `id` of this cluster.
@@ -306,14 +320,12 @@ fn client_config(
 
 fn server_config(
     provider: &Arc<CryptoProvider>,
-    roots: Arc<RootCertStore>,
+    clients: ClientCertVerifierBuilder,
     protocols: Protocols,
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
 ) -> Result<ServerConfig, TrustError> {
-    let verifier = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(provider))
-        .build()
-        .map_err(|error| TrustError::Setup(error.to_string()))?;
+    let verifier = clients.build().map_err(|error| TrustError::Setup(error.to_string()))?;
     let mut config = ServerConfig::builder_with_provider(Arc::clone(provider))
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(verifier)

@@ -33,6 +33,13 @@ pub struct SavedSecrets {
     pub(super) unreadable: Vec<PathBuf>,
 }
 
+impl SavedSecrets {
+    /// Returns true if no secret was saved.
+    pub fn is_empty(&self) -> bool {
+        self.unreadable.is_empty() && !self.table.has_saved_entries()
+    }
+}
+
 /// Reads the secrets that this peer has saved. It gets those that it cannot read from other peers. Blocks.
 pub fn load_secrets(data_folder: &DataFolder) -> SavedSecrets {
     let folder = data_folder.path().join(FOLDER);

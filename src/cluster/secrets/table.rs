@@ -162,6 +162,13 @@ fn is_valid_name(name: &str) -> bool {
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_'))
 }
 
+impl SecretTable {
+    /// Returns true if the table has an entry that outlasts a restart, such as a user or a certificate.
+    pub fn has_saved_entries(&self) -> bool {
+        self.with_prefix("").any(|(_, secret)| secret.scope != SecretScope::Memory)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use evenkeel_core::sys;

@@ -145,8 +145,8 @@ impl RejectReason {
             Self::IdTaken => "two running peers have the same id; give each its own `peer.id`",
             Self::Itself => "one of the `seeds` is the peer's own address, which is harmless",
             Self::OtherCluster => {
-                "two clusters with the same name were created separately; clear the data folder of the peer that is \
-                    to join the other cluster"
+                "two clusters with the same name were created separately; run `evenkeel invite` in the one that is \
+                    to stay, and `evenkeel join --discard` on the other machine"
             }
             Self::Version => "the peers support no common protocol version; update the older one",
             Self::Full => "the cluster has the maximum number of peers; stop a peer that is not needed",

@@ -4,6 +4,7 @@ mod key_files;
 #[cfg(test)]
 mod tests;
 
+use std::net::ToSocketAddrs;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::num::NonZeroU8;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use evenkeel_cluster::link::Protocols;
 use evenkeel_cluster::wire::AdvertisedAddress;
 use evenkeel_core::model::bounds::{ELECTORS_MAX, SEEDS_MAX};
 use evenkeel_core::model::{ClusterName, Electors, LISTEN_ADDRESS, PeerId, Preset};
+use evenkeel_core::settings::Bool;
 use evenkeel_core::settings::{
     Choice, Custom, ListOf, SectionReader, SettingType, Text, ValueError, duration, inline, integer, quote, section,
     shorten,
@@ -46,7 +48,7 @@ section! {
         listen: Option<SocketAddr> = LISTEN_ADDRESS.optional("required if another key is set"),
         /// Address to which other peers connect. Needed behind NAT.
         advertise: Option<(IpAddr, Option<u16>)> = ADVERTISED
-            .optional("`listen`; if that is 0.0.0.0 or [::], the address from which this machine connects to others"),
+            .optional("`listen`; if that is 0.0.0.0 or [::], the address of the default route or the route to a seed"),
         /// UDP port for traffic through other peers, at the address of `listen`. It is open only with `private` regions
         /// or `through_peer`. Of two peers, one has to reach this port of the other.
         traffic_port: Option<u16> = integer(1, 65_535).optional("the port of `listen` plus 1"),
@@ -67,6 +69,10 @@ section! {
         /// Number of peers in a new cluster, instead of `electors`. Once this many peers are known, all of them are
         /// electors. Must be the same on every peer.
         expect: Option<NonZeroU8> = integer(1, ELECTORS_MAX as u64).optional("the peers in `seeds`"),
+        /// The cluster exists already, so this peer never creates one: with an empty data folder, it waits until it
+        /// meets the others. `evenkeel invite` and `evenkeel join` set this. If nobody has chosen the electors, the
+        /// first three peers become electors as soon as they run.
+        existing: bool = Bool.default(false),
     }
 }
 
@@ -92,6 +98,10 @@ pub(super) fn read_cluster(s: &mut SectionReader<'_>, id: Option<&PeerId>) -> Op
         s.warn("electors", warning.to_string());
     }
     let founders = match (keys.electors, keys.expect) {
+        (None, None) if keys.existing => Founders::Nobody,
+        _ if keys.existing => {
+            return s.reject("existing", "`electors` and `expect` are for a new cluster", "remove them, or this key");
+        }
         (None, None) => Founders::Seeds,
         (None, Some(expect)) => Founders::Expect(expect),
         (Some(electors), None) => Founders::Named(electors),
@@ -104,8 +114,8 @@ pub(super) fn read_cluster(s: &mut SectionReader<'_>, id: Option<&PeerId>) -> Op
     let trust = files.read_trust(s, &name, beyond.map(|(key, _)| key))?;
     files.check_trust(s, &trust, &name, id)?;
     let cookie_keys = files.read_cookie_keys(s)?;
-    let advertise =
-        advertise.and_then(AdvertisedAddress::new).or_else(|| default_advertise(listen, sys::outgoing_address));
+    let own_address = |family| sys::outgoing_address(family).or_else(|| address_towards_seeds(family, &seeds));
+    let advertise = advertise.and_then(AdvertisedAddress::new).or_else(|| default_advertise(listen, own_address));
     if advertise.is_none() && listen.ip().is_unspecified() {
         // The network may come up later: until then the peer does not start, and its service manager starts it
         // again.
@@ -133,7 +143,7 @@ pub(super) fn read_cluster(s: &mut SectionReader<'_>, id: Option<&PeerId>) -> Op
 }
 
 /// Default port for connections between peers.
-const PORT: u16 = 7_940;
+pub(crate) const PORT: u16 = 7_940;
 
 /// Setting type for an address of this machine. `None`: the port is that of `listen`.
 const ADVERTISED: Text<(IpAddr, Option<u16>)> = Text::new(
@@ -177,6 +187,15 @@ fn parse_seed(text: &str) -> Result<Seed, ValueError> {
         _ => "has no port from 1 to 65535",
     };
     Err(ValueError::new(format!("\"{}\" {why}", shorten(text))).with_hint(hint))
+}
+
+/// Returns the source address of this family for the first seed to which this machine has a route.
+fn address_towards_seeds(family: IpAddr, seeds: &[Seed]) -> Option<IpAddr> {
+    let addresses = seeds.iter().flat_map(|seed| match seed {
+        Seed::Address(address) => vec![*address],
+        Seed::Name(name, port) => (name.as_str(), *port).to_socket_addrs().into_iter().flatten().collect(),
+    });
+    addresses.filter(|seed| seed.is_ipv4() == family.is_ipv4()).find_map(|seed| sys::source_address(seed.ip()))
 }
 
 /// Returns the address to which other peers connect if the settings have none; `None` if it is known only after the

@@ -47,6 +47,13 @@ fn file_with(section: &str, key: &KeyDescription, value: &str) -> String {
     format!("{headers}{}\n{} = {value}\n", first.filter(|only| only.contains(" = ")).unwrap_or_default(), key.name)
 }
 
+/// Returns a file with a site that is valid except for one key, which it passes on to its pool or a route.
+fn site_with(section: &str, key: &str, value: &str) -> String {
+    let path = if section == "site" { "" } else { "[[site.path]]\npath = '/a'\n" };
+    let nodes = if ["nodes", "pool", "files", "redirect"].contains(&key) { "" } else { "nodes = ['n:1']\n" };
+    format!("[[site]]\nhost = 'a.test'\nhttps = true\n{path}{nodes}{key} = {value}\n")
+}
+
 #[test]
 fn every_key_rejects_invalid_values_and_says_what_is_allowed() {
     // No key accepts a date, nested lists, or a text with a NUL character that is this long.
@@ -54,9 +61,14 @@ fn every_key_rejects_invalid_values_and_says_what_is_allowed() {
     let mut count = 0;
     for (section, key) in descriptions().iter().flat_map(|of| of.keys.iter().map(|key| (&of.name, key))) {
         for value in values_outside(&key.allowed).iter().chain(&for_all) {
-            let text = file_with(section, key, value);
+            let is_passed_on = key.allowed.starts_with("as in");
+            let text = if is_passed_on { site_with(section, key.name, value) } else { file_with(section, key, value) };
             let errors = faults(of_text(&text));
-            let fault = errors.faults.iter().find(|fault| fault.key.rsplit([' ', '.']).next() == Some(key.name));
+            let names_key = |name: &str| match is_passed_on {
+                true => name.starts_with("site ") && name.contains(key.name.trim_end_matches('s')),
+                false => name.rsplit([' ', '.']).next() == Some(key.name),
+            };
+            let fault = errors.faults.iter().find(|fault| names_key(&fault.key));
             let is_explained = fault.is_some_and(|fault| fault.allowed.is_some() || fault.hint.is_some());
             assert!(is_explained, "{section}.{} = {value:.40}: {errors}", key.name);
             count += 1;

@@ -80,10 +80,10 @@ max_connections = 0
         .collect();
     assert_eq!(
         lines,
-        [2, 3, 4, 5, 7, 9, 10, 11, 14, 16, 17, 18, 19, 19, 20, 23, 24, 25, 26, 26, 26, 26, 27, 29, 30, 31, 32, 33, 34],
+        [2, 3, 4, 5, 7, 9, 10, 11, 14, 16, 17, 18, 19, 20, 23, 24, 25, 26, 26, 26, 26, 27, 29, 30, 31, 32, 33, 34],
         "{found}"
     );
-    assert!(found.to_string().ends_with("\n\n29 errors"));
+    assert!(found.to_string().ends_with("\n\n28 errors"));
     let json = serde_json::to_value(&found).unwrap();
     assert_eq!(json["faults"][0]["origin"], serde_json::json!({"from": "file", "path": "evenkeel.toml", "line": 2}));
     assert_eq!(json["faults"][0]["key"], "peer.id");

@@ -135,7 +135,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let saved = load_secrets(&sys::DataFolder::open_and_lock(folder.path()).unwrap());
         let secrets = Secrets::new(&context, saved, Arc::new(|| true));
-        let wanted = WantedCertificate { names: vec!["shop.example.com".parse().unwrap()], challenge: None };
+        let wanted =
+            WantedCertificate { names: vec!["shop.example.com".parse().unwrap()], challenge: None, site: None };
         let issued = Some(IssuedCertificate { expires_ms: sys::wall_now_ms() + 60_000, ..Default::default() });
         let status = CertificateStatus { issued, failure: None };
         // The write runs only until it has to wait for the disk.

@@ -7,17 +7,15 @@ use std::str::FromStr;
 
 use evenkeel_cluster::catalog::schema::{UnknownKeys, read_catalog};
 use evenkeel_core::balance::hash::hash_bytes;
+use evenkeel_core::model::Route;
 use evenkeel_core::model::bounds::ID_BYTES_MAX;
 use evenkeel_core::model::{Catalog, CommandName, IdError, NodeAddress, NodeId, PeerId, PoolName, RegionName};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-/// Priority of the routes of hosts. It leaves one place for a route that handles all other requests.
-const ROUTE_PRIORITY: u16 = u16::MAX - 1;
-
 /// Returns true if a route is that of a host in the label of a container.
-pub fn is_route_of_label(route: &evenkeel_core::model::Route) -> bool {
-    route.priority == ROUTE_PRIORITY && route.name.as_str().starts_with("docker.")
+pub fn is_route_of_label(route: &Route) -> bool {
+    route.priority == Route::PRIORITY_OF_HOSTS && route.name.as_str().starts_with("docker.")
 }
 
 /// The listings of each peer.
@@ -159,7 +157,7 @@ impl Site {
         let when = json!({ "host": host });
         read_parts(json!({
             "pool": [{ "name": pool, "panic": "closed", "health": health }],
-            "route": [{ "name": name, "priority": ROUTE_PRIORITY, "when": when, "then": { "pool": pool } }],
+            "route": [{ "name": name, "priority": Route::PRIORITY_OF_HOSTS, "when": when, "then": { "pool": pool } }],
         }))
     }
 }

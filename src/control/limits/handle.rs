@@ -43,6 +43,11 @@ impl SavedClients {
     pub fn load(folder: &DataFolder) -> Self {
         Self { updates: CLIENTS.load(folder), saved_ms: CLIENTS.saved_ms(folder).unwrap_or_default() }
     }
+
+    /// Returns true if a ban was saved.
+    pub fn has_bans(&self) -> bool {
+        self.updates.iter().any(|update| matches!(update, ClientUpdate::Bans(bans) if !bans.is_empty()))
+    }
 }
 
 /// A message of another peer, in bincode.

@@ -25,7 +25,7 @@ pub use now::Now;
 pub use paths::path_problems;
 pub use peers::{disk_failing, peer_problems, peers_missing};
 pub use pools::{no_primary, pool_full, pool_outage, rival_primaries};
-pub use preset::unsuitable_preset;
+pub use preset::{LAN_ROUND_TRIP_MAX, unsuitable_preset};
 pub use problem::{HealthStatus, Problem, ProblemCode, RaisedAlert, Severity};
 pub use regions::{OtherRegionsStatus, region_problems};
 pub use start_times::StartTimes;

@@ -10,12 +10,12 @@ use super::problem::{Problem, ProblemCode};
 
 /// The longest round trip for presets other than `wan`. With `lan`, a heartbeat that has to be sent again over a longer
 /// one takes most of the election timeout.
-const ROUND_TRIP_MAX: Duration = Duration::from_millis(50);
+pub const LAN_ROUND_TRIP_MAX: Duration = Duration::from_millis(50);
 
 /// Finds out whether the preset of this peer is wrong. `farthest`: the peer with the longest round trip.
 pub fn unsuitable_preset(own: Preset, peers: &[PeerRow], farthest: Option<(Duration, &PeerId)>) -> Option<Problem> {
     let name = own.name();
-    if let Some((round_trip, peer)) = farthest.filter(|(time, _)| own != Preset::Wan && *time > ROUND_TRIP_MAX) {
+    if let Some((round_trip, peer)) = farthest.filter(|(time, _)| own != Preset::Wan && *time > LAN_ROUND_TRIP_MAX) {
         let message = format!(
             "Peer {peer} is {} ms away, too far for the preset `{name}`: a lost packet can cause an election.",
             round_trip.as_millis()
@@ -52,7 +52,7 @@ mod tests {
             (Preset::Lan, Some(Preset::Lan), 170, Some("Peer sin is 170 ms away, too far for the preset `lan`")),
             (Preset::Wan, Some(Preset::Lan), 170, Some("This peer has the preset `wan`, but sin has `lan`")),
         ] {
-            let setup = other.map(|preset| PeerSetup { preset, has_pools: true });
+            let setup = other.map(|preset| PeerSetup { preset, has_pools: true, has_joined: false });
             let row = PeerRow { setup, ..PeerRow::new(id.clone(), ([192, 0, 2, 9], 7_940).into(), sys::now()) };
             let found = unsuitable_preset(own, &[row], Some((Duration::from_millis(round_trip_ms), &id)));
             assert_eq!(found.as_ref().map(|problem| &problem.message[..expected.map_or(0, str::len)]), expected);

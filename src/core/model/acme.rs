@@ -6,6 +6,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use super::bounds::NAMES_PER_CERTIFICATE_MAX;
+use super::route::{HostPattern, site_key};
 use crate::model::{CommandName, TlsName};
 use crate::settings::{Choice, ListOf, SectionReader, SettingType, Text, ValueError, check_printable, quote, section};
 
@@ -60,6 +61,8 @@ section! {
         /// The way to prove to the authority that the names are yours: `http` needs port 80, `tls-alpn` port 443, and
         /// `dns` port 53 or `acme.dns_command`. Wildcards always use `dns`.
         challenge: Option<ChallengeKind> = CHALLENGE.optional("`http` and `tls-alpn` in turn"),
+        /// First host of the `[[site]]` that this certificate was made for. It is only a label.
+        site: Option<HostPattern> = site_key(),
     }
     check: Self::check
 }
@@ -198,7 +201,7 @@ mod tests {
     fn a_wildcard_covers_one_label_and_needs_one_record() {
         let names = ["a.b.example", "b.example", "*.b.example", "c.a.b.example", "*.a.b.example", "d.e.b.example"];
         let names = names.map(|name| name.parse().unwrap()).to_vec();
-        let wanted = WantedCertificate { names, challenge: Some(ChallengeKind::Dns) };
+        let wanted = WantedCertificate { names, challenge: Some(ChallengeKind::Dns), site: None };
         let ordered: Vec<&str> = wanted.ordered_names().map(SiteName::as_str).collect();
         assert_eq!(ordered, ["b.example", "*.b.example", "*.a.b.example", "d.e.b.example"]);
         let acme = AcmeAuthority { email: None, directory: "https://a.example".into(), tls: None, dns_command: None };

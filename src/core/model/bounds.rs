@@ -100,6 +100,8 @@ pub const ALERT_NAMES_MAX: usize = 16;
 pub const ROUTES_MAX: usize = 10_000;
 /// Maximum number of values of a route condition.
 pub const ROUTE_VALUES_MAX: usize = 64;
+/// Maximum number of `[[site.path]]` in one site.
+pub const PATHS_PER_SITE_MAX: usize = 256;
 /// Maximum depth of nested route conditions (`any` and `not`).
 pub const CONDITIONS_DEPTH_MAX: usize = 3;
 /// Maximum number of wildcards (`*`) in a pattern of a route.

@@ -235,6 +235,13 @@ pub enum EventKind {
         /// True if the other change has removed the user.
         is_removed: bool,
     },
+    /// A machine has used an invitation of this peer, and has got the cluster key.
+    InvitationUsed {
+        /// The id that the machine has given.
+        member: PeerId,
+        /// The address from which it has connected.
+        address: IpAddr,
+    },
 }
 
 /// A peer, as described by an event.
@@ -301,7 +308,7 @@ pub struct ShiftEvent {
 
 impl EventKind {
     /// The names of all kinds of events.
-    pub const KINDS: [&str; 26] = [
+    pub const KINDS: [&str; 27] = [
         "plan_begun",
         "plan_step",
         "plan_ended",
@@ -328,6 +335,7 @@ impl EventKind {
         "history_back",
         "address_moved",
         "user_change_lost",
+        "invitation_used",
     ];
 
     /// Returns the name of this kind of event.
@@ -359,6 +367,7 @@ impl EventKind {
             Self::HistoryBack { .. } => "history_back",
             Self::AddressMoved { .. } => "address_moved",
             Self::UserChangeLost { .. } => "user_change_lost",
+            Self::InvitationUsed { .. } => "invitation_used",
         }
     }
 
@@ -387,6 +396,7 @@ impl EventKind {
             | Self::PeerBack(_)
             | Self::CatalogChanged { .. }
             | Self::NodeTested { .. }
+            | Self::InvitationUsed { .. }
             | Self::HistoryBack { .. } => false,
         }
     }
@@ -535,6 +545,9 @@ impl fmt::Display for EventKind {
             Self::HistoryBack { dropped } => write!(f, "the history can be written again; {dropped} records were lost"),
             Self::AddressMoved { address, holder, cause } => {
                 write!(f, "peer {holder} took floating address {address} ({cause})")
+            }
+            Self::InvitationUsed { member, address } => {
+                write!(f, "{member} at {address} has got the cluster key by an invitation")
             }
             Self::UserChangeLost { user, loser, winner, is_removed } => {
                 let change = if *is_removed { "removed the user" } else { "set another one" };

@@ -201,6 +201,18 @@ impl Default for RegionName {
     }
 }
 
+impl PoolName {
+    /// Returns the empty name, which a listener has in place of a pool. No pool can have it.
+    pub fn none() -> Self {
+        Self(Arc::from(""))
+    }
+
+    /// Returns true if this is [`Self::none`].
+    pub fn is_none(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -12,6 +12,7 @@ use super::failover::FailoverPolicy;
 use super::node::{Node, RunState};
 use super::proxy_protocol::ProxyVersion;
 use super::region::RegionStrategy;
+use super::route::{HostPattern, site_key};
 use super::scaling::Scaling;
 use super::speed_testing::SpeedTestSettings;
 use super::sticky::{Sticky, StickySettings};
@@ -65,6 +66,8 @@ section! {
     pub struct Pool {
         /// Name of the pool, unique in the catalog.
         name: PoolName = PoolName::SETTING.required("web").unique(),
+        /// First host of the `[[site]]` that this pool was made for. It is only a label.
+        site: Option<HostPattern> = site_key(),
         /// Strategy that selects a node. `health_score` takes the better of two random nodes, by latency and load.
         /// `consistent_hash` sends the same client or resource to the same node.
         strategy: Strategy = Strategy::SETTING.default_value(Strategy::default()),

@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 /// The distance between the peers of a cluster. All timers of links, gossip and elections depend on it.
-#[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq, serde::Serialize)]
+#[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq, serde::Deserialize, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Preset {
     /// All peers run on one machine.

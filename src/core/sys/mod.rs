@@ -58,6 +58,6 @@ pub use process_messages::{
 pub use rng::Rng;
 pub use service_manager::ServiceManager;
 pub use shared_sockets::SharedSockets;
-pub use source_address::outgoing_address;
+pub use source_address::{outgoing_address, source_address};
 pub use suspend::suspended_time;
 pub use text_file::{TextError, decode_by_byte_order_mark, decode_text};

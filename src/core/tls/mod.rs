@@ -35,5 +35,6 @@ pub use server::{ClientCertificates, MinTlsVersion, TlsServer, TlsServerSettings
 pub use shared::SharedTls;
 pub use tickets::{TICKET_KEY_LIFETIME, TicketKey};
 pub use validity::{CertificateList, CertificateUse, ValidityPeriod};
+pub use verify::signature_methods;
 pub use x509::CertificateName;
 pub use x509::expires_at_ms;

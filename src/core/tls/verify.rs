@@ -139,7 +139,8 @@ fn unix_time(time: SystemTime) -> UnixTime {
     UnixTime::since_unix_epoch(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default())
 }
 
-/// Implements the methods that are equal in the verifiers of servers and clients.
+/// Implements the methods that are equal in all verifiers of certificates, for a type with the field `provider`.
+#[macro_export]
 macro_rules! signature_methods {
     () => {
         fn verify_tls12_signature(
@@ -165,6 +166,7 @@ macro_rules! signature_methods {
         }
     };
 }
+pub use signature_methods;
 
 #[derive(Debug)]
 struct ServerVerifier {

@@ -28,7 +28,7 @@ pub(super) fn health_response(worker: &Worker, listener: &OpenListener) -> Fixed
     let is_asleep = || worker.with_view(|view| view.pool(name).is_some_and(|pool| pool.pool.is_asleep()));
     let status = match (worker.is_going_out_of_service(), usable) {
         (true, _) => "draining",
-        (false, 0) if !is_asleep() => "no_node",
+        (false, 0) if !name.is_none() && !is_asleep() => "no_node",
         (false, _) => "ok",
     };
     // The values are names and numbers, so nothing has to be escaped.

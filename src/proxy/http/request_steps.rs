@@ -107,6 +107,7 @@ fn reject_before_authorization(
     action: Option<&RouteAction<'_>>,
 ) -> ControlFlow<Reply> {
     match action {
+        Some(RouteAction::Refuse(_)) if exchange.routed.decision.end.is_none() => reject(context, StatusReply::NO_SITE),
         Some(RouteAction::Refuse(status)) => reject(context, StatusReply::for_blocked_request(*status)),
         Some(RouteAction::Forward(target)) if target.is_passthrough => reject(context, StatusReply::MISDIRECTED),
         _ if exchange.routed.is_ambiguous => reject(context, StatusReply::AMBIGUOUS),

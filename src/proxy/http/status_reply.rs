@@ -25,6 +25,7 @@ impl StatusReply {
     pub(crate) const MISDIRECTED: Self =
         Self { status: 421, reason: "this host needs a connection of its own", retry_after_s: None };
     pub(crate) const BANNED: Self = Self { status: 403, reason: "this address is banned", retry_after_s: None };
+    pub(crate) const NO_SITE: Self = Self { status: 404, reason: "no site has this address", retry_after_s: None };
     pub(crate) const NO_NODE: Self =
         Self { status: 503, reason: "no upstream server is available", retry_after_s: Some(1) };
     pub(crate) const WAKING: Self =

@@ -111,7 +111,7 @@ impl OpenListener {
         };
         let mut pools_before = if self.has_pool.load(Relaxed) { Vec::new() } else { self.pools_before.clone() };
         pools_before.insert(0, self.listener.pool.clone());
-        pools_before.retain(|before| *before != listener.pool);
+        pools_before.retain(|before| *before != listener.pool && !listener.pool.is_none());
         pools_before.truncate(POOLS_BEFORE_MAX);
         Self {
             address: self.address,

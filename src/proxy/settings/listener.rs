@@ -18,8 +18,11 @@ section! {
         name: ListenerName = ListenerName::SETTING.required("web").unique(),
         /// Address to listen on.
         address: SocketAddr = LISTEN_ADDRESS.required("127.0.0.1:8000").named("listen"),
-        /// Pool that gets the traffic, unless a route decides otherwise.
-        pool: PoolName = PoolName::SETTING.required("web").refers_to(&["pool"]),
+        /// Pool that gets the traffic, unless a site or a route decides otherwise. Without one, an HTTP listener
+        /// responds to that traffic with 404.
+        pool: PoolName = PoolName::SETTING
+            .derived_default(PoolName::none(), "none; required with other protocols than `http`")
+            .refers_to(&["pool"]),
         /// Maximum number of client connections, over all workers. Further connections are closed at once and counted.
         /// Each connection needs a file descriptor, and a second one for the connection to its node.
         connections_max: u32 = integer(1, 1_000_000).default(16_384).named("max_connections"),
@@ -48,6 +51,9 @@ section! {
 
 impl ListenerSettings {
     fn check(&self, s: &mut SectionReader<'_>) {
+        if self.pool.is_none() && !matches!(self.protocol, Protocol::Http(_)) {
+            s.error("pool", "it is missing", "add it, such as pool = \"web\"; only HTTP listeners need none");
+        }
         if self.proxy_protocol && self.trusted_proxies.is_empty() {
             let hint = "add trusted_proxies = [\"10.0.0.0/8\"], with the addresses of your load balancers";
             s.error("proxy_protocol", "only trusted proxies may send a PROXY header, and there are none", hint);

@@ -150,7 +150,8 @@ impl Worker {
     /// Returns true if a decision by an earlier view has to be made again: this pool no longer exists, and the current
     /// pool of the listener does.
     pub(crate) fn was_pool_replaced(&self, listener: &OpenListener, pool: &PoolName) -> bool {
-        self.with_view(|view| view.pool(pool).is_none() && view.pool(listener.current_pool_name(view)).is_some())
+        let is_valid = |view: &View, of_listener: &PoolName| of_listener.is_none() || view.pool(of_listener).is_some();
+        self.with_view(|view| view.pool(pool).is_none() && is_valid(view, listener.current_pool_name(view)))
     }
 
     /// Returns true if connections are kept open for another request.

@@ -327,5 +327,5 @@ fn setup(peers: usize, witness: Option<usize>) -> Setup {
         address = "10.2.0.1/24"
         "#;
     let (cluster, serving) = (format!("electors = {electors:?}"), serving.to_owned());
-    Setup { peers, cluster, common, serving, witness, regions: Vec::new() }
+    Setup { peers, cluster, common, serving, witness, ..Setup::default() }
 }

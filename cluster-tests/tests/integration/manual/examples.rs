@@ -3,7 +3,9 @@
 //! Each section of a page starts from the two files of the package. Its settings are added to the file that their first
 //! line names, and its `evenkeel` commands run. Other commands change the machine; `packages/debian.rs` has those.
 
+use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
 use std::sync::Mutex;
 use std::thread;
 
@@ -12,13 +14,13 @@ use cluster_tests::node::TestNode;
 
 use super::installation::Installation;
 use super::pages;
+use super::{SOURCE, toml_blocks};
 
 /// The sections that continue with the files of the section before, each with its page.
-const CONTINUING: [(&str, &str); 11] = [
+const CONTINUING: [(&str, &str); 10] = [
     ("changes.md", "Undo a change"),
     ("changes.md", "Take a node out for maintenance"),
     ("failover.md", "Move a node yourself, or exclude a server"),
-    ("https-on-two-machines.md", "On one machine"),
     ("nodes.md", "Check the health of nodes"),
     ("nodes.md", "Why is a node down?"),
     ("regions.md", "Shift traffic away for maintenance"),
@@ -28,8 +30,13 @@ const CONTINUING: [(&str, &str); 11] = [
     ("vpn-exits.md", "Rules by domain"),
 ];
 
+/// The pages whose examples need nothing but the files of the package. The others also need the pool `web`, which the
+/// first example of `routes.md` has.
+const WITH_SITES_ONLY: [&str; 6] = ["start.md", "cluster.md", "cluster-changes.md", "sites.md", "https.md", "login.md"];
+
 /// The beginnings of commands that are not run, each with the reason.
-const NOT_RUN: [(&str, &str); 8] = [
+const NOT_RUN: [(&str, &str); 9] = [
+    ("evenkeel leave", "it restarts the peer; `membership/` has it"),
     ("evenkeel drain shop", "its node is in a file of `deploy/examples`, whose test drains it"),
     ("evenkeel certificates check", "it needs an authority and public names"),
     ("evenkeel check-node mqtt", "it needs a broker"),
@@ -91,14 +98,22 @@ fn follow(installation: &mut Installation<'_>, steps: &[Step]) -> Result<(), Str
 
 /// Follows the sections of a page. Returns the number of steps, and the sections that have failed.
 fn follow_page(network: &Network, page: &str, text: &str) -> (usize, Vec<String>) {
-    let (mut installation, mut count, mut faults) = (Installation::new(network), 0, Vec::new());
+    let routes = fs::read_to_string(Path::new(SOURCE).join("docs/manual/routes.md")).expect("a page");
+    let install = || {
+        let mut installation = Installation::new(network);
+        toml_blocks(&routes)
+            .take(if WITH_SITES_ONLY.contains(&page) { 0 } else { 2 })
+            .for_each(|block| installation.add(block));
+        installation
+    };
+    let (mut installation, mut count, mut faults) = (install(), 0, Vec::new());
     for section in text.split("\n## ") {
         let (title, steps) = (section.lines().next().unwrap_or_default(), steps(section));
         if steps.is_empty() {
             continue;
         }
         if !CONTINUING.contains(&(page, title)) {
-            installation = Installation::new(network);
+            installation = install();
         }
         count += steps.len();
         faults.extend(follow(&mut installation, &steps).err().map(|error| format!("{page}, \"{title}\": {error}")));

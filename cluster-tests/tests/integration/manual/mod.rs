@@ -17,7 +17,8 @@ use serde_json::Value;
 use crate::links::documents_below;
 
 const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
-const CATALOG_SECTIONS: [&str; 8] = ["pool", "region", "server", "route", "failover", "alerts", "acme", "certificate"];
+const CATALOG_SECTIONS: [&str; 9] =
+    ["site", "pool", "region", "server", "route", "failover", "alerts", "acme", "certificate"];
 
 /// Errors of settings that are correct, but refer to a file on the reader's machine or to another part of the page.
 const EXPECTED_ERRORS: [&str; 4] =
@@ -92,10 +93,10 @@ fn the_two_files_of_the_first_page_serve_two_sites() {
     fs::write(&file, catalog).unwrap();
     let file = file.to_str().unwrap();
     let checked = evenkeel(&["check", file], &[]).out;
-    assert!(checked.starts_with(&format!("{file} is a valid catalog: pools 2, nodes 2, routes 1\n")), "{checked}");
+    assert!(checked.starts_with(&format!("{file} is a valid catalog: pools 2, nodes 2, routes 2\n")), "{checked}");
 
     let peer = Peer::start_file(
-        &text_of("# evenkeel.toml").replace("0.0.0.0:80", "127.0.0.1:0"),
+        &text_of("# evenkeel.toml").replace("0.0.0.0:80", "127.0.0.1:0").replace("0.0.0.0:443", "127.0.0.1:0"),
         &[("EVENKEEL_API_LISTEN", "127.0.0.1:0")],
     );
     let node_for = |host: &str| {

@@ -15,7 +15,7 @@ use super::{Cleanup, own_name, package};
 const DEBIAN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/debian.tar");
 
 /// The response of a new installation.
-const NO_POOL: &str = "no upstream server is available";
+const NO_SITE: &str = "no site has this address";
 
 /// The device that VPN programs use to get packets.
 const TUN: &str = "/dev/net/tun";
@@ -110,7 +110,7 @@ const DROP_INS: [(&str, &str); 3] = [
 ];
 
 /// A container that runs Debian with systemd.
-struct Machine<'e> {
+pub(super) struct Machine<'e> {
     engine: &'e Engine,
     name: String,
 }
@@ -118,7 +118,7 @@ struct Machine<'e> {
 impl<'e> Machine<'e> {
     /// Starts one with these options of `docker run`, and copies the package to `/root/evenkeel.deb`.
     #[track_caller]
-    fn start(cleanup: &mut Cleanup<'e>, name: &str, options: &[&str]) -> Self {
+    pub(super) fn start(cleanup: &mut Cleanup<'e>, name: &str, options: &[&str]) -> Self {
         need::installed("debian.tar");
         let engine = cleanup.engine;
         let (image, name) = (own_name(&format!("{name}-image")), own_name(name));
@@ -134,7 +134,7 @@ impl<'e> Machine<'e> {
 
     /// Runs a script as root, and returns its output. Its standard input is empty, so a question fails the test.
     #[track_caller]
-    fn sh(&self, script: &str) -> String {
+    pub(super) fn sh(&self, script: &str) -> String {
         self.engine.run(["exec", &self.name, "sh", "-ec", script])
     }
 
@@ -223,7 +223,8 @@ fn the_package_can_be_installed_upgraded_and_removed() {
     assert_eq!(sh(LIST_MISSING_PAGES), "");
 
     // The catalog that was applied stays after a restart. The API of the peer stands in for a node.
-    sh("sed -i s/:3000/:8080/ /etc/evenkeel/catalog.toml; evenkeel apply --yes /etc/evenkeel/catalog.toml");
+    sh("sed -i 's/:3000/:8080/; s/www.example.com/127.0.0.1/' /etc/evenkeel/catalog.toml");
+    sh("evenkeel apply --yes /etc/evenkeel/catalog.toml");
     sh("systemctl restart evenkeel");
     machine.wait_page("/api/openapi.json", "openapi");
     // A reload applies changed settings.
@@ -272,21 +273,19 @@ fn the_package_can_be_installed_upgraded_and_removed() {
     sh("dpkg --purge evenkeel");
     assert_eq!(sh(list_files), "");
 
-    // As with Debian's conffiles, an upgrade replaces unchanged settings and does not restore deleted ones.
+    // An upgrade keeps settings that were never edited, and does not restore deleted ones.
     sh("dpkg --install /root/evenkeel.deb");
-    machine.wait_page("/", NO_POOL);
-    sh("dpkg --install /root/new.deb; grep -q 'The new default' /etc/evenkeel/evenkeel.toml");
+    machine.wait_page("/", NO_SITE);
+    let defaults = sh("cat /usr/share/evenkeel/evenkeel.toml");
+    sh("dpkg --install /root/new.deb; grep -q 'The new default' /usr/share/evenkeel/evenkeel.toml");
+    assert_eq!(sh("cat /etc/evenkeel/evenkeel.toml"), defaults);
     assert_eq!(sh("stat --format '%a %U %G' /etc/evenkeel/evenkeel.toml"), "640 root evenkeel\n");
-    // Defaults that have the catalog stay, so that the peer still follows its file.
-    let files = "/etc/evenkeel/evenkeel.toml /usr/share/evenkeel/evenkeel.toml";
-    sh(&format!("sed -i '/^follow_file/d; $a [[pool]]\\nname = \"web\"' {files}; cmp {files}"));
-    sh("dpkg --install /root/new.deb; ! grep -q '^follow_file' /etc/evenkeel/evenkeel.toml");
     sh("rm /etc/evenkeel/evenkeel.toml; dpkg --install /root/new.deb; test ! -e /etc/evenkeel/evenkeel.toml");
 
     // The package is damaged, so dpkg fails while it unpacks the files.
     sh("cd /root; head --bytes=1000000 new.deb > damaged.deb; ! dpkg --install damaged.deb");
     sh("dpkg --purge evenkeel; dpkg --install /root/new.deb; grep -q 'The new default' /etc/evenkeel/evenkeel.toml");
-    machine.wait_page("/", NO_POOL);
+    machine.wait_page("/", NO_SITE);
 }
 
 /// Asserts that the package can be installed while other servers use its ports, and that the output names the port and
@@ -296,7 +295,7 @@ fn install_beside_other_servers(machine: &Machine<'_>) {
         machine.start_other_server(&format!("--listen={listen}"), port);
         let output = machine.sh("dpkg --install /root/evenkeel.deb 2>&1");
         machine.sh("systemctl stop other; systemctl reset-failed evenkeel || true; systemctl restart evenkeel");
-        machine.wait_page("/", NO_POOL);
+        machine.wait_page("/", NO_SITE);
         output
     };
     let output = install("127.0.0.1:8080", 8_080);
@@ -312,7 +311,7 @@ fn install_beside_other_servers(machine: &Machine<'_>) {
 fn use_documented_features(machine: &Machine<'_>) {
     let log = "  [listener.access_log]\\n  to = \"file:/var/log/evenkeel/access.log\"";
     machine.sh(&format!(
-        "cat >> /etc/evenkeel/evenkeel.toml <<'END'{MORE_SETTINGS}END\nsed -i 's|^pool = \"web\"|&\\n{log}|' \
+        "cat >> /etc/evenkeel/evenkeel.toml <<'END'{MORE_SETTINGS}END\nsed -i 's|^listen = .*:80\"|&\\n{log}|' \
             /etc/evenkeel/evenkeel.toml"
     ));
     machine.sh("mkdir /srv/site; echo hello > /srv/site/page.txt");

@@ -10,6 +10,7 @@ use serde_json::Value;
 mod compose;
 mod debian;
 mod kubernetes;
+mod three_machines;
 
 /// The root of the source code.
 const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");

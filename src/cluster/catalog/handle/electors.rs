@@ -11,7 +11,9 @@ use super::super::elector_faults::describe_few_electors;
 use super::super::elector_planner::{ElectorPlanner, ElectorStep};
 use super::super::write::{Author, CatalogChange, ChangeElectorsError};
 use super::{CatalogHandle, LEADER_WAIT, RETRY_DELAY};
+use crate::election::SeedResolver;
 use crate::election::{ElectionRequest, ElectionRequestError, ProposalError};
+use crate::gossip::Seed;
 use crate::state::State;
 use crate::supervise::ChildSpec;
 use crate::wire::ElectorsChange;
@@ -57,13 +59,19 @@ impl CatalogHandle {
     }
 
     /// Returns the child that checks the electors while this peer is the leader, and changes them if necessary.
-    pub fn electors_child(&self) -> ChildSpec {
-        ChildSpec::task("electors", self.clone(), |catalog| async move {
+    pub fn electors_child(&self, seeds: &[Seed]) -> ChildSpec {
+        ChildSpec::task("electors", (self.clone(), seeds.to_vec()), |(catalog, seeds)| async move {
+            let mut resolver = None;
             let (mut planner, mut reported, own) = (ElectorPlanner::default(), None, &catalog.context.own.id);
             loop {
                 sleep(CHECK_INTERVAL).await;
                 let (state, now) = (catalog.context.state.load(), sys::now());
-                planner.observe(&state.peers, now);
+                let is_alone = state.election.electors.as_ref().is_some_and(|electors| electors.len() == 1);
+                let seeds = match is_alone && state.election.leads().is_some() && state.peers.len() > 1 {
+                    true => resolver.get_or_insert_with(SeedResolver::new).resolve(&seeds, now).await.concat(),
+                    false => Vec::new(),
+                };
+                planner.observe(&state.peers, &seeds, now);
                 let (Some(term), Some(electors)) = (state.election.leads(), &state.election.electors) else { continue };
                 let warning = describe_few_electors(own, electors, &state.peers);
                 if warning != reported {

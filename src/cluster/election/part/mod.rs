@@ -99,6 +99,9 @@ struct Elector {
     /// Path of the previous ballot, which could not be read.
     put_aside: Option<PathBuf>,
     catch_up_at: Instant,
+    /// True while the data folder says that this peer has never had a link. It may then be emptied at the next start,
+    /// so no other peer may learn of its values.
+    is_unlinked: bool,
 }
 
 enum ElectorEvent {
@@ -106,6 +109,8 @@ enum ElectorEvent {
     Link(LinkEvent, LinkEvents),
     Request(ElectionRequest),
     Task(ElectionTaskResult),
+    /// The data folder no longer says that this peer has never had a link, or cannot be changed.
+    MarkedAsLinked,
 }
 
 type ElectorStep = Step<ElectorEvent>;
@@ -124,7 +129,8 @@ impl Part for Elector {
 
     async fn start(context: PeerContext, (timing, store): Self::Setup) -> Result<Self, String> {
         let files = Arc::clone(&store);
-        let mut stored = spawn_blocking(move || files.begin()).await.map_err(|error| error.to_string())?;
+        let begun = spawn_blocking(move || (files.begin(), files.is_unlinked())).await;
+        let (mut stored, is_unlinked) = begun.map_err(|error| error.to_string())?;
         if context.link.is_none() {
             stored.ballot.rename_only_elector(&context.own.id);
         }
@@ -167,6 +173,7 @@ impl Part for Elector {
             damage: stored.damage.into(),
             put_aside: stored.put_aside,
             catch_up_at: sys::now(),
+            is_unlinked,
         })
     }
 
@@ -200,6 +207,7 @@ impl Part for Elector {
             }
             ElectorEvent::Request(request) => self.on_request(request, step),
             ElectorEvent::Task(done) => self.on_task_result(done, step),
+            ElectorEvent::MarkedAsLinked => self.is_unlinked = false,
         }
     }
 
@@ -243,6 +251,14 @@ impl Elector {
 
     /// Feeds an event to the machine, and executes its outputs. Returns the reason if the event is declined.
     fn try_handle_event(&mut self, event: Event, step: &mut ElectorStep) -> Result<(), ProposalError> {
+        if self.is_unlinked && matches!(event, Event::Linked(_)) {
+            let store = Arc::clone(&self.store);
+            step.write(move || {
+                // The next write of the ballot reports a disk that fails.
+                let _ = store.mark_as_linked();
+                ElectorEvent::MarkedAsLinked
+            });
+        }
         self.machine.handle(event, now(), &mut self.rng);
         let mut result = Ok(());
         while let Some(output) = self.machine.poll_output() {
@@ -254,6 +270,8 @@ impl Elector {
                         ElectorEvent::Task(ElectionTaskResult::Persisted(number, store.write_ballot(&ballot)))
                     });
                 }
+                // Like a lost message, it is repeated.
+                Output::Send { .. } if self.is_unlinked && self.machine.committed().is_some() => {}
                 Output::Send { to, message } => self.send(to, &message),
                 Output::Fetch { value, from } => self.start_fetch(value, from, step),
                 Output::Committed(entry) => self.start_read(entry, step),

@@ -13,6 +13,8 @@ pub(super) const GOODBYE: VarInt = VarInt::from_u32(1);
 pub(super) const RETIRED: VarInt = VarInt::from_u32(2);
 /// A stream was not written or read in time, or its content has no receiver; or a connection was silent.
 pub(super) const DROPPED: VarInt = VarInt::from_u32(3);
+/// The secret of an invitation is not known.
+pub(super) const NOT_INVITED: VarInt = VarInt::from_u32(4);
 /// Code of the first rejection reason.
 const REFUSED: u32 = 16;
 

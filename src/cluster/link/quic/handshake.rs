@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use super::super::machine::{ConnectionToken, DialRefusal, NewConnection};
 use super::super::tie_break::ConnectionSide;
 use super::state::{ConnectionVerdict, QuicState};
-use super::{close, transfer};
+use super::{close, guests, transfer};
 use crate::wire::{Hello, HelloResponse, RejectReason};
 
 /// Minimum timeout for a dial, including the hello and its response. The timeout is three times the idle timeout if
@@ -155,7 +155,7 @@ pub(super) async fn accept_connections(shared: Arc<QuicState>) {
         let shared = Arc::clone(&shared);
         tokio::spawn(async move {
             let remote = canonical(incoming.remote_address());
-            let accepted = timeout(shared.handshake_timeout(), accept_and_read_hello(incoming)).await;
+            let accepted = timeout(shared.handshake_timeout(), accept_and_read_hello(&shared, incoming)).await;
             drop(permit);
             match accepted {
                 Ok(Ok((connection, response_stream, hello))) => {
@@ -171,9 +171,22 @@ pub(super) async fn accept_connections(shared: Arc<QuicState>) {
     }
 }
 
-/// Accepts a connection and returns it with the stream for the response and the peer's hello.
-async fn accept_and_read_hello(incoming: Incoming) -> Result<(Connection, SendStream, Hello), GreetingError> {
+/// Accepts a connection and returns it with the stream for the response and the peer's hello. One that presents an
+/// invitation ends here.
+async fn accept_and_read_hello(
+    shared: &QuicState,
+    incoming: Incoming,
+) -> Result<(Connection, SendStream, Hello), GreetingError> {
     let connection = incoming.accept()?.await?;
+    if guests::is_guest(&connection) {
+        guests::serve_guest(&connection, |request, from| shared.lock_guests().admit(request, from)).await;
+        return Err(GreetingError::Silent);
+    }
+    // While an invitation is open, TLS lets clients without a certificate come this far.
+    if connection.peer_identity().is_none() {
+        connection.close(close::close_code(RejectReason::WrongKey), b"certificate");
+        return Err(GreetingError::Silent);
+    }
     let (response_stream, mut from) = connection.accept_bi().await?;
     let Some(message) = read_message(&mut from).await else { return Err(connection.closed().await.into()) };
     match message.and_then(|message| Hello::decode(&message).map_err(drop)) {

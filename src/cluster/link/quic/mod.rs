@@ -5,6 +5,7 @@
 
 mod close;
 mod endpoint;
+mod guests;
 mod handshake;
 #[cfg(test)]
 mod released;
@@ -20,21 +21,25 @@ use std::{fmt, io};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use evenkeel_core::model::{ClusterId, ClusterName, PeerId};
+use evenkeel_core::model::{ClusterId, PeerId};
 use evenkeel_core::sys;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{sleep_until, timeout};
 
+use self::guests::GuestList;
 use self::state::{DialConfig, QuicCore, QuicState, run_timers};
 use self::transfer::ResponseTiming;
+use super::invitation::Invitation;
 use super::trust::PeerTlsConfig;
 use super::{
     Channel, InboxSenders, Inboxes, Link, LinkEvents, LinkFuture, LinkSettings, LinksSnapshot, MessageTarget,
     PeerRequestError, TrustError, TrustSource,
 };
-use crate::wire::AdvertisedAddress;
+use crate::wire::{AdvertisedAddress, Hello};
+
+pub use self::guests::{InviteError, OnAdmission};
 
 /// Time for all peers to acknowledge the close.
 const GOODBYE_LIMIT: Duration = Duration::from_secs(1);
@@ -88,6 +93,7 @@ impl QuicLink {
             core: Mutex::new(QuicCore::new(own)),
             endpoint,
             client: ArcSwap::from_pointee(DialConfig { config: client, trust }),
+            guests: Mutex::new(GuestList { trust: source.clone(), open: Vec::new() }),
             inbox_senders,
             timing: *timing,
             protocols: *protocols,
@@ -112,15 +118,55 @@ impl QuicLink {
 
     /// Uses new keys or certificates for all future handshakes. Existing links are not affected.
     pub fn set_trust(&self, source: &TrustSource) -> Result<(), TrustError> {
-        let (cluster, id): (ClusterName, PeerId) = {
-            let core = self.shared.lock();
-            (core.machine.own_hello().cluster.clone(), core.machine.own_hello().id.clone())
-        };
-        let trust = PeerTlsConfig::new(source, self.shared.protocols, &cluster, &id)?;
-        let (client, server) = endpoint::quic_configs(&trust, self.shared.timing)?;
-        self.shared.endpoint.set_server_config(Some(server));
-        self.shared.client.store(Arc::new(DialConfig { config: client, trust }));
+        let mut guests = self.shared.lock_guests();
+        self.shared.configure_tls(source, !guests.open.is_empty())?;
+        guests.trust = source.clone();
         Ok(())
+    }
+
+    /// Opens an invitation, with which any number of machines get the cluster key for this time.
+    pub fn invite(&self, valid_for: Duration, on_admission: OnAdmission) -> Result<Invitation, InviteError> {
+        let (address, until) = (self.advertised(), sys::now() + valid_for);
+        let mut guests = self.shared.lock_guests();
+        let invitation = guests.invite(address, until, on_admission)?;
+        self.shared.configure_tls(&guests.trust, true)?;
+        let shared = Arc::downgrade(&self.shared);
+        self.shared.runtime.spawn(async move {
+            sleep_until(until.into()).await;
+            shared.upgrade().inspect(|shared| _ = shared.close_invitations(|guests| guests.remove_expired(until)));
+        });
+        Ok(invitation)
+    }
+
+    /// Ends all open invitations, and returns their number.
+    pub fn revoke_invitations(&self) -> usize {
+        self.shared.close_invitations(|guests| guests.open.clear())
+    }
+}
+
+impl QuicState {
+    fn configure_tls(&self, source: &TrustSource, accepts_guests: bool) -> Result<(), TrustError> {
+        let Hello { cluster, id, .. } = self.lock().machine.own_hello().clone();
+        let mut trust = PeerTlsConfig::new(source, self.protocols, &cluster, &id)?;
+        if let (TrustSource::Keys(ring), true) = (source, accepts_guests) {
+            trust.add_guests(ring, self.protocols, &id)?;
+        }
+        let (client, server) = endpoint::quic_configs(&trust, self.timing)?;
+        self.endpoint.set_server_config(Some(server));
+        self.client.store(Arc::new(DialConfig { config: client, trust }));
+        Ok(())
+    }
+
+    /// Removes invitations, and returns their number. Without any, a handshake needs a certificate again.
+    fn close_invitations(&self, remove: impl FnOnce(&mut GuestList)) -> usize {
+        let mut guests = self.lock_guests();
+        let before = guests.open.len();
+        remove(&mut guests);
+        if before > 0 && guests.open.is_empty() {
+            // This has worked with the same keys before, and a guest would get nothing anyway.
+            let _ = self.configure_tls(&guests.trust, false);
+        }
+        before - guests.open.len()
     }
 }
 

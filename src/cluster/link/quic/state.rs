@@ -25,6 +25,7 @@ use super::super::machine::{ConnectionToken, LinkMachine, Output};
 use super::super::protocols::Protocols;
 use super::super::trust::PeerTlsConfig;
 use super::super::{InboxSenders, LinkEvent, LinkTiming};
+use super::guests::GuestList;
 use super::transfer::QuicConnection;
 use super::{close, handshake};
 use crate::wire::{Hello, RejectReason};
@@ -38,6 +39,8 @@ pub(super) struct QuicState {
     pub(super) core: Mutex<QuicCore>,
     pub(super) endpoint: Endpoint,
     pub(super) client: ArcSwap<DialConfig>,
+    /// Its lock is never taken while that of `core` is held.
+    pub(super) guests: Mutex<GuestList>,
     pub(super) inbox_senders: InboxSenders,
     pub(super) timing: LinkTiming,
     pub(super) protocols: Protocols,
@@ -69,6 +72,10 @@ pub(super) enum ConnectionVerdict {
 }
 
 impl QuicState {
+    pub(super) fn lock_guests(&self) -> MutexGuard<'_, GuestList> {
+        self.guests.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Passes an input to the link machine and executes its outputs.
     pub(super) fn update<T>(self: &Arc<Self>, change: impl FnOnce(&mut QuicCore) -> T) -> T {
         let mut core = self.lock();

@@ -152,7 +152,7 @@ async fn start_slow_path(peers: [SocketAddr; 2], delay: Duration) -> [SocketAddr
         });
         tokio::spawn(async move {
             while let Some((due, datagram)) = delayed.recv().await {
-                tokio::time::sleep_until(due.into()).await;
+                sleep_until(due.into()).await;
                 let _ = output.send_to(&datagram, peer).await;
             }
         });

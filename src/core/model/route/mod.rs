@@ -24,6 +24,7 @@ pub use limit::{
 };
 pub use local_response::{FixedResponse, Redirect, StaticFiles};
 pub use login::{IdentityFields, Login};
+pub(super) use pattern::site_key;
 pub use pattern::{FieldName, HostPattern, Method, PathPattern, PatternError, TextPattern};
 pub use share::{Percent, ShareBasis, TrafficShare};
 pub use subrequest::{ExternalAuth, Mirror};
@@ -39,6 +40,8 @@ section! {
     pub struct Route {
         /// Name of the route, unique in the catalog.
         name: RouteName = RouteName::SETTING.required("api").unique(),
+        /// First host of the `[[site]]` that this route was made for. It is only a label.
+        site: Option<HostPattern> = site_key(),
         /// Routes with a lower number are evaluated first, those with the same number in the order in which they are
         /// written.
         priority: u16 = integer(0, 65_535).default_value(Self::PRIORITY_DEFAULT),
@@ -83,6 +86,9 @@ impl Route {
 impl Route {
     /// Default priority of a route.
     pub const PRIORITY_DEFAULT: u16 = 100;
+    /// Priority of the destinations of sites, and of the routes of labels. It leaves one place for a route that
+    /// handles all other requests.
+    pub const PRIORITY_OF_HOSTS: u16 = u16::MAX - 1;
 
     /// Returns true if the route is enabled, and depends on who the user is.
     pub fn needs_identity(&self) -> bool {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::model::bounds::{HOST_BYTES_MAX, PATTERN_STARS_MAX, TARGET_BYTES_MAX, TEXT_PATTERN_BYTES_MAX};
 use crate::model::{Host, NodeAddress};
-use crate::settings::Text;
+use crate::settings::{CatalogLevel, Field, SettingType, Text};
 
 /// The reason why a text is not a valid pattern, method or header name.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
@@ -93,6 +93,11 @@ pattern! {
 pattern! {
     /// A pattern for the value of a header, cookie or query parameter.
     TextPattern, parse_text
+}
+
+/// Declares the key with which a pool, a route or a certificate names the site that it was made for.
+pub(in crate::model) fn site_key() -> Field<'static, Option<HostPattern>> {
+    Text::parsed("a host name").optional("none").since(CatalogLevel::V0_2)
 }
 
 impl HostPattern {

@@ -91,7 +91,8 @@ impl<'a> SectionReader<'a> {
         has_effect && matches!(self.reader.pass, Pass::File(_) | Pass::Catalog(_))
     }
 
-    pub(super) fn get(&self, key: &str) -> Option<&'a DocumentValue> {
+    /// Returns the value of a key as it is written.
+    pub fn get(&self, key: &str) -> Option<&'a DocumentValue> {
         self.table?.get(key)
     }
 
@@ -112,7 +113,7 @@ impl<'a> SectionReader<'a> {
     }
 
     /// Returns the origin of a key, or of the section if the key is not set.
-    pub(super) fn key_origin(&self, key: &str) -> ValueOrigin {
+    pub fn key_origin(&self, key: &str) -> ValueOrigin {
         let inner = key.split_once('.').map_or(key, |(inner, _)| inner);
         self.get(inner).map_or(&self.origin, |value| &value.origin).clone()
     }

@@ -694,7 +694,7 @@ fn the_text_about_a_pool_without_usable_nodes_names_pools_that_take_over() {
             Forward { to: ForwardTarget::Pool("web".parse().unwrap()), regions: None, fallback, passthrough: false };
         let then = Actions { end: Some(FinalAction::Forward(forward)), ..Actions::default() };
         let (name, when) = ("all".parse().unwrap(), Conditions::default());
-        let routes = vec![Route { name, priority: 1, enabled: true, when, then }];
+        let routes = vec![Route { name, site: None, priority: 1, enabled: true, when, then }];
         let pools = vec![pool("web", panic), pool("spare", PanicMode::Open)];
         let catalog = Catalog::of(CatalogParts { pools, routes, ..CatalogParts::default() }).unwrap();
         let view = first_view(&catalog, single_member(), sys::now());

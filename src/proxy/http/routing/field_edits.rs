@@ -149,6 +149,7 @@ mod tests {
         let answer_fields = FieldChanges { set: vec![allow], ..FieldChanges::default() };
         let route = Route {
             name: "read-only".parse().unwrap(),
+            site: None,
             priority: Route::PRIORITY_DEFAULT,
             enabled: true,
             when: Conditions::default(),

@@ -120,7 +120,9 @@ impl RoutingResult {
             (any(|then| !then.request_fields.is_empty()), any(|then| !then.answer_fields.is_empty()));
         let (requires_authorization, is_mirrored) =
             (any(|then| then.check.is_some() || then.login.is_some()), any(|then| then.mirror.is_some()));
-        let max_body = decision.routes().filter_map(|route| route.then.max_body).last();
+        // The limit of a site counts, and else the last one.
+        let limits = decision.routes().filter_map(|route| Some((route.site.is_some(), route.then.max_body?)));
+        let max_body = limits.max_by_key(|(is_of_site, _)| *is_of_site).map(|(_, bytes)| bytes);
         let judged = resolve_dot_segments(&request.target);
         let rewritten = match any(|then| then.rewrite.is_some()) {
             true => rewrite_target(&decision, &judged),

@@ -84,7 +84,7 @@ impl RequestFacts for Request {
 
 fn route(name: &str, priority: u16, when: Conditions) -> Route {
     let then = Actions::to_pool("web".parse().unwrap());
-    Route { name: name.parse().unwrap(), priority, enabled: true, when, then }
+    Route { name: name.parse().unwrap(), site: None, priority, enabled: true, when, then }
 }
 
 fn when(hosts: &[&str], paths: &[&str]) -> Conditions {

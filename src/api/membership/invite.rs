@@ -1,0 +1,83 @@
+//! `evenkeel invite`: makes the peer on this machine a cluster, if it is none yet, and prints an invitation.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use clap::Args;
+use evenkeel_core::keys::ClusterKey;
+use evenkeel_core::sys;
+use zeroize::Zeroizing;
+
+use super::machine::{AddressArgs, MachineArgs};
+use super::{CreateInvitation, InvitationResponse, MachineResponse, RevokeInvitations};
+use crate::api::client::{CliError, format_count, format_ms};
+use crate::peer::NextStart;
+
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "\
+The first time, it creates the cluster key, adds [cluster] to the settings, and restarts the peer without downtime.
+Anyone who has the invitation and reaches this machine gets the cluster key. It works for any number of machines, \
+until it expires or is revoked, or this peer restarts.")]
+pub(crate) struct InviteArgs {
+    /// Time for which the invitation is valid, up to 24h [default: 15m]
+    #[arg(long = "for", value_name = "DURATION")]
+    duration: Option<String>,
+    /// End all invitations of this peer
+    #[arg(long, conflicts_with_all = ["duration", "listen", "advertise"])]
+    revoke: bool,
+    #[command(flatten)]
+    address: AddressArgs,
+    #[command(flatten)]
+    machine: MachineArgs,
+}
+
+/// Runs `evenkeel invite`.
+pub(crate) async fn invite(args: &InviteArgs) -> Result<(), CliError> {
+    let (machine, request) = (args.machine.read_state().await?, &args.machine.request);
+    if args.revoke {
+        let revoked = request.api.call(&RevokeInvitations {}).await?.read()?;
+        let text = format!("Revoked {}\n", format_count(revoked as u64, "invitation", "invitations"));
+        return request.print(&serde_json::json!({ "revoked": revoked }), &text);
+    }
+    let operation = CreateInvitation { duration: args.duration.clone() };
+    operation.validity().map_err(|_| CliError::new("--for must be a duration from 1s to 24h", "Write --for 15m."))?;
+    if machine.election.cluster_id.is_none() {
+        return Err(CliError::new("This peer has no catalog yet", "`evenkeel leader` shows what it waits for."));
+    }
+    if machine.founds_alone || args.address.listen.is_some() || args.address.advertise.is_some() {
+        open_cluster(args, &machine).await?;
+    }
+    request.show(&operation, |response| invitation_text(&response)).await
+}
+
+/// Writes `[cluster]`, or the new address in it, and restarts the peer with the catalog that it has.
+async fn open_cluster(args: &InviteArgs, machine: &MachineResponse) -> Result<(), CliError> {
+    let mut file = args.machine.read_settings(machine)?;
+    let AddressArgs { listen, advertise } = args.address;
+    let families: [IpAddr; 2] = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()];
+    let own = advertise.or(listen.map(|listen| listen.ip()).filter(|ip| !ip.is_unspecified()));
+    let own = own.or_else(|| families.into_iter().find_map(sys::outgoing_address)).ok_or_else(|| {
+        let hint = "Add --advertise with the IP address at which the other machines reach this one.";
+        CliError::new("This machine has no default route that shows its address", hint)
+    })?;
+    // With a `[cluster]`, the default is another one.
+    file.set("catalog", "follow_file", machine.follow_file);
+    args.address.write(&mut file, machine.has_cluster, own)?;
+    if !machine.has_cluster {
+        let key = ClusterKey::generate().ok_or_else(|| CliError::new("The system has no random data", "Try again."))?;
+        file.write_keys(&Zeroizing::new(format!("{}\n", *key.to_text())), machine.group)?;
+    }
+    if machine.founds_alone {
+        args.machine.prepare_next_start(NextStart::Keep).await?;
+        file.set("cluster", "existing", true);
+    }
+    file.save()?;
+    args.machine.restart(machine).await
+}
+
+fn invitation_text(InvitationResponse { invitation, address, valid_ms }: &InvitationResponse) -> String {
+    let (validity, ip, port) = (format_ms(*valid_ms), address.ip(), address.port());
+    format!(
+        "Run `sudo evenkeel join` on each other machine within {validity}, and paste:\n\n{invitation}\n\n\
+         They connect to {ip} at UDP port {port}. For another address, run this command with --advertise.\n"
+    )
+}

@@ -1,0 +1,90 @@
+//! `evenkeel leave`: takes the peer on this machine out of its cluster. It then runs alone.
+
+use std::fs;
+
+use clap::Args;
+use serde_json::json;
+
+use super::MachineResponse;
+use super::machine::MachineArgs;
+use super::settings_file::file_error;
+use crate::api::addresses::command::move_and_wait;
+use crate::api::client::{ApiConnection, CliError, confirm, format_warnings, report_progress};
+use crate::api::election::{AddElector, RemoveElector};
+use crate::peer::NextStart;
+
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "\
+Hands over the vote and the floating addresses of this peer, turns [cluster] and [[address]] in its settings into \
+comments, and deletes its cluster key, catalog, users and certificates. If no other peer runs, it keeps its data.
+Take the machine out of your DNS records first. If somebody else may have had its key, change the key of the cluster.")]
+pub(crate) struct LeaveArgs {
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+    /// Leave even if the vote, the addresses or the users and certificates cannot be handed over
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    machine: MachineArgs,
+}
+
+/// Runs `evenkeel leave`.
+pub(crate) async fn leave(args: &LeaveArgs) -> Result<(), CliError> {
+    let (machine, request) = (args.machine.read_state().await?, &args.machine.request);
+    let id = &machine.id;
+    if !machine.has_cluster {
+        return request.print(&json!({ "id": id, "changed": false }), &format!("{id} is in no cluster\n"));
+    }
+    let mut file = args.machine.read_settings(&machine)?;
+    // It may have the last copy.
+    let keeps_data = machine.others.is_empty();
+    let data = if keeps_data { "keeps its catalog and users" } else { "deletes its catalog and users" };
+    if !args.yes {
+        confirm(request, &format!("Take {id} out of its cluster? It then runs alone, and {data}."))?;
+    }
+    let warnings = match hand_over(&request.api, &machine).await {
+        Ok(warnings) => warnings,
+        Err(error) if args.force => vec![format!("{error}; check `evenkeel electors` in the cluster")],
+        Err(error) => return Err(CliError::new(error, "Correct that and run the command again, or add --force.")),
+    };
+    args.machine.prepare_next_start(if keeps_data { NextStart::Keep } else { NextStart::Delete }).await?;
+    // Alone, it would take the addresses of the cluster.
+    file.comment_out("address");
+    let keys = ["cookie_key_file", "certificate_key_file"].iter().filter_map(|key| file.named_file(key));
+    let keys: Vec<_> = keys.chain([file.key_path()]).filter(|path| path.exists()).collect();
+    file.comment_out("cluster");
+    // Without a `[cluster]`, the default is another one.
+    file.set("catalog", "follow_file", machine.follow_file);
+    file.save()?;
+    for path in keys {
+        fs::remove_file(&path).map_err(|error| file_error("delete", &path, &error))?;
+    }
+    args.machine.restart(&machine).await?;
+    let text = format!("{id} has left its cluster, and {data}. Other peers need it in `seeds` no more.\n");
+    request.print(&json!({ "id": id, "changed": true, "warnings": warnings }), &(text + &format_warnings(&warnings)))
+}
+
+/// Gives the other peers what only this one has. Returns warnings about the electors that are left.
+async fn hand_over(api: &ApiConnection, machine: &MachineResponse) -> Result<Vec<String>, CliError> {
+    let electors = &machine.election.electors;
+    if machine.others.is_empty() {
+        let is_last = machine.dead.is_empty() && electors.iter().all(|elector| elector.id == machine.id);
+        return is_last.then(Vec::new).ok_or_else(|| CliError::new("No other peer of the cluster is running", ""));
+    }
+    if machine.has_only_secrets {
+        return Err(CliError::new("No other running peer keeps the users and certificates", ""));
+    }
+    for address in &machine.held_addresses {
+        move_and_wait(api, *address, None).await?;
+    }
+    if electors.iter().all(|elector| elector.id != machine.id) {
+        return Ok(Vec::new());
+    }
+    if let Some(successor) = machine.others.iter().find(|id| electors.iter().all(|elector| elector.id != **id)) {
+        report_progress(format_args!("Giving the vote to {successor}"));
+        api.call(&AddElector { id: successor.to_string() }).await?;
+    }
+    let changed = api.call(&RemoveElector { peer: machine.id.to_string(), forget: false }).await?;
+    Ok(Vec::from_iter(changed.read()?.warning))
+}

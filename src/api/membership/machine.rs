@@ -1,0 +1,97 @@
+//! The steps that `invite`, `join` and `leave` have in common: to read the state of the peer on this machine, to give
+//! it an address for other peers, and to restart it.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::path::PathBuf;
+
+use axum::http::StatusCode;
+use clap::Args;
+
+use super::settings_file::SettingsFile;
+use super::{GetMachine, MachineResponse, PrepareNextStart};
+use crate::api::client::{ApiCallError, CliError, RequestArgs, format_ms, report_progress};
+use crate::api::operation::Operation;
+use crate::api::restart::command::restart_and_wait;
+use crate::config::CLUSTER_PORT;
+use crate::peer::NextStart;
+
+/// Options of commands that change the settings of this machine
+#[derive(Clone, Debug, Args)]
+pub(super) struct MachineArgs {
+    /// The settings file of the peer on this machine
+    #[arg(long, env = "EVENKEEL_CONFIG", value_name = "FILE", default_value = "/etc/evenkeel/evenkeel.toml")]
+    config: PathBuf,
+    #[command(flatten)]
+    pub(super) request: RequestArgs,
+}
+
+impl MachineArgs {
+    pub(super) async fn read_state(&self) -> Result<MachineResponse, CliError> {
+        match self.request.api.try_call(&GetMachine {}).await {
+            Ok(reply) => reply.read_verbatim(),
+            Err(ApiCallError::Rejected(StatusCode::NOT_FOUND | StatusCode::UNAUTHORIZED, _)) => Err(CliError::new(
+                "This command works only at the command socket of a peer of this version",
+                "Run it with sudo on the machine of the peer, without --api. A peer that systemd has not started has \
+                 that socket only if RUNTIME_DIRECTORY names a folder for it.",
+            )),
+            Err(error) => Err(error.into_cli_error(&self.request.api, GetMachine::ROUTE.path)),
+        }
+    }
+
+    /// Reads the settings file. Its path does not come from the peer, which has fewer rights than this command.
+    pub(super) fn read_settings(&self, machine: &MachineResponse) -> Result<SettingsFile, CliError> {
+        let Some(used) = &machine.settings_file else {
+            return Err(CliError::new("The peer has no settings file", "Start it with `evenkeel run --config FILE`."));
+        };
+        match self.config.canonicalize().ok().filter(|named| used.canonicalize().is_ok_and(|used| used == *named)) {
+            Some(_) => SettingsFile::read(&std::path::absolute(&self.config)?),
+            None => Err(CliError::new(
+                format_args!("The peer does not use {}", self.config.display()),
+                format_args!("If its settings are in {0}, add --config {0}.", used.display()),
+            )),
+        }
+    }
+
+    pub(super) async fn prepare_next_start(&self, data: NextStart) -> Result<(), CliError> {
+        self.request.api.call(&PrepareNextStart { data }).await.map(drop)
+    }
+
+    pub(super) async fn restart(&self, machine: &MachineResponse) -> Result<(), CliError> {
+        report_progress(format_args!(
+            "Changed {}. Restarting the peer without downtime; long connections end after {} (peer.drain).",
+            self.config.display(),
+            format_ms(machine.drain_ms)
+        ));
+        restart_and_wait(&self.request.api).await
+    }
+}
+
+/// Options for the address of this machine in its cluster
+#[derive(Clone, Debug, Args)]
+pub(super) struct AddressArgs {
+    /// UDP address to listen on for other peers; sets cluster.listen [default: 0.0.0.0:7940]
+    #[arg(long, value_name = "ADDRESS")]
+    pub(super) listen: Option<SocketAddr>,
+    /// IP address at which the others reach this machine, behind NAT or with several networks; sets cluster.advertise
+    #[arg(long, value_name = "IP")]
+    pub(super) advertise: Option<IpAddr>,
+}
+
+impl AddressArgs {
+    /// Sets the keys for these options. `own` is an address of this machine, of the family that the cluster uses.
+    pub(super) fn write(&self, file: &mut SettingsFile, has_cluster: bool, own: IpAddr) -> Result<(), CliError> {
+        let any: IpAddr = if own.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+        let written = file.text("cluster", "listen").and_then(|text| text.parse().ok());
+        let listen = self.listen.or(written).unwrap_or(SocketAddr::new(any, CLUSTER_PORT));
+        // Otherwise the peer would fail only after it has given up its data.
+        if !has_cluster || written.is_some_and(|written: SocketAddr| written.port() != listen.port()) {
+            UdpSocket::bind(listen).map_err(|error| {
+                let hint = "Nothing was changed. Stop the other program, or choose another address with --listen.";
+                CliError::new(format_args!("Cannot listen for peers on {listen} (UDP): {error}"), hint)
+            })?;
+        }
+        file.set("cluster", "listen", listen.to_string());
+        self.advertise.iter().for_each(|ip| file.set("cluster", "advertise", ip.to_string()));
+        Ok(())
+    }
+}

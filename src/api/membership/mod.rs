@@ -1,0 +1,248 @@
+//! How a machine gets into a cluster and out of it. All operations exist only at the command socket.
+//!
+//! The service cannot write its own settings, so the commands do: `invite.rs`, `join.rs` and `leave.rs`, by way of
+//! `machine.rs` and `settings_file.rs`. They write what a user could write, and restart the peer.
+
+pub(crate) mod invite;
+pub(crate) mod join;
+pub(crate) mod leave;
+mod machine;
+mod settings_file;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use evenkeel_cluster::context::living_peers;
+use evenkeel_cluster::election::Founders;
+use evenkeel_cluster::gossip::Seed;
+use evenkeel_cluster::link::{OnAdmission, QuicLink, TrustSource};
+use evenkeel_core::keys::KeyRing;
+use evenkeel_core::model::{ClusterName, Event, EventKind, PeerId, PeerState, Preset};
+use evenkeel_core::settings::ValueOrigin;
+use evenkeel_core::sys;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::api::access::RequiredAccess::CommandSocket;
+use crate::api::election::LeaderResponse;
+use crate::api::operation::{
+    Admin, ApiError, ApiRoute, Call, Endpoint, Operation, endpoints_of, parse_duration_field, whole_ms,
+};
+use crate::peer::{BoundListener, ClusterSettings, Handles, NextStart};
+
+pub(crate) fn endpoints() -> Vec<Endpoint> {
+    endpoints_of![GetMachine, PrepareNextStart, CreateInvitation, RevokeInvitations]
+}
+
+const VALIDITY_DEFAULT: Duration = Duration::from_secs(15 * 60);
+const VALIDITY_MAX: Duration = Duration::from_secs(24 * 3_600);
+
+/// The facts about a peer from which the commands decide what to change.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+struct MachineResponse {
+    id: PeerId,
+    settings_file: Option<PathBuf>,
+    /// The group of the process, which has to read the key file.
+    group: u32,
+    follow_file: bool,
+    drain_ms: u64,
+    listeners: BTreeSet<String>,
+    /// True if its settings have a `[cluster]`.
+    has_cluster: bool,
+    /// True if its settings name no other peer, so that it would create a cluster with an empty data folder.
+    founds_alone: bool,
+    /// True if it has a catalog that is not empty, users, certificates or bans.
+    has_data: bool,
+    /// True if it has users or certificates, and no other running peer keeps them.
+    has_only_secrets: bool,
+    /// True if the leader chooses the electors.
+    adds_electors: bool,
+    /// The other peers that run.
+    others: Vec<PeerId>,
+    /// The other peers that it knows, and that do not run.
+    dead: Vec<PeerId>,
+    /// The floating addresses that it holds.
+    held_addresses: Vec<IpAddr>,
+    election: LeaderResponse,
+}
+
+#[derive(Deserialize, JsonSchema, Serialize)]
+struct GetMachine {}
+
+impl Operation for GetMachine {
+    const ROUTE: ApiRoute = ApiRoute::get("/api/v1/machine", "Get what `invite`, `join` and `leave` need to know")
+        .with_access(CommandSocket);
+    type Response = MachineResponse;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let (handles, state) = (&call.handles, call.handles.state());
+        let settings_file = call.api.settings.load().iter().find_map(|setting| match &setting.origin {
+            ValueOrigin::File { path, .. } => std::path::absolute(&**path).ok(),
+            _ => None,
+        });
+        let status = handles.settings.load_full();
+        let cluster = status.as_ref().and_then(|status| status.settings.cluster.as_ref());
+        let is_own = |seed: &Seed| handles.cluster.iter().any(|of| *seed == Seed::Address(of.advertise));
+        let has_secrets = handles.secrets.table().has_saved_entries();
+        let keepers = handles.secrets.keepers().unwrap_or_default();
+        Ok(MachineResponse {
+            id: handles.id.clone(),
+            settings_file,
+            group: rustix::process::getegid().as_raw(),
+            follow_file: handles.catalog_file.is_followed,
+            drain_ms: status.as_ref().map_or(0, |status| whole_ms(status.settings.proxy.drain)),
+            listeners: describe_listeners(&handles.listeners.now()),
+            has_cluster: handles.cluster.is_some(),
+            founds_alone: cluster.is_none_or(|of| of.founders == Founders::Seeds && of.seeds.iter().all(is_own)),
+            has_data: !state.applied.desired().is_empty() || has_secrets || !handles.limits.bans().is_empty(),
+            has_only_secrets: has_secrets && keepers.iter().all(|peer| *peer == handles.id),
+            adds_electors: state.applied.managed().is_some_and(|managed| managed.target_electors.is_some()),
+            others: living_peers(&state.peers).cloned().collect(),
+            dead: handles.dead_peers(),
+            held_addresses: handles.addresses.list().into_iter().filter(|(_, held)| *held).map(|(ip, _)| ip).collect(),
+            election: LeaderResponse::from_handles(handles),
+        })
+    }
+}
+
+/// Describes listeners by what is usually the same on all machines.
+fn describe_listeners(listeners: &[BoundListener]) -> BTreeSet<String> {
+    let describe = |BoundListener { name, protocol, address, pool, .. }: &BoundListener| {
+        let pool = if pool.is_none() { String::new() } else { format!(", pool \"{pool}\"") };
+        format!("\"{name}\" ({protocol}, port {}{pool})", address.port())
+    };
+    listeners.iter().map(describe).collect()
+}
+
+#[derive(Deserialize, JsonSchema, Serialize)]
+struct PrepareNextStart {
+    data: NextStart,
+}
+
+impl Operation for PrepareNextStart {
+    const ROUTE: ApiRoute =
+        ApiRoute::put("/api/v1/machine/next-start", Admin, "Say what happens to the data folder at the next start")
+            .with_access(CommandSocket);
+    type Response = NextStart;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let prepared = call.handles.prepare_next_start(self.data).await;
+        prepared.map_err(|error| refused(format!("Cannot write to the data folder: {error}"), "Check its disk."))?;
+        Ok(self.data)
+    }
+}
+
+/// The facts about a cluster that a machine gets together with the key.
+#[derive(Debug, Deserialize, Serialize)]
+struct ClusterDetails {
+    inviter: PeerId,
+    /// The address from which the machine has connected, as the inviting peer sees it.
+    seen_at: IpAddr,
+    name: ClusterName,
+    cluster_id: Option<String>,
+    preset: Preset,
+    election_timeout_ms: Option<u64>,
+    has_cookie_key_file: bool,
+    /// The addresses of the running peers, without the inviting one.
+    peers: BTreeMap<PeerId, SocketAddr>,
+    /// The address of the inviting peer, and those of the other electors.
+    seeds: Vec<SocketAddr>,
+    listeners: BTreeSet<String>,
+}
+
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+struct InvitationResponse {
+    invitation: String,
+    /// The address to which other machines connect.
+    address: SocketAddr,
+    valid_ms: u64,
+}
+
+#[derive(Deserialize, JsonSchema, Serialize)]
+struct CreateInvitation {
+    duration: Option<String>,
+}
+
+impl CreateInvitation {
+    fn validity(&self) -> Result<Duration, ApiError> {
+        let range = Duration::from_secs(1)..=VALIDITY_MAX;
+        Ok(parse_duration_field("duration", self.duration.as_deref(), range)?.unwrap_or(VALIDITY_DEFAULT))
+    }
+}
+
+impl Operation for CreateInvitation {
+    const ROUTE: ApiRoute =
+        ApiRoute::post("/api/v1/invitations", Admin, "Invite machines to the cluster").with_access(CommandSocket);
+    type Response = InvitationResponse;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let (handles, validity) = (&call.handles, self.validity()?);
+        let settings = handles.settings.load().as_ref().and_then(|status| status.settings.cluster.clone());
+        let has_key = |of: &ClusterSettings| of.trust != TrustSource::Keys(KeyRing::of_loopback(&of.name));
+        let (Some(link), Some(settings)) = (quic_link(handles), settings.filter(has_key)) else {
+            return Err(refused("This peer has no cluster key", "Add `key_file` to [cluster] on all peers."));
+        };
+        let invitation = link.invite(validity, on_admission(handles, settings));
+        let hint = "To add a machine without an invitation, see docs/manual/cluster-changes.md.";
+        let invitation = invitation.map_err(|error| refused(format!("Cannot invite: {error}"), hint))?;
+        tracing::info!(by = call.author()?.as_str(), seconds = validity.as_secs(), "Opened an invitation");
+        let address = invitation.address;
+        Ok(InvitationResponse { invitation: invitation.to_text(), address, valid_ms: whole_ms(validity) })
+    }
+}
+
+/// Returns the function that records the use of an invitation, and describes the cluster. The link keeps it, so it must
+/// not have the link.
+fn on_admission(handles: &Handles, settings: ClusterSettings) -> OnAdmission {
+    let (cell, events) = (handles.context().state.clone(), handles.context().events.clone());
+    let (own, listeners) = (handles.id.clone(), handles.listeners.clone());
+    let advertised = handles.cluster.as_ref().map(|cluster| cluster.advertise);
+    Arc::new(move |member, address| {
+        let (happened, at_ms) = (EventKind::InvitationUsed { member: member.clone(), address }, sys::wall_now_ms());
+        tracing::info!("{happened}");
+        events.push(Event { id: format!("invitation-{own}-{member}-{at_ms}"), at_ms, peer: own.clone(), happened });
+        let state = cell.load();
+        let running = state.peers.iter().filter(|row| row.state != PeerState::Dead);
+        let is_elector = |id: &PeerId| state.election.electors.as_ref().is_some_and(|all| all.contains(id));
+        let electors = running.clone().filter(|row| is_elector(&row.id) && row.id != *member);
+        json!(ClusterDetails {
+            inviter: own.clone(),
+            seen_at: address,
+            name: settings.name.clone(),
+            cluster_id: state.election.cluster.map(|id| id.to_string()),
+            preset: settings.preset,
+            election_timeout_ms: settings.election_timeout.map(whole_ms),
+            has_cookie_key_file: settings.cookie_keys.is_some(),
+            peers: running.map(|row| (row.id.clone(), row.address)).collect(),
+            seeds: advertised.into_iter().chain(electors.map(|row| row.address)).collect(),
+            listeners: describe_listeners(&listeners.now()),
+        })
+    })
+}
+
+#[derive(Deserialize, JsonSchema, Serialize)]
+struct RevokeInvitations {}
+
+impl Operation for RevokeInvitations {
+    const ROUTE: ApiRoute =
+        ApiRoute::delete("/api/v1/invitations", Admin, "End all invitations of this peer").with_access(CommandSocket);
+    /// The number of invitations that were open.
+    type Response = usize;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        Ok(quic_link(&call.handles).map_or(0, QuicLink::revoke_invitations))
+    }
+}
+
+fn quic_link(handles: &Handles) -> Option<&QuicLink> {
+    handles.cluster.as_ref()?.quic.as_deref()
+}
+
+fn refused(message: impl Into<String>, hint: &str) -> ApiError {
+    ApiError::new(StatusCode::CONFLICT, "refused", message.into(), hint)
+}

@@ -1,0 +1,179 @@
+//! Changes to the settings file and to the key file beside it. Comments stay, and each file is replaced atomically.
+
+use std::fs::{self, File, OpenOptions, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::path::{Path, PathBuf};
+
+use evenkeel_core::sys::{self, decode_text};
+use toml_edit::{DocumentMut, Item, Table, TableLike, Value};
+use zeroize::Zeroizing;
+
+use crate::api::client::CliError;
+
+const KEY_FILE: &str = "cluster.key";
+
+/// A settings file with changes that are not saved yet.
+pub(super) struct SettingsFile {
+    path: PathBuf,
+    document: DocumentMut,
+    has_windows_line_ends: bool,
+}
+
+impl SettingsFile {
+    pub(super) fn read(path: &Path) -> Result<Self, CliError> {
+        let bytes = fs::read(path).map_err(|error| file_error("read", path, &error))?;
+        let text = decode_text(&bytes).unwrap_or_default();
+        // The error of the parser could quote a secret.
+        let document = text.parse().ok().filter(|_| !text.is_empty()).ok_or_else(|| {
+            let hint = format!("Nothing was changed. `evenkeel check {}` shows the errors.", path.display());
+            CliError::new(format_args!("{} is not valid", path.display()), hint)
+        })?;
+        Ok(Self { path: path.to_owned(), document, has_windows_line_ends: text.contains("\r\n") })
+    }
+
+    /// Returns the value of a key, if it is a text.
+    pub(super) fn text(&self, section: &str, key: &str) -> Option<&str> {
+        self.document.get(section)?.get(key)?.as_str()
+    }
+
+    /// Sets a key, and keeps the comment behind it. A missing section is added at the end.
+    pub(super) fn set(&mut self, section: &str, key: &str, value: impl Into<Value>) {
+        if !self.document.get(section).is_some_and(Item::is_table_like) {
+            // The last comments belong to the section before.
+            let mut table = Table::new();
+            table.decor_mut().set_prefix(format!("{}\n", self.take_last_comments()));
+            self.document.insert(section, Item::Table(table));
+        }
+        let (Some(table), mut value) = (self.section(section), value.into()) else { return };
+        match table.get_mut(key).and_then(Item::as_value_mut) {
+            Some(old) => {
+                value.decor_mut().clone_from(old.decor());
+                *old = value;
+            }
+            None => drop(table.insert(key, Item::Value(value))),
+        }
+    }
+
+    pub(super) fn remove(&mut self, section: &str, key: &str) {
+        self.section(section).and_then(|table| table.remove(key));
+    }
+
+    /// Turns a section, or a list of them, into comments at the end of the file.
+    pub(super) fn comment_out(&mut self, section: &str) {
+        let Some(removed) = self.document.remove(section) else { return };
+        let text = DocumentMut::from(Table::from_iter([(section, removed)])).to_string();
+        let comment = |line: &str| if line.is_empty() || line.starts_with('#') { "" } else { "# " };
+        let lines = text.lines().flat_map(|line| [comment(line), line, "\n"]);
+        let comments = lines.fold(self.take_last_comments(), |all, part| all + part);
+        self.document.set_trailing(comments);
+    }
+
+    fn section(&mut self, name: &str) -> Option<&mut dyn TableLike> {
+        self.document.get_mut(name)?.as_table_like_mut()
+    }
+
+    fn take_last_comments(&mut self) -> String {
+        let comments = self.document.trailing().as_str().unwrap_or_default().to_owned();
+        self.document.set_trailing("");
+        comments
+    }
+
+    /// Writes the file, with the owner and the mode that it has.
+    pub(super) fn save(&self) -> Result<(), CliError> {
+        let text = self.document.to_string().replace("\r\n", "\n");
+        let text = if self.has_windows_line_ends { text.replace('\n', "\r\n") } else { text };
+        let write = || {
+            let path = self.path.canonicalize()?;
+            let old = path.metadata()?;
+            replace_file(&path, &text, old.mode(), Some(old.uid()), old.gid())
+        };
+        write().map_err(|error| file_error("write", &self.path, &error))
+    }
+
+    /// Returns the path that a key of `[cluster]` names, which may be relative to this file.
+    pub(super) fn named_file(&self, key: &str) -> Option<PathBuf> {
+        Some(self.path.with_file_name(self.text("cluster", key)?))
+    }
+
+    /// Returns the place of the key file.
+    pub(super) fn key_path(&self) -> PathBuf {
+        self.named_file("key_file").unwrap_or_else(|| self.path.with_file_name(KEY_FILE))
+    }
+
+    /// Writes the key file for the group of the service, and names it in the settings. Other keys in it are saved
+    /// under another name.
+    pub(super) fn write_keys(&mut self, keys: &str, group: u32) -> Result<(), CliError> {
+        let (path, is_root) = (self.key_path(), rustix::process::geteuid().is_root());
+        let old = fs::read(&path).map(Zeroizing::new).ok().filter(|old| **old != keys.as_bytes());
+        let write = || {
+            if old.is_some() {
+                fs::hard_link(&path, path.with_extension(format!("replaced-{}", sys::wall_now_ms())))?;
+            }
+            replace_file(&path, keys, if is_root { 0o640 } else { 0o600 }, None, group)
+        };
+        write().map_err(|error| file_error("write", &path, &error))?;
+        self.set("cluster", "key_file", path.to_string_lossy().as_ref());
+        Ok(())
+    }
+}
+
+/// Replaces a file in one step. It is on disk when this returns.
+fn replace_file(path: &Path, text: &str, mode: u32, user: Option<u32>, group: u32) -> io::Result<()> {
+    let new = path.with_extension("being-written");
+    // A command that was killed may have left it.
+    let _ = fs::remove_file(&new);
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;
+    file.write_all(text.as_bytes())?;
+    fchown(&file, user, Some(group))?;
+    file.set_permissions(Permissions::from_mode(mode))?;
+    file.sync_all()?;
+    fs::rename(&new, path)?;
+    File::open(path.parent().unwrap_or(path))?.sync_all()
+}
+
+pub(super) fn file_error(action: &str, path: &Path, error: &io::Error) -> CliError {
+    let hint = match error.kind() {
+        io::ErrorKind::PermissionDenied => "Run the command with sudo.",
+        _ => "Check the file and its disk, and run the command again.",
+    };
+    CliError::new(format_args!("Cannot {action} {}: {error}", path.display()), hint)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns a file after a change.
+    fn changed(text: &str, change: impl FnOnce(&mut SettingsFile)) -> String {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("evenkeel.toml");
+        fs::write(&path, text).unwrap();
+        fs::set_permissions(&path, Permissions::from_mode(0o604)).unwrap();
+        let mut file = SettingsFile::read(&path).unwrap();
+        change(&mut file);
+        file.save().unwrap();
+        assert_eq!(path.metadata().unwrap().mode() & 0o777, 0o604);
+        fs::read_to_string(path).unwrap()
+    }
+
+    #[test]
+    fn changes_keep_comments_and_line_ends() {
+        let before = "# top\n[catalog]\nfollow_file = true # why\n\n[[listener]]\nname = \"web\"\n# pool = \"web\"\n";
+        let after = before.replace("true", "false") + "\n[cluster]\nexisting = true\n";
+        let change = |file: &mut SettingsFile| {
+            file.set("catalog", "follow_file", false);
+            file.set("cluster", "existing", true);
+        };
+        assert_eq!(changed(before, change), after);
+        assert_eq!(changed(&after, change), after);
+        assert_eq!(changed(&format!("\u{feff}{}", before.replace('\n', "\r\n")), change), after.replace('\n', "\r\n"));
+    }
+
+    #[test]
+    fn sections_that_are_switched_off_stay_as_comments() {
+        let before = "[peer]\nid = \"a\"\n\n# mine\n[[address]]\nip = \"10.0.0.9\"\n\n[log]\nlevel = \"warn\"\n";
+        let after = "[peer]\nid = \"a\"\n\n[log]\nlevel = \"warn\"\n\n# mine\n# [[address]]\n# ip = \"10.0.0.9\"\n";
+        assert_eq!(changed(before, |file| file.comment_out("address")), after);
+    }
+}

@@ -1,0 +1,186 @@
+//! The keys of `[[site]]` and `[[site.path]]`.
+
+use std::collections::HashMap;
+
+use evenkeel_core::model::bounds::{PATHS_PER_SITE_MAX, ROUTE_VALUES_MAX};
+use evenkeel_core::model::{HostPattern, PathPattern, SiteName};
+use evenkeel_core::settings::{
+    Bool, Custom, Declaration, DocumentTable, DocumentValue, Field, OneOrMore, SectionReader, SettingType, Text,
+    ValueContent, ValueError, ValueOrigin, inline, list, parse_text, quote, section,
+};
+
+use self::KeyUse::{Destination, Headers, Pool, Protection, Rewrite};
+
+/// The place to which the value of a key is passed on.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(super) enum KeyUse {
+    /// The final action of a route. There can be only one.
+    Destination,
+    /// The route of the destination, which may then have none.
+    Rewrite,
+    /// The pool that is made for `nodes`.
+    Pool,
+    /// A route before all written ones. A longer path replaces the value.
+    Protection,
+    /// A route before all written ones. A longer path adds its own value.
+    Headers,
+}
+
+/// The keys that a site and a path both have, with their texts in the reference.
+const KEYS: [(&str, KeyUse, &str); 16] = [
+    ("nodes", Destination, "Addresses of the nodes, which get a pool of their own."),
+    ("pool", Destination, "A `[[pool]]` that gets the requests, for the keys of a pool that a site lacks."),
+    ("files", Destination, "Responds with files. The name of a `[[files]]` is short for `{ folder = NAME }`."),
+    ("redirect", Destination, "Redirects the client. A URL is short for `{ to = URL }`."),
+    ("rewrite", Rewrite, "Changes the beginning of the path."),
+    ("health", Pool, "Health checks of the nodes."),
+    ("sticky", Pool, "Keeps a session on its node."),
+    ("strategy", Pool, "Strategy that selects a node."),
+    ("http2", Pool, "Sends requests to the nodes over HTTP/2."),
+    ("login", Protection, "Lets only users pass who have logged in. Needs HTTPS."),
+    ("check", Protection, "Asks an authorization server about each request."),
+    ("rate_limit", Protection, "Limits the number of requests in a period."),
+    ("connection_limit", Protection, "Limits the number of concurrent requests."),
+    ("max_body", Protection, "Maximum size of a request body."),
+    ("request_headers", Headers, "Changes headers of the request."),
+    ("answer_headers", Headers, "Changes headers of the response."),
+];
+const DESTINATIONS: &[&str] = &["nodes", "pool", "files", "redirect"];
+
+const HOST: Text<HostPattern> = Text::new(
+    "host names, \"shop.example.com\", and wildcards, \"*.example.com\"",
+    |text| match text.strip_prefix("*.").unwrap_or(text).contains('*') {
+        true => Err(ValueError::new("a wildcard has only one *, before the first dot")),
+        false => parse_text(text),
+    },
+    quote,
+);
+
+const PATH: Text<PathPattern> = Text::new(
+    "the beginning of a path, \"/api\"",
+    |text| match text.trim_end_matches("/*").trim_end_matches('/') {
+        "" => Err(ValueError::new("it is the whole site").with_hint("write these keys in [[site]] itself")),
+        path if path.contains('*') => {
+            Err(ValueError::new("it has a wildcard").with_hint("use a [[route]] for patterns"))
+        }
+        path => parse_text(path),
+    },
+    quote,
+);
+
+/// The keys of a site or a path that its pool and its routes get, and that are checked there.
+pub(super) struct PassedKeys {
+    pub(super) table: DocumentTable,
+    pub(super) origin: ValueOrigin,
+}
+
+impl PassedKeys {
+    fn read(s: &mut SectionReader<'_>) -> Option<Self> {
+        for (name, key_use, doc) in KEYS {
+            let allowed = match (name, key_use) {
+                ("nodes", _) | (_, Pool) => || "as in `[[pool]]`".to_owned(),
+                (_, Protection) => || "as in `[route.then]`, or false".to_owned(),
+                _ => || "as in `[route.then]`".to_owned(),
+            };
+            let field = Custom { allowed, parse: |_| Ok(()), show: |()| "...".to_owned() }.optional("none");
+            let field = if key_use == Pool { field.only_with_keys("`nodes`", &["nodes"]) } else { field };
+            field.read(s, Declaration { name, doc });
+        }
+        if let [first, second, ..] = Vec::from_iter(DESTINATIONS.iter().filter(|key| s.is_set(key)))[..] {
+            let hint = "keep one of them, or give the other one a [[site.path]]";
+            return s.reject(second, format!("it cannot be combined with {first}"), hint);
+        }
+        let table = KEYS.iter().filter_map(|(name, ..)| Some((*name, s.get(name)?.clone()))).collect();
+        Some(Self { table, origin: s.key_origin("") })
+    }
+
+    /// Returns the keys for one place, without those that a path switches off with `false`.
+    pub(super) fn used_for(&self, wanted: KeyUse) -> impl Iterator<Item = (&'static str, DocumentValue)> {
+        let names = KEYS.iter().filter(move |(_, key_use, _)| *key_use == wanted);
+        let values = names.filter_map(|(name, ..)| Some((*name, self.table.get(name)?.clone())));
+        values.filter(move |(_, value)| wanted != Protection || !matches!(value.content, ValueContent::Boolean(false)))
+    }
+
+    fn has_login(&self) -> bool {
+        self.used_for(Protection).any(|(name, _)| name == "login")
+    }
+}
+
+section! {
+    /// A part of a site.
+    pub(super) struct SitePath {
+        /// The path with everything below it: `/api` is for `/api` and `/api/users`, but not for `/apis`.
+        path: PathPattern = PATH.required("/api"),
+        keys: PassedKeys = inline(PassedKeys::read),
+    }
+}
+
+section! {
+    /// A site, as it is written.
+    pub(super) struct Site(has_acme: bool) {
+        /// Hosts of the site. The first one is its name. Each host may be in one site only, and a wildcard leaves out
+        /// the hosts of other sites.
+        hosts: Vec<HostPattern> = OneOrMore(HOST, ROUTE_VALUES_MAX)
+            .required("shop.example.com")
+            .unique_by(|hosts| hosts[0].clone())
+            .named("host"),
+        /// Redirects from HTTP to HTTPS. With `[acme]`, the site also gets a certificate for the hosts that no
+        /// `[[certificate]]` covers. Without `[acme]`, set it if the listener has certificate files.
+        https: bool = Bool.derived_default(has_acme, "true with `[acme]`, else false"),
+        orders_certificate: bool = Field::fixed(has_acme && https == Some(true)),
+        keys: PassedKeys = inline(PassedKeys::read),
+        /// A part of the site with keys of its own. The longest matching path decides. It has the destination, the
+        /// login and the limits of the next shorter one, unless it replaces them, or switches one off with `false`.
+        paths: Vec<SitePath> = list(SitePath::read).at_most(PATHS_PER_SITE_MAX).named("path"),
+    }
+    check: Self::check
+}
+
+impl Site {
+    fn check(&self, s: &mut SectionReader<'_>) {
+        if self.paths.is_empty() && self.keys.used_for(Destination).next().is_none() {
+            let hint = "add nodes = [\"10.0.1.10:8000\"], or one of pool, files and redirect";
+            s.error("", "it does not say where its requests go", hint);
+        }
+        if !self.https && (self.keys.has_login() || self.paths.iter().any(|path| path.keys.has_login())) {
+            let hint = "add [acme] and remove https = false, or write https = true if the listener has certificates";
+            s.error("login", "passwords and sessions need HTTPS, which this site does not have", hint);
+        }
+        for host in self.hosts.iter().filter(|_| self.orders_certificate) {
+            if host.as_str().parse::<SiteName>().is_err() {
+                s.error("host", format!("no certificate can be ordered for {host}"), "write https = false");
+            }
+        }
+        let mut origins = HashMap::new();
+        for SitePath { path, keys } in &self.paths {
+            if let Some(first) = origins.insert(path, &keys.origin) {
+                let mut fault = s.fault("path", format!("{path} is in this site twice"));
+                fault.origin = keys.origin.clone();
+                s.report(fault.with_hint(format!("join it with the one at {first}")));
+            }
+        }
+    }
+}
+
+section! {
+    /// All sites of a file.
+    pub(super) struct Sites(has_acme: bool) {
+        /// A site: the short form for a pool, its routes and a certificate. Files have it, and the catalog gets the
+        /// long form. Its login, limits and redirect to HTTPS come before all written routes. Its destinations have
+        /// priority 65534: after written routes, and before those of labels.
+        list: Vec<Site> = list(|s| Site::read(s, has_acme)).named("site"),
+    }
+    check: Self::check
+}
+
+impl Sites {
+    fn check(&self, s: &mut SectionReader<'_>) {
+        let mut owners = HashMap::new();
+        for (site, host) in self.list.iter().flat_map(|site| site.hosts.iter().map(move |host| (site, host))) {
+            if let Some(first) = owners.insert(host, &site.keys.origin) {
+                let why = format!("{host} is also a host of the site at {first}");
+                s.reader.error(&format!("site \"{}\" host", site.hosts[0]), why, "remove it in one place");
+            }
+        }
+    }
+}

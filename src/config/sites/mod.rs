@@ -1,0 +1,85 @@
+//! `[[site]]`: the short form for a pool, its routes and a certificate.
+//!
+//! `keys.rs` reads the sites, and `long_form.rs` makes what the catalog gets. The values that are passed on keep their
+//! lines, and are checked like those of written pools and routes. [`SitePlaces`] then names the sites in the messages.
+
+mod keys;
+mod long_form;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use evenkeel_core::settings::SectionReader;
+use evenkeel_core::settings::{DocumentError, DocumentReader, DocumentTable, DocumentValue, ValueContent, ValueOrigin};
+
+use self::keys::Sites;
+use self::long_form::LongForm;
+
+/// The places of the sites in a file.
+#[derive(Debug, Default)]
+pub(crate) struct SitePlaces {
+    /// The line of each site, by its first host.
+    origins: BTreeMap<String, ValueOrigin>,
+    /// See [`LongForm::labels`].
+    labels: BTreeMap<String, String>,
+}
+
+/// Adds the keys of sites to the reference and to the hints. [`expand`] has removed them from the document by now.
+pub(super) fn describe(s: &mut SectionReader<'_>) {
+    Sites::read(s, false);
+}
+
+/// Replaces the sites in a document by their long forms. If one has errors, they are reported, and none is added.
+pub(super) fn expand(reader: &mut DocumentReader, root: &mut DocumentTable) -> SitePlaces {
+    let written = DocumentTable(root.0.extract_if(.., |(key, _)| key == "site").collect());
+    let Some(origin) = written.get("site").map(|sites| sites.origin.clone()) else { return SitePlaces::default() };
+    let (has_acme, listed) = (root.get("acme").is_some(), reader.settings.len());
+    let sites = reader.read(&written, origin.clone(), |s| Sites::read(s, has_acme));
+    // The list of settings shows the long form.
+    reader.settings.truncate(listed);
+    let mut sites = sites.map(|sites| sites.list).unwrap_or_default();
+    // Another order in the file is no change of the catalog.
+    sites.sort_by(|one, other| one.hosts.cmp(&other.hosts));
+
+    let certificates = root.get("certificate").into_iter().flat_map(DocumentValue::elements);
+    let names = certificates.filter_map(|of| of.as_table()?.get("names")).flat_map(DocumentValue::elements);
+    let covered: Vec<_> = names.filter_map(|name| name.content.as_text()?.parse().ok()).collect();
+    let mut made = LongForm::default();
+    sites.iter().for_each(|site| made.add_site(site, &sites, &covered));
+    let mut add = |key: &str, before: Vec<DocumentValue>, after: Vec<DocumentValue>| {
+        if root.get(key).is_none() && before.len() + after.len() > 0 {
+            root.set(key, ValueContent::List(Vec::new()).at(&origin));
+        }
+        // The reader reports any other form.
+        if let Some(ValueContent::List(list)) = root.get_mut(key).map(|value| &mut value.content) {
+            list.splice(0..0, before);
+            list.extend(after);
+        }
+    };
+    add("pool", Vec::new(), made.pools);
+    add("route", made.first_routes, made.last_routes);
+    add("certificate", Vec::new(), made.certificates);
+    let origins = sites.into_iter().map(|site| (site.hosts[0].to_string(), site.keys.origin)).collect();
+    SitePlaces { origins, labels: made.labels.into_iter().collect() }
+}
+
+impl SitePlaces {
+    /// Returns the file and the line of the site with this first host.
+    pub(crate) fn origin(&self, site: &str) -> Option<&ValueOrigin> {
+        self.origins.get(site)
+    }
+
+    /// Returns a message with the sites in place of the pools and routes that were made for them.
+    pub(crate) fn reword(&self, text: &str) -> String {
+        let names = text.split('"').flat_map(|name| ["pool", "route"].map(|kind| format!("{kind} \"{name}\"")));
+        names.filter_map(|long| self.labels.get_key_value(&long)).fold(text.to_owned(), |text, (long, site)| {
+            text.replace(&format!("{long} then."), &format!("{site} ")).replace(long, site)
+        })
+    }
+
+    /// Names the sites in errors.
+    pub(super) fn reword_errors(&self, errors: &mut DocumentError) {
+        errors.faults.iter_mut().for_each(|fault| fault.key = self.reword(&fault.key));
+    }
+}

@@ -1,0 +1,142 @@
+//! The cases in which a peer starts without the cluster that its data folder has: it is unused and gets a `[cluster]`,
+//! or `evenkeel join` or `evenkeel leave` has asked for it. Both happen before anything else reads the folder.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::path::Path;
+
+use evenkeel_cluster::catalog::CatalogBody;
+use evenkeel_cluster::election::{ElectionStore, Founders, StoredState};
+use evenkeel_cluster::secrets::load_secrets;
+use evenkeel_control::limits::SavedClients;
+use evenkeel_core::sys::{self, DataFolder, DurableFile, spawn_blocking};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::handles::Handles;
+use super::settings::ClusterSettings;
+
+pub(super) const ELECTION_FOLDER: &str = "election";
+/// The place for the election files of an unused peer.
+const UNUSED_FOLDER: &str = "election.unused";
+/// The file with the request of a command: the name of the folder for the copy, or nothing if there is to be none.
+const REQUEST_FILE: &str = "next-start";
+/// Beginning of the name of that folder.
+const COPY_PREFIX: &str = "discarded-";
+/// Everything in a data folder that belongs to its cluster.
+const OF_THE_CLUSTER: [&str; 10] = [
+    ELECTION_FOLDER,
+    "catalog",
+    "secrets",
+    "driver",
+    "cookie.key",
+    "alerts.json",
+    "clients.json",
+    "discovered.json",
+    "electors.json",
+    "names.json",
+];
+
+/// The fate of the cluster in the data folder at the next start.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum NextStart {
+    /// It stays even if it is unused, because others are going to join it.
+    Keep,
+    /// It is moved to a folder of its own, if the settings then have `cluster.existing`.
+    Discard,
+    /// It is deleted, if the settings then have no `[cluster]`.
+    Delete,
+}
+
+impl Handles {
+    /// Saves a request for the next start. It replaces an earlier one.
+    pub(crate) async fn prepare_next_start(&self, next: NextStart) -> io::Result<()> {
+        let folder = self.data_folder.path().to_owned();
+        let save = move || match next {
+            NextStart::Keep => {
+                ElectionStore::new(folder.join(ELECTION_FOLDER)).mark_as_linked()?;
+                remove(&folder.join(REQUEST_FILE))
+            }
+            NextStart::Discard => write_request(&folder, &format!("{COPY_PREFIX}{}", sys::wall_now_ms())),
+            NextStart::Delete => write_request(&folder, ""),
+        };
+        spawn_blocking(save).await.map_err(io::Error::other)??;
+        self.context().state.update(|state| state.report.has_left_cluster = next == NextStart::Delete);
+        Ok(())
+    }
+}
+
+fn request_file(folder: &Path) -> DurableFile {
+    DurableFile::new(folder, REQUEST_FILE, 64)
+}
+
+fn write_request(folder: &Path, copy: &str) -> io::Result<()> {
+    request_file(folder).replace(copy.as_bytes()).map_err(io::Error::other)
+}
+
+/// Removes the previous cluster from a locked data folder, if one of the cases applies. Blocks.
+pub(super) fn prepare_folder(folder: &DataFolder, cluster: Option<&ClusterSettings>) -> io::Result<()> {
+    execute_request(folder.path(), cluster)?;
+    // Without seeds, it would only create another cluster of its own.
+    let meets_others = cluster.is_some_and(|of| !of.seeds.is_empty() || of.founders != Founders::Seeds);
+    if meets_others && is_unused(folder) {
+        let (path, aside) = (folder.path(), folder.path().join(UNUSED_FOLDER));
+        remove(&aside)?;
+        fs::rename(path.join(ELECTION_FOLDER), aside)?;
+        File::open(path)?.sync_all()?;
+        tracing::info!("This peer has run alone and was never used, so it starts as a new peer of its cluster");
+    }
+    Ok(())
+}
+
+/// Does what a command has asked for. The request stays until all is done, so that the next start continues.
+fn execute_request(folder: &Path, cluster: Option<&ClusterSettings>) -> io::Result<()> {
+    let Some(request) = request_file(folder).read().map_err(io::Error::other)? else { return Ok(()) };
+    let copy = String::from_utf8_lossy(&request);
+    let existing = OF_THE_CLUSTER.iter().filter(|name| folder.join(name).exists());
+    if copy.starts_with(COPY_PREFIX) && cluster.is_some_and(|of| of.founders == Founders::Nobody) {
+        let copy = folder.join(&*copy);
+        fs::create_dir_all(&copy)?;
+        for name in existing {
+            fs::rename(folder.join(name), copy.join(name))?;
+        }
+        File::open(&copy)?.sync_all()?;
+        tracing::info!(copy = %copy.display(), "This peer joins another cluster, and has moved its own data aside");
+    } else if copy.is_empty() && cluster.is_none() {
+        for name in existing {
+            remove(&folder.join(name))?;
+        }
+        tracing::info!("This peer has left its cluster, and has deleted its catalog and its secrets");
+    }
+    File::open(folder)?.sync_all()?;
+    remove(&folder.join(REQUEST_FILE))?;
+    File::open(folder)?.sync_all()
+}
+
+/// Returns true if the folder proves that its peer has only ever been a cluster of its own, in which nobody has done
+/// anything.
+fn is_unused(folder: &DataFolder) -> bool {
+    let store = ElectionStore::new(folder.path().join(ELECTION_FOLDER));
+    if !store.is_unlinked() {
+        return false;
+    }
+    let StoredState { ballot, damage, .. } = store.load();
+    // A change that is accepted but not committed counts too: its author may have been told that it is done.
+    let mut entries = ballot.accepted.iter().chain(&ballot.committed).peekable();
+    let is_untouched = |hash| {
+        let body = store.read(hash).ok().and_then(|value| CatalogBody::parse(&value.body).ok());
+        body.is_some_and(|body| body.desired.is_empty() && body.history.len() <= 1)
+    };
+    damage.is_empty()
+        && entries.peek().is_some()
+        && entries.all(|entry| entry.electors.len() == 1 && is_untouched(entry.hash))
+        && load_secrets(folder).is_empty()
+        && !SavedClients::load(folder).has_bans()
+}
+
+/// Removes a file or a folder, if it exists.
+fn remove(path: &Path) -> io::Result<()> {
+    let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
+    removed.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}
