@@ -1,4 +1,4 @@
-//! How a machine gets into a cluster and out of it. All operations exist only at the command socket.
+//! The operations and commands that add a machine to a cluster or remove it. They work only at the command socket.
 //!
 //! The service cannot write its own settings, so the commands do: `invite.rs`, `join.rs` and `leave.rs`, by way of
 //! `machine.rs` and `settings_file.rs`. They write what a user could write, and restart the peer.

@@ -53,7 +53,7 @@ pub struct Admission {
     /// The content of the key file.
     pub keys: String,
 
-    /// What else the peer tells about its cluster.
+    /// The description of the cluster, such as its name and seeds.
     pub details: Value,
 }
 
