@@ -11,33 +11,13 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use evenkeel::RunningPeer;
-use evenkeel::config::{self, MachineDefaults, SettingsFlags, SettingsSources, StateFolder};
+use evenkeel::Peer;
 use evenkeel::model::PeerId;
 
 const PEER_IDS: [&str; 3] = ["peer-1", "peer-2", "peer-3"];
 
-/// Settings of all three peers. Port 0 is any free port. Nodes can be added to the pool through the API of any peer.
-const SETTINGS: &str = r#"
-[peer]
-announce = "0s"
-
-[api]
-listen = "127.0.0.1:0"
-
-[cluster]
-listen = "127.0.0.1:0"
-preset = "local"
-electors = ["peer-1", "peer-2", "peer-3"]
-
-[[listener]]
-name = "web"
-listen = "127.0.0.1:0"
-pool = "web"
-
-[[pool]]
-name = "web"
-"#;
+/// Settings of all three peers, beside those of the builder.
+const SETTINGS: &str = r#"cluster = { preset = "local", electors = ["peer-1", "peer-2", "peer-3"] }"#;
 
 /// Maximum time that an election may take on a busy machine.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -58,7 +38,7 @@ async fn main() -> ExitCode {
 async fn run() -> Result<(), Box<dyn Error>> {
     // The folder is created before the peers, so that it is removed after them.
     let folder = tempfile::tempdir().map_err(|error| format!("Cannot create a temporary folder: {error}"))?;
-    let mut peers: Vec<RunningPeer> = Vec::new();
+    let mut peers: Vec<Peer> = Vec::new();
     for id in PEER_IDS {
         let peer = start_peer(id, folder.path(), &peers).await?;
         peers.push(peer);
@@ -78,24 +58,14 @@ async fn run() -> Result<(), Box<dyn Error>> {
 }
 
 /// Starts a peer that joins those in `running`. Its data is in a subfolder of `folder`.
-async fn start_peer(id: &str, folder: &Path, running: &[RunningPeer]) -> Result<RunningPeer, Box<dyn Error>> {
+async fn start_peer(id: &str, folder: &Path, running: &[Peer]) -> Result<Peer, Box<dyn Error>> {
     let clusters = running.iter().filter_map(|peer| peer.handles().cluster.as_ref());
-    let seeds: Vec<String> = clusters.map(|cluster| cluster.advertise.to_string()).collect();
-    let sources = SettingsSources {
-        flags: SettingsFlags {
-            id: Some(id.to_owned()),
-            seeds: (!seeds.is_empty()).then(|| seeds.join(",")),
-            ..SettingsFlags::default()
-        },
-        machine: MachineDefaults { state: StateFolder::Shared(folder.to_owned()), ..MachineDefaults::default() },
-        ..SettingsSources::default()
-    };
-    let settings = config::load_text(SETTINGS, &sources)?.settings;
-    Ok(evenkeel::start(settings).await.map_err(|error| format!("Cannot start {id}: {error}"))?)
+    let builder = Peer::builder(id).listen("127.0.0.1:0").seeds(clusters.map(|cluster| cluster.advertise));
+    Ok(builder.data_dir(folder.join(id)).settings(SETTINGS).start().await?)
 }
 
 /// Waits until all peers know the same leader, which is one of them, and returns its index.
-async fn wait_for_leader(peers: &[RunningPeer]) -> Result<usize, String> {
+async fn wait_for_leader(peers: &[Peer]) -> Result<usize, String> {
     let agreed = async {
         loop {
             let is_leader = |id: &PeerId| peers.iter().all(|peer| known_leader(peer).as_ref() == Some(id));
@@ -112,7 +82,7 @@ async fn wait_for_leader(peers: &[RunningPeer]) -> Result<usize, String> {
 }
 
 /// Returns the leader that a peer knows; `None` before the cluster has its first catalog.
-fn known_leader(peer: &RunningPeer) -> Option<PeerId> {
+fn known_leader(peer: &Peer) -> Option<PeerId> {
     let handles = peer.handles();
     let status = handles.election_status();
     status.leader(&handles.id).filter(|_| status.committed.is_some()).cloned()

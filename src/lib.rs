@@ -1,96 +1,93 @@
-//! Evenkeel: a load balancer whose instances form one cluster.
-//!
-//! Each instance, a peer, listens for clients, checks the health of nodes (upstream servers), and agrees with the other
-//! peers of its cluster on pools, nodes and a leader. This crate has the program `evenkeel`, and can run peers inside
-//! other programs.
-//!
-//! # Start a peer
-//!
-//! [`config::load`] reads the settings from a file, environment variables and flags, as `evenkeel run` does.
-//! [`start()`] starts a peer with them. The caller needs a tokio runtime; the peer runs on threads of its own.
-//! [`RunningPeer::stop`] stops it.
+//! A load balancer whose instances form one cluster, as a library: a Rust service becomes a member of the cluster,
+//! offers itself, and calls others with health checks, regions and failover, without a proxy in between.
 //!
 //! ```no_run
-#![doc = include_str!("../examples/snippets/start_peer.rs")]
+//! #[tokio::main]
+//! async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     let peer = evenkeel::Peer::builder("orders-1")
+//!         .region("eu")
+//!         .listen("0.0.0.0:7940")
+//!         .seeds(["10.0.0.1:7940"])
+//!         .key_file("cluster.key")
+//!         .start()
+//!         .await?;
+//!     let _registration = peer.register("orders", 8000).await?; // Traffic until it is drained or dropped.
+//!
+//!     let stock = peer.pool("stock");
+//!     let _service = stock.grpc(); // A tower Service, as in `StockClient::new(service)`: each call is balanced.
+//!     let node = stock.pick().await?; // Or any protocol of your own,
+//!     let _stream = node.connect().await?; // also into a private region.
+//!     println!("Connected to {}", node.id());
+//!
+//!     peer.stop().await;
+//!     Ok(())
+//! }
 //! ```
 //!
-//! [`config::load_text`] reads settings from the code of a program:
+//! **A program with the cluster key is an administrator**: it can change everything, and ask for all private keys.
+//! Services that you trust less use `evenkeel register`, or a cluster of their own.
 //!
-//! ```no_run
-#![doc = include_str!("../examples/snippets/settings_in_code.rs")]
-//! ```
+//! `docs/manual/embedding.md` has the line for `Cargo.toml`, and the limits.
 //!
-//! Messages for the log go to [`tracing`](https://docs.rs/tracing): the program decides where they are written.
+//! | to | use |
+//! | --- | --- |
+//! | start and stop a peer | [`Peer::builder`], [`Peer::stop`] |
+//! | offer a service | [`Peer::register`], [`RegistrationBuilder::ready_when`], [`Registration::drain`] |
+//! | call a service | [`Pool::http`], [`Pool::grpc`], [`Pool::pick`] for other protocols, [`Pool::session`] |
+//! | watch the cluster | [`Pool::nodes`], [`Peer::events`] |
+//! | serve the API | [`PeerBuilder::api`], [`Peer::api_router`] |
+//! | read settings as `evenkeel run` does | [`config::load`], [`start()`] |
 //!
-//! # Run several peers in one process
-//!
-//! Each peer needs an id, a data folder and addresses of its own. The peers can still share their settings: port 0 is
-//! any free port, [`config::SettingsFlags`] override the settings, and with [`config::StateFolder::Shared`] each peer
-//! gets a subfolder with its id. `examples/cluster_in_one_process.rs` does this.
-//!
-//! # Watch nodes and events
-//!
-//! [`RunningPeer::handles`] gives access to the state of a peer. A [`view::View`] is a snapshot of all nodes:
-//!
-//! ```no_run
-#![doc = include_str!("../examples/snippets/node_state.rs")]
-//! ```
-//!
-//! [`RunningPeer::events`] waits for events, such as a node that is down or a new leader:
-//!
-//! ```no_run
-#![doc = include_str!("../examples/snippets/node_failure.rs")]
-//! ```
-//!
-//! # Pick a node for a client
-//!
-//! A program that connects to nodes itself can use the strategy and the health checks of a pool:
-//!
-//! ```no_run
-#![doc = include_str!("../examples/snippets/pick_node.rs")]
-//! ```
-//!
-//! To pick another node after a failure, record the failed one with [`view::AttemptedNodes::add`].
-//! [`view::AttemptedNodes::exclude`] excludes a node by its id.
+//! The program needs a tokio runtime. Messages for the log go to [`tracing`](https://docs.rs/tracing).
 //!
 //! # Complete programs
 //!
-//! - [`examples/embed_peer.rs`](../../../examples/embed_peer.rs) starts a peer from a settings file, and prints each
-//!   change of a node's state.
-//! - [`examples/cluster_in_one_process.rs`](../../../examples/cluster_in_one_process.rs) starts three peers, stops
-//!   their leader, and prints the next one.
-//! - [`examples/mqtt_brokers.rs`](../../../examples/mqtt_brokers.rs) picks brokers for an MQTT client, and avoids those
-//!   that failed.
+//! - [`examples/shop.rs`](../../../examples/shop.rs): two axum services in two regions.
+//! - [`examples/grpc_client.rs`](../../../examples/grpc_client.rs): a tonic client.
+//! - [`examples/mqtt_brokers.rs`](../../../examples/mqtt_brokers.rs): an MQTT client that avoids failed brokers.
+//! - [`examples/cluster_in_one_process.rs`](../../../examples/cluster_in_one_process.rs): three ordinary peers that
+//!   replace their leader.
 //!
-//! # Source code
+//! # Features
 //!
-//! `docs/internals/layout.md` lists the crates, layers and threads. The documentation of each module describes its
-//! folder.
+//! | feature | adds |
+//! | --- | --- |
+//! | `dashboard` | the pages under `/ui/` of the API |
+//! | `docker`, `otlp` | the driver and the discovery for containers; traces |
+//! | `cli`, `top`, `mimalloc` | the program `evenkeel`, its command `top`, and its allocator |
+//!
+//! All are on by default. A program that embeds a peer needs none of them.
 
+// Commands and pages are the only users of many items.
+#![cfg_attr(not(feature = "cli"), allow(dead_code, unused_imports))]
+
+#[doc(hidden)]
 pub mod api;
+#[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod cli;
 pub mod config;
+mod embed;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod fuzzing;
 pub mod peer;
+#[cfg(feature = "cli")]
 mod process;
+#[cfg(feature = "cli")]
 mod signals;
 
-#[cfg(test)]
-#[path = "../examples/snippets/tests.rs"]
-mod snippets;
 mod start;
 
-// `examples/snippets` use this crate by its name.
-#[cfg(test)]
-extern crate self as evenkeel;
-
-pub use evenkeel_core::{model, sys, view};
-
-pub use start::{RunningPeer, StartError, start};
-
-/// Earlier name, for programs that embed a peer.
+pub use evenkeel_core::model;
+pub use evenkeel_core::telemetry::events::{EventSubscription, SkippedError};
 #[doc(hidden)]
-pub use self::RunningPeer as Running;
+pub use evenkeel_core::{sys, view};
+pub use evenkeel_proxy::call::{CallError, Node, NodeStream, PoolService, ResponseBody};
+
+pub use embed::{NoUsersError, NodeStatus, PeerBuilder, Pool, RegisterError, Registration, RegistrationBuilder};
+pub use start::{Peer, StartError, start};
+
+/// Earlier names, for programs that embed a peer.
+#[doc(hidden)]
+pub use self::{Peer as Running, Peer as RunningPeer};

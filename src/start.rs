@@ -4,16 +4,19 @@ use std::future::ready;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_core::sys::{SharedSockets, spawn_blocking};
 use evenkeel_core::telemetry::events::EventSubscription;
+use evenkeel_proxy::call::Caller;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::api::{self, BoundApi, ListenAddress};
-use crate::config::{Settings, find_catalog_warnings};
+use crate::config::{Settings, SettingsError, Warning, find_catalog_warnings};
+use crate::embed::Registrations;
 use crate::peer::supervise::AddChildError;
-use crate::peer::{self, Handles, Peer, PeerSockets, ReleasedPeer};
+use crate::peer::{self, Handles, PeerSockets, ReleasedPeer};
 
 /// Number of threads for the API.
 const SERVICE_THREADS: usize = 2;
@@ -37,18 +40,32 @@ pub enum StartError {
     /// The peer did not start.
     #[error(transparent)]
     Peer(#[from] peer::PeerStartError),
+    /// The settings of the builder are invalid.
+    #[error("{0}")]
+    Settings(#[from] SettingsError),
+    /// The peer at a seed has refused this one, or was refused by it.
+    #[error("cannot join the cluster at {address}: {reason}")]
+    Refused {
+        /// Address of the other peer.
+        address: SocketAddr,
+        /// The cause, and what to do about it.
+        reason: &'static str,
+    },
     /// The API did not start.
     #[error(transparent)]
     Child(#[from] AddChildError),
 }
 
-/// A running peer with its API. One process can have several. Dropping it closes all connections immediately;
-/// [`RunningPeer::stop`] drains first.
+/// A running peer. One process can have several. Dropping it closes all connections immediately;
+/// [`Peer::stop`] drains first.
 #[derive(Debug)]
-pub struct RunningPeer {
-    peer: Peer,
+pub struct Peer {
+    peer: peer::Peer,
     api: BoundApi,
     service: ServiceRuntime,
+    pub(crate) caller: Arc<Caller>,
+    pub(crate) registrations: Registrations,
+    pub(crate) warnings: Vec<Warning>,
 }
 
 /// Runtime of the API. Dropping it shuts it down in the background, because a runtime must not be dropped inside
@@ -90,6 +107,12 @@ impl BoundSockets {
         Ok(Self { api, peer: PeerSockets::bind(&settings.peer, inherited)? })
     }
 
+    /// Binds all addresses in the settings, except that of the API.
+    pub(crate) fn bind_without_api(settings: &Settings) -> Result<Self, StartError> {
+        let peer = PeerSockets::bind(&settings.peer, &mut SharedSockets::default())?;
+        Ok(Self { api: BoundApi::without_socket(&settings.api), peer })
+    }
+
     /// Returns the API, which does not respond yet.
     pub(crate) fn api(&self) -> &BoundApi {
         &self.api
@@ -109,7 +132,7 @@ impl BoundSockets {
 
 /// Starts a peer and its API. All addresses are bound when this returns. The caller needs a tokio runtime; the peer
 /// runs on its own threads.
-pub async fn start(settings: Settings) -> Result<RunningPeer, StartError> {
+pub async fn start(settings: Settings) -> Result<Peer, StartError> {
     let sockets = BoundSockets::bind(&settings, &mut SharedSockets::default())?;
     start_on(settings, sockets, ready(())).await
 }
@@ -120,27 +143,25 @@ pub(crate) async fn start_on(
     settings: Settings,
     sockets: BoundSockets,
     allowed: impl Future<Output = ()> + Send + 'static,
-) -> Result<RunningPeer, StartError> {
+) -> Result<Peer, StartError> {
     let BoundSockets { api: bound, peer: sockets } = sockets;
-    let service = Builder::new_multi_thread()
-        .worker_threads(SERVICE_THREADS)
-        .thread_name("service")
-        .enable_all()
-        .build()
-        .map_err(StartError::Thread)?;
-    let handle = service.handle().clone();
-    let service = ServiceRuntime(Some(service));
+    let build =
+        || Builder::new_multi_thread().worker_threads(SERVICE_THREADS).thread_name("service").enable_all().build();
+    let service = ServiceRuntime(bound.has_socket().then(build).transpose().map_err(StartError::Thread)?);
     let certificates = settings.certificates();
-    let peer = Peer::start_on(settings.peer.clone(), bound.url(), sockets).await?;
+    let peer = peer::Peer::start_on(settings.peer.clone(), bound.url(), sockets).await?;
     peer.handles().set_settings(&settings.peer, Vec::new(), find_catalog_warnings);
     peer.set_certificate_validity(certificates);
-    peer.add(api::child(peer.handles().clone(), bound.clone(), handle)).await?;
+    if let Some(handle) = service.0.as_ref().map(|runtime| runtime.handle().clone()) {
+        peer.add(api::child(peer.handles().clone(), bound.clone(), handle)).await?;
+    }
     peer.open(allowed);
-    Ok(RunningPeer { peer, api: bound, service })
+    let caller = peer.start_caller();
+    Ok(Peer { peer, api: bound, service, caller, registrations: Registrations::default(), warnings: Vec::new() })
 }
 
-impl RunningPeer {
-    /// Returns the handles for the state of the peer.
+impl Peer {
+    /// Returns the handles for the state of the peer, such as its id and its leader.
     pub fn handles(&self) -> &Handles {
         self.peer.handles()
     }
@@ -150,30 +171,33 @@ impl RunningPeer {
         self.handles().context().events.subscribe()
     }
 
-    /// Returns the address of the API; `None` if it listens on a Unix socket.
+    /// Returns the address of the API; `None` if it is off, or listens on a Unix socket.
     pub fn api_address(&self) -> Option<SocketAddr> {
         self.api.address()
     }
 
     /// Returns the API.
+    #[doc(hidden)]
     pub fn api(&self) -> &BoundApi {
         &self.api
     }
 
-    /// Returns the peer.
-    pub fn peer(&self) -> &Peer {
+    /// Returns the parts of the peer.
+    #[doc(hidden)]
+    pub fn peer(&self) -> &peer::Peer {
         &self.peer
     }
 
-    /// Drains and stops the peer, see [`Peer::stop`]. Returns true if all requests and connections finished in time.
+    /// Drains the registrations of the program and then the listeners, each for up to `peer.drain`, says goodbye to the
+    /// other peers, and stops. Returns true if all requests and connections finished in time.
     pub async fn stop(self) -> bool {
-        self.stop_with(false, ready(())).await
+        self.registrations.drain_and_end_all().await & self.stop_with(false, ready(())).await
     }
 
-    /// Stops the peer like [`RunningPeer::stop`]. With `is_replaced`, its listeners stay open for a process that starts
+    /// Stops the peer like [`Peer::stop`]. With `is_replaced`, its listeners stay open for a process that starts
     /// when this one has ended. `earlier_ended` completes when nothing else keeps this process from ending.
     pub(crate) async fn stop_with(self, is_replaced: bool, earlier_ended: impl Future<Output = ()>) -> bool {
-        let Self { peer, api, service } = self;
+        let Self { peer, api, service, .. } = self;
         let finished = peer.stop_with(is_replaced, earlier_ended).await;
         drop(api);
         service.shut_down().await;
@@ -191,7 +215,7 @@ impl RunningPeer {
     /// Separates the workers, which go on accepting connections, from the rest of the peer. When that has stopped and
     /// released the data folder, another peer can start with the folder and with copies of the sockets.
     pub(crate) fn stop_except_workers(self) -> (ReleasedPeer, FolderRelease) {
-        let Self { peer, api, service } = self;
+        let Self { peer, api, service, .. } = self;
         api.set_socket_path_shared(true);
         let (released, stopped) = peer.release();
         let folder_released = async move {
@@ -283,7 +307,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let settings = load_settings(folder.path(), WORKERS);
         let BoundSockets { peer: sockets, .. } = BoundSockets::bind(&settings, &mut SharedSockets::default()).unwrap();
-        let peer = Peer::start_on(settings.peer, String::new(), sockets).await.unwrap();
+        let peer = peer::Peer::start_on(settings.peer, String::new(), sockets).await.unwrap();
         let mut copies = SharedSockets::default();
         peer.copy_sockets_to(&mut copies).unwrap();
         wait_last_worker(true).await;

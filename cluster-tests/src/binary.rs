@@ -10,8 +10,8 @@ use serde_json::Value;
 /// Environment variable with the path of a binary to test instead of building one.
 const OVERRIDE: &str = "EVENKEEL_TEST_BINARY";
 
-/// The features of released packages: all except `shared-build`.
-const DIST_FEATURES: &str = "docker,mimalloc,otlp,top";
+/// The features of released packages.
+const DIST_FEATURES: &str = "cli,dashboard,docker,mimalloc,otlp,top";
 
 /// Returns the path of `evenkeel`, which is built at the first call.
 pub fn evenkeel() -> PathBuf {
@@ -26,9 +26,18 @@ pub fn evenkeel() -> PathBuf {
 
 /// Returns the path of `test-node`, which cargo built together with the tests.
 pub fn test_node() -> PathBuf {
+    built_with_tests("test-node")
+}
+
+/// Returns the path of `test-service`, which cargo built together with the tests.
+pub fn test_service() -> PathBuf {
+    built_with_tests("test-service")
+}
+
+fn built_with_tests(name: &str) -> PathBuf {
     let own = std::env::current_exe().expect("can get the path of this program");
-    let near = own.ancestors().skip(1).take(2).map(|folder| folder.join("test-node")).find(|file| file.is_file());
-    near.expect("cargo builds test-node before the tests of its package")
+    let near = own.ancestors().skip(1).take(2).map(|folder| folder.join(name)).find(|file| file.is_file());
+    near.expect("cargo builds the programs of a package before its tests")
 }
 
 /// The profile of a build of `evenkeel`.
@@ -64,8 +73,8 @@ fn build_target(kind: &str, name: &str, how: Build) -> PathBuf {
         "--message-format=json",
     ]);
     match how {
-        Build::LikeTests if cfg!(debug_assertions) => {}
-        Build::LikeTests => _ = command.arg("--release"),
+        Build::LikeTests if cfg!(debug_assertions) => _ = command.arg("--features=shared-build"),
+        Build::LikeTests => _ = command.args(["--features=shared-build", "--release"]),
         Build::Dist => _ = command.args(["--profile", "dist", "--no-default-features", "--features", DIST_FEATURES]),
     }
     let output = command.output().expect("cargo runs");

@@ -134,6 +134,12 @@ impl Loopback {
         )
     }
 
+    /// Returns the settings with which a program joins the cluster.
+    pub fn settings_of_transient_peer(&self) -> String {
+        let (seed, key) = (self.addresses[0], self.folder.path().join("cluster.key"));
+        format!("[cluster]\nlisten = '127.0.0.1:0'\nseeds = ['{seed}']\npreset = {:?}\nkey_file = {key:?}", self.preset)
+    }
+
     /// Starts a peer from this program without waiting until it is ready, because that may require other peers.
     pub fn spawn(&self, peer: usize, program: &Path, sections: &str) -> Process {
         let folder = tempfile::tempdir().expect("can create a temporary folder");

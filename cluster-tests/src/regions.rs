@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use evenkeel_core::keys::ClusterKey;
@@ -18,6 +19,7 @@ use crate::network::{Isolation, Namespace};
 use crate::node::TestNode;
 use crate::peer::{CommandOutput, Peer, evenkeel};
 use crate::process::Process;
+use crate::process::Spawn;
 use crate::wait::wait_for;
 use crate::{binary, need, python};
 
@@ -158,6 +160,28 @@ impl Regions {
         }
         let has_leader = |id: &&str| self.json(id, "/api/v1/leader")["leader"].is_object();
         wait_for("a leader", START_TIMEOUT, || ids.iter().all(has_leader).then_some(()));
+    }
+
+    /// Returns the file with the cluster key.
+    pub fn key_file(&self) -> PathBuf {
+        self.folder.path().join("cluster.key")
+    }
+
+    /// Gives a host another address, at which the host `from` in its region reaches it.
+    pub fn add_address(&self, host: &str, from: &str, address: &str) {
+        ip(&self.hosts[host], &format!("address add {address}/32 dev wire"));
+        ip(&self.hosts[from], &format!("route add {address}/32 dev wire"));
+    }
+
+    /// Starts `test-service` on a host, at port 8100 of its private address. Its seed is the peer `eu-1`.
+    pub fn start_service(&self, host: &str, id: &str, pool: &str) -> Process {
+        let (region, key) = (&host[..2], self.key_file());
+        let cluster = format!("listen = '0.0.0.0:7950', seeds = ['198.18.1.1:7940'], key_file = {key:?}");
+        let settings = format!("peer.region = {region:?}\ncluster = {{ {cluster} }}");
+        let spawn = Spawn::new(id, &binary::test_service(), Signal::KILL);
+        let _there = self.visit(host);
+        let spawn = spawn.args([id, pool, &format!("10.99.0.{}:8100", &host[3..]), &settings]);
+        spawn.start(tempfile::tempdir().expect("can create a temporary folder"))
     }
 
     /// Waits until a peer can use this number of nodes.

@@ -2,7 +2,7 @@
 //! of `peer`, without waiting for the parts.
 //!
 //! Each subject, such as `nodes/` or `failover/`, has a folder with its operations, its command, its page and its
-//! metrics. `subjects.rs` lists them. The other folders have what they share:
+//! metrics. `subjects.rs` and `pages.rs` list them. The other folders have what they share:
 //!
 //! | folder | contents |
 //! | --- | --- |
@@ -19,8 +19,10 @@ pub(crate) mod alerts;
 pub(crate) mod bans;
 pub(crate) mod catalog;
 pub(crate) mod certificates;
+#[cfg(feature = "cli")]
 pub(crate) mod client;
 pub(crate) mod compat;
+#[cfg(feature = "dashboard")]
 pub(crate) mod dashboard;
 pub(crate) mod dns;
 pub(crate) mod election;
@@ -30,18 +32,23 @@ pub(crate) mod failover;
 pub(crate) mod health;
 pub(crate) mod history;
 pub(crate) mod instances;
+#[cfg(feature = "dashboard")]
 pub(crate) mod listeners;
 pub(crate) mod membership;
 pub(crate) mod metrics;
 pub(crate) mod nodes;
 pub(crate) mod openapi;
 pub(crate) mod operation;
+#[cfg(feature = "dashboard")]
 pub(crate) mod overview;
+#[cfg(feature = "dashboard")]
+pub(crate) mod pages;
 pub(crate) mod peers;
 pub(crate) mod pools;
 pub(crate) mod problems;
 pub(crate) mod reports;
 pub(crate) mod restart;
+#[cfg(feature = "dashboard")]
 pub(crate) mod routes;
 pub(crate) mod server;
 pub(crate) mod speed_tests;

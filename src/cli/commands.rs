@@ -67,7 +67,7 @@ Not for containers: replace the container instead.")]
     /// List the users of sites or proxies, or set, import or remove them
     Users(users::command::UsersArgs),
     /// Run the health checks of a node now, and show the time of each step
-    CheckNode(nodes::checks::CheckNodeArgs),
+    CheckNode(nodes::check_command::CheckNodeArgs),
     /// Drain a node: stop new requests and wait for active ones to finish on every peer
     Drain(nodes::drain_command::DrainArgs),
     /// Send requests to a drained node again
@@ -145,7 +145,7 @@ impl Command {
             Self::Addresses(args) => block_on(addresses::command::addresses(args, color)),
             Self::Bans(args) => block_on(bans::command::bans(args, color)),
             Self::Users(args) => block_on(users::command::users(args, color)),
-            Self::CheckNode(args) => block_on(nodes::checks::check_node(args, color)),
+            Self::CheckNode(args) => block_on(nodes::check_command::check_node(args, color)),
             Self::Drain(args) => block_on(nodes::drain_command::drain(args)),
             Self::Undrain(args) => block_on(nodes::drain_command::undrain(args)),
             Self::Register(args) => block_on(instances::command::register(args)),
@@ -155,8 +155,8 @@ impl Command {
             Self::Top(args) => crate::api::top::top(args, color),
             Self::Api(args) => block_on(api(args)),
             Self::Health(args) => block_on(health::command::health(args)),
-            Self::Endpoints(args) => block_on(nodes::endpoints::show_endpoints(args, color)),
-            Self::Rebalance(args) => block_on(nodes::rebalance::rebalance(args)),
+            Self::Endpoints(args) => block_on(nodes::balance_commands::show_endpoints(args, color)),
+            Self::Rebalance(args) => block_on(nodes::balance_commands::rebalance(args)),
             Self::Alerts(args) => block_on(alerts::command::alerts(args, color)),
             Self::Events(args) => block_on(events::command::events(args, color)),
             Self::History(args) => block_on(history::command::history(args, color)),

@@ -27,6 +27,9 @@ pub struct SavedFile {
 impl SavedFile {
     /// Reads the value from the last run of this peer. Blocks.
     pub fn load<T: DeserializeOwned + Default>(self, folder: &DataFolder) -> T {
+        if folder.is_none() {
+            return T::default();
+        }
         let read = self.file(folder).read().map_err(|error| error.to_string());
         let parse = |bytes: Vec<u8>| serde_json::from_slice(&bytes).map_err(|error| error.to_string());
         read.and_then(|bytes| bytes.map_or(Ok(T::default()), parse)).unwrap_or_else(|error| {
@@ -78,7 +81,7 @@ impl<T: Serialize + Send + Sync + 'static> FileWriter<T> {
     /// Writes the value now, or as soon as an earlier write has ended.
     pub async fn save(&self) -> Result<(), String> {
         // Until the first change, the file stays as it is, also if it could not be read.
-        if self.value.has_changed().is_ok_and(|has_changed| !has_changed) {
+        if self.folder.is_none() || self.value.has_changed().is_ok_and(|has_changed| !has_changed) {
             return Ok(());
         }
         let (file, folder, value) = (self.file, self.folder.clone(), self.value.clone());

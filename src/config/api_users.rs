@@ -8,7 +8,8 @@ use evenkeel_core::login::Credential;
 use evenkeel_core::model::{Cidr, PoolName, UserName};
 
 /// Role of an API user. From `Viewer` on, each role includes the permissions of the one before it.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+#[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
 pub enum UserRole {
     /// Only register instances in one pool
     Register,

@@ -58,7 +58,7 @@ pub use settings::Settings;
 pub(crate) use sites::SitePlaces;
 pub use sources::{Environment, MachineDefaults, SettingsFlags, SettingsSources, StateFolder};
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use evenkeel_core::settings::{DocumentReader, parse_toml};
@@ -91,6 +91,23 @@ pub fn load_text(text: &str, sources: &SettingsSources) -> Result<LoadedSettings
     read_text(FileKind::Settings, "settings", text, None, sources)
 }
 
+/// A value that a program has given to the builder of its peer, with its section and its key.
+pub(crate) type BuilderValue = (&'static str, &'static str, String);
+
+/// Loads the settings of a peer that a program builds. Without a value for `peer.data_dir`, it has no data folder.
+pub(crate) fn load_for_builder(text: &str, values: &[BuilderValue]) -> Result<LoadedSettings, SettingsError> {
+    let state = StateFolder::Own(PathBuf::new());
+    let machine = MachineDefaults { state, ..MachineDefaults::of_process(&Environment::default()) };
+    read_with_values(
+        FileKind::Settings,
+        "settings",
+        text,
+        None,
+        &SettingsSources { machine, ..Default::default() },
+        values,
+    )
+}
+
 /// Loads the settings from the text of a file in `folder`, whose name in messages is `path`.
 fn read_text(
     kind: FileKind,
@@ -99,10 +116,22 @@ fn read_text(
     folder: Option<&Path>,
     sources: &SettingsSources,
 ) -> Result<LoadedSettings, SettingsError> {
+    read_with_values(kind, path, text, folder, sources, &[])
+}
+
+fn read_with_values(
+    kind: FileKind,
+    path: &str,
+    text: &str,
+    folder: Option<&Path>,
+    sources: &SettingsSources,
+    of_builder: &[BuilderValue],
+) -> Result<LoadedSettings, SettingsError> {
     let path: Arc<str> = Arc::from(path);
     let mut root = parse_toml(&path, text)?;
     let mut reader = DocumentReader::for_file(folder, descriptions::descriptions());
     overrides::apply(&mut reader, &mut root, sources);
+    overrides::apply_builder_values(&mut root, of_builder);
     let parts = OptionalParts::from_document(&root);
     let sites = sites::expand(&mut reader, &mut root);
     short_forms::expand(&mut root);
@@ -116,7 +145,7 @@ fn read_text(
         catalog_warnings::warn_of_catalog(&mut reader, peer);
         if kind == FileKind::Settings {
             addresses::warn_of_missing(&mut reader, all, &sources.machine);
-            references::warn_of_unused_sections(&mut reader, peer);
+            references::warn_of_unused_sections(&mut reader, peer, !of_builder.is_empty());
             missing_parts::warn_of_missing_peer_parts(&mut reader, peer);
         }
         compat::warn_of_confused_strategies(&mut reader, peer.catalog.pools(), &sources.environment);

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use evenkeel_core::settings::{DocumentFault, DocumentReader, DocumentTable, ValueContent, ValueOrigin, find_nearest};
 use zeroize::Zeroizing;
 
+use super::BuilderValue;
 use super::compat;
 use super::descriptions::descriptions;
 use super::sources::{Environment, FILE_VARIABLE, SettingsSources};
@@ -46,6 +47,18 @@ pub(super) fn apply(reader: &mut DocumentReader, root: &mut DocumentTable, sourc
     compat::apply(reader, root, &sources.environment);
     known.extend(compat::variable_names().map(str::to_owned));
     report_unknown_variables(reader, &sources.environment, &known);
+}
+
+/// Sets the keys for which a program has called a method of the builder, if there is such a program.
+pub(super) fn apply_builder_values(root: &mut DocumentTable, values: &[BuilderValue]) {
+    let origin = ValueOrigin::File { path: "Peer::builder".into(), line: 0 };
+    for (section, key, text) in values {
+        // With this section, the peer needs neither a listener nor a pool.
+        root.tables_at(&["catalog"], &origin);
+        for table in root.tables_at(&[section], &origin) {
+            table.set(key, ValueContent::Word(text.clone()).at(&origin));
+        }
+    }
 }
 
 /// Creates an error in an environment variable.

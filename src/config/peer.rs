@@ -62,7 +62,9 @@ impl PeerKeys {
             let message = "only a shell replaces ~ by the home folder, so this is a folder named ~ in the working \
                 directory; write the whole path, and move its files there if it has any";
             s.warn("data_dir", message);
-        } else if let Some(obstacle) = Obstacle::check_new_folder(&self.data_dir) {
+        } else if !self.data_dir.as_os_str().is_empty()
+            && let Some(obstacle) = Obstacle::check_new_folder(&self.data_dir)
+        {
             let consequence = if obstacle.is_read_only() {
                 "the peer cannot store its vote and the catalog"
             } else {

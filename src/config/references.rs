@@ -70,10 +70,10 @@ pub(super) fn report_broken_references(
     }
 }
 
-/// Warns of sections that nothing uses.
-pub(super) fn warn_of_unused_sections(reader: &mut DocumentReader, peer: &PeerSettings) {
+/// Warns of sections that nothing uses. `is_embedded`: a program may call any pool.
+pub(super) fn warn_of_unused_sections(reader: &mut DocumentReader, peer: &PeerSettings, is_embedded: bool) {
     let (pools, nodes) = (reader.referenced_in("pool"), reader.referenced_in("pool.node"));
-    for pool in peer.catalog.pools().iter().filter(|pool| !pools.contains(pool.name.as_str())) {
+    for pool in peer.catalog.pools().iter().filter(|pool| !is_embedded && !pools.contains(pool.name.as_str())) {
         if !pool.nodes.iter().any(|node| nodes.contains(node.id.as_str())) {
             let message = "no listener or route uses this pool, so its nodes are only checked";
             reader.warn(&format!("pool \"{}\"", pool.name), message);

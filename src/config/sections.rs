@@ -104,6 +104,13 @@ impl FileSections {
         for source in self.discover.iter().map(|of| of.source(&peer.id)).filter(|of| !seen.insert(of.clone())) {
             reader.error("discover", format!("two sections read {source}"), "join them into one");
         }
+        if peer.data_dir.as_os_str().is_empty() && !self.driver.is_empty() {
+            reader.error(
+                "driver",
+                "a driver needs a data folder",
+                "call `data_dir` of the builder, or remove the driver",
+            );
+        }
         let proxy = ProxySettings {
             workers: peer.workers,
             listeners: traffic.listeners,

@@ -40,28 +40,29 @@ impl SettingsSources {
 }
 
 /// Options that override the settings file, as written on the command line
-#[derive(Clone, Debug, Default, clap::Args)]
+#[derive(Clone, Debug, Default)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 pub struct SettingsFlags {
     /// Name of the peer, unique in the cluster; overrides peer.id
-    #[arg(long)]
+    #[cfg_attr(feature = "cli", arg(long))]
     pub id: Option<String>,
     /// Region of the peer; overrides peer.region
-    #[arg(long)]
+    #[cfg_attr(feature = "cli", arg(long))]
     pub region: Option<String>,
     /// Address for the API, such as 127.0.0.1:8080; overrides api.listen
-    #[arg(long, value_name = "ADDRESS")]
+    #[cfg_attr(feature = "cli", arg(long, value_name = "ADDRESS"))]
     pub api_listen: Option<String>,
     /// Log level: trace, debug, info, warn or error; overrides log.level
-    #[arg(long, value_name = "LEVEL")]
+    #[cfg_attr(feature = "cli", arg(long, value_name = "LEVEL"))]
     pub log_level: Option<String>,
     /// UDP address to listen on for other peers; overrides cluster.listen
-    #[arg(long, value_name = "ADDRESS")]
+    #[cfg_attr(feature = "cli", arg(long, value_name = "ADDRESS"))]
     pub cluster_listen: Option<String>,
     /// Peers to contact first, separated by commas: 10.0.0.1:7940,10.0.0.2:7940; overrides cluster.seeds
-    #[arg(long, value_name = "ADDRESSES")]
+    #[cfg_attr(feature = "cli", arg(long, value_name = "ADDRESSES"))]
     pub seeds: Option<String>,
     /// File with the cluster key; overrides cluster.key_file
-    #[arg(long, value_name = "FILE")]
+    #[cfg_attr(feature = "cli", arg(long, value_name = "FILE"))]
     pub key_file: Option<String>,
 }
 

@@ -271,6 +271,7 @@ impl<'p> PartBuilder<'p> {
         let Some((cluster, of_cluster)) = self.cluster.zip(self.settings.cluster.as_ref()) else { return };
         let ClusterHandles { name, preset, advertise, api, link, gossip: counts, .. } = cluster.handles.clone();
         let (saved, has_pools) = (&self.resources.saved, !self.settings.catalog.pools().is_empty());
+        let is_transient = self.settings.is_transient();
         let electors = saved.electors.values().map(|of| gossip::Seed::Address(of.address));
         let settings = GossipSettings {
             cluster: name,
@@ -279,7 +280,12 @@ impl<'p> PartBuilder<'p> {
             advertise,
             api,
             public_addresses: self.settings.dns.as_ref().map(|dns| dns.public_addresses.clone()).unwrap_or_default(),
-            setup: gossip::PeerSetup { preset, has_pools, has_joined: of_cluster.founders == Founders::Nobody },
+            setup: gossip::PeerSetup {
+                preset,
+                has_pools,
+                has_joined: of_cluster.founders == Founders::Nobody,
+                is_transient,
+            },
             seeds: of_cluster.seeds.iter().cloned().chain(electors).collect(),
             timing: GossipTiming::from_preset(preset),
         };
@@ -287,8 +293,9 @@ impl<'p> PartBuilder<'p> {
         self.children.extend([
             gossip_child(self.context, GossipSetup { settings, link, inbox, counts, incarnations }),
             drain_start_times_child(self.context),
-            founding_child(self.context, &of_cluster.founders, &of_cluster.seeds, advertise),
         ]);
+        let founding = || founding_child(self.context, &of_cluster.founders, &of_cluster.seeds, advertise);
+        self.children.extend((!is_transient).then(founding));
         self.children.extend(saved_electors::children(self.context, &saved.folder, &saved.electors));
     }
 

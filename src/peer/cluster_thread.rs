@@ -17,7 +17,8 @@ pub(super) struct ClusterThread {
     pub(super) alive: oneshot::Sender<()>,
     pub(super) runtime: runtime::Handle,
     /// `None`: a simulation runs the parts on its own thread.
-    pub(super) thread: Option<thread::JoinHandle<()>>,
+    /// Its channel closes when the thread has nothing left to do.
+    pub(super) thread: Option<(thread::JoinHandle<()>, oneshot::Receiver<()>)>,
 }
 
 impl ClusterThread {
@@ -33,6 +34,7 @@ impl ClusterThread {
         let runtime = runtime::Builder::new_current_thread().enable_all().on_thread_start(sys::reset_priority).build();
         let runtime = runtime.map_err(PeerStartError::Thread)?;
         let handle = runtime.handle().clone();
+        let (ended, has_ended) = oneshot::channel::<()>();
         let thread = thread::Builder::new()
             .name("cluster".to_owned())
             .spawn(move || {
@@ -42,9 +44,13 @@ impl ClusterThread {
                     let _ = started.send(supervisor.await);
                     let _ = is_alive.await;
                 });
+                drop((runtime, ended));
             })
             .map_err(PeerStartError::Thread)?;
         let supervisor = has_started.await.unwrap_or_else(|_| Err("its thread ended".to_owned()));
-        Ok((Self { alive, runtime: handle, thread: Some(thread) }, supervisor.map_err(PeerStartError::Supervisor)?))
+        Ok((
+            Self { alive, runtime: handle, thread: Some((thread, has_ended)) },
+            supervisor.map_err(PeerStartError::Supervisor)?,
+        ))
     }
 }

@@ -1,6 +1,5 @@
 //! The running control plane of a peer, and its orderly end.
 
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use evenkeel_cluster::catalog::CatalogHandle;
@@ -9,7 +8,6 @@ use evenkeel_cluster::secrets::Secrets;
 use evenkeel_cluster::supervise::Supervisor;
 use evenkeel_control::history::{ClusterEventRecorder, History};
 use evenkeel_control::limits::LimitsHandle;
-use evenkeel_core::sys::spawn_blocking;
 use tokio::time::{Sleep, sleep};
 
 use super::cluster::ClusterLink;
@@ -56,7 +54,9 @@ impl ControlPlane {
             let _ = runtime.spawn(async move { handles.link.close().await }).await;
         }
         drop(alive);
-        // The thread has nothing left to do, and if it panicked, that was logged.
-        let _ = spawn_blocking(move || thread.map(JoinHandle::join)).await;
+        if let Some((thread, has_ended)) = thread {
+            // If the thread panicked, that was logged.
+            let _ = (has_ended.await, thread.join());
+        }
     }
 }

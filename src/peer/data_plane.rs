@@ -44,8 +44,7 @@ pub(super) struct DataPlane {
     pub(super) geo: GeoCell,
     pub(super) limiter: Arc<Limiter>,
     traces: Option<Arc<Tracer>>,
-    /// Queue for signs of failed nodes, which a simulation sends in place of the workers.
-    #[cfg(feature = "simulation")]
+    /// Queue for signs of failed nodes, which the calls of a program and a simulation send too.
     pub(super) suspects: mpsc::Sender<TrafficFailure>,
     pub(super) phase: watch::Sender<TrafficPhase>,
     /// The floating addresses that another peer has just taken.
@@ -96,7 +95,6 @@ impl DataPlane {
             geo: GeoCell::default(),
             limiter: Arc::clone(limiter),
             traces: traces.clone(),
-            #[cfg(feature = "simulation")]
             suspects: suspects.clone(),
             phase: watch::Sender::new(TrafficPhase::Starting),
             moved_addresses: watch::Sender::default(),
@@ -124,7 +122,8 @@ impl DataPlane {
             running: Arc::clone(&plane.running),
             relieved: Arc::clone(&plane.relieved),
         };
-        let count = if sys::simulation::is_simulated() { 0 } else { plane.settings.workers.get() };
+        let needs_none = settings.is_transient() && plane.settings.listeners.is_empty();
+        let count = if needs_none || sys::simulation::is_simulated() { 0 } else { plane.settings.workers.get() };
         (plane, (0..count).map(|index| worker_child(index, shared.clone())).collect())
     }
 

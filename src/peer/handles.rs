@@ -1,6 +1,6 @@
 //! Handles to a running peer, for other parts of the process such as the API. Reading them is cheap and never blocks.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -93,6 +93,11 @@ impl Handles {
     /// Returns the context that all parts of the peer share.
     pub(crate) fn context(&self) -> &PeerContext {
         self.catalog.context()
+    }
+
+    /// Returns the address at which other peers reach this machine; without a cluster, loopback.
+    pub(crate) fn ip(&self) -> IpAddr {
+        self.cluster.as_ref().map_or(Ipv4Addr::LOCALHOST.into(), |cluster| cluster.advertise.ip().to_canonical())
     }
 
     /// Returns what the peer knows about its cluster now.

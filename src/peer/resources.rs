@@ -53,12 +53,17 @@ impl PeerResources {
         let traces = settings.proxy.traces.clone().map(|settings| Tracer::open(settings, &own)).transpose()?;
         let tls = NodeTlsCell::from(NodeTls::new(tls::client_configs_with_system_roots()?, &settings.tls)?);
         let to_load = Arc::clone(settings);
-        let saved = spawn_blocking(move || SavedState::load(&to_load)).await;
+        let load = move || SavedState::load(&to_load);
+        // A blocking thread would stay in the runtime of the program for a while.
+        let saved = if settings.is_transient() { Ok(load()) } else { spawn_blocking(load).await };
         let (saved, applied) = saved.map_err(|error| PeerStartError::Thread(io::Error::other(error)))??;
         let (context, view_queue) = PeerContext::new(own, applied);
         // This comes before gossip starts, or another peer could take its turn to restart.
         context.state.update(|state| state.report.is_restarting = is_restart);
-        let on_disk = settings.history.map(|settings| (settings, saved.folder.path().join(HISTORY_FOLDER)));
+        let on_disk = settings
+            .history
+            .filter(|_| !saved.folder.is_none())
+            .map(|settings| (settings, saved.folder.path().join(HISTORY_FOLDER)));
         let history = History::new(settings.id.clone(), context.events.clone(), on_disk);
         let (speed, listeners) = (watch::Sender::new(Arc::new(settings.speed.clone())), PeerListeners::new(listeners));
         Ok((Self { context, history, speed, listeners, dns, traces, tls, saved }, view_queue))

@@ -3,12 +3,16 @@
 use std::future::ready;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use evenkeel_cluster::carry::Paths;
 use evenkeel_cluster::supervise::{AddChildError, ChildSpec};
 use evenkeel_control::dns::{DnsHandle, DnsSettings, DnsSockets};
 use evenkeel_control::speed_test::PeerSpeedSettings;
 use evenkeel_core::sys::{self, SharedSockets};
+use evenkeel_core::telemetry::events::EventLog;
+use evenkeel_proxy::call::Caller;
+use tokio::runtime;
 use tokio::sync::watch;
 
 use super::control_plane::ControlPlane;
@@ -62,6 +66,34 @@ impl Peer {
     /// Returns the handles to this peer.
     pub fn handles(&self) -> &Handles {
         &self.handles
+    }
+
+    /// Returns the runtime of the cluster thread. Its tasks end with the peer.
+    pub(crate) fn runtime(&self) -> &runtime::Handle {
+        &self.control.thread.runtime
+    }
+
+    /// Creates the caller for the program that embeds this peer. When the peer ends, so do its calls and the
+    /// subscriptions to its events.
+    pub(crate) fn start_caller(&self) -> Arc<Caller> {
+        struct EndGuard(Arc<Caller>, EventLog);
+        impl Drop for EndGuard {
+            fn drop(&mut self) {
+                self.0.stop();
+                self.1.close();
+            }
+        }
+        let (Handles { view, tls, .. }, DataPlane { suspects, settings, .. }) = (&self.handles, &self.data);
+        let caller =
+            Arc::new(Caller::new(view.clone(), tls.clone(), suspects.clone(), self.handles.ip(), settings.idle));
+        let guard = Box::new(EndGuard(Arc::clone(&caller), self.handles.context().events.clone()));
+        self.runtime().spawn(async move { guard.0.close_unusable_connections().await });
+        caller
+    }
+
+    /// Returns the time that requests get to finish when the peer stops.
+    pub(crate) fn drain_time(&self) -> Duration {
+        self.data.settings.drain
     }
 
     /// Adds a supervised part to the peer. It stops before those that were added earlier.

@@ -47,17 +47,21 @@ pub(super) struct SavedState {
 impl SavedState {
     /// Opens the data folder of a peer, and reads the saved state and the catalog to begin with. Blocks.
     pub(super) fn load(settings: &PeerSettings) -> Result<(Self, AppliedCatalog), PeerStartError> {
-        let folder = DataFolder::open_and_lock(&settings.data_dir)?;
+        let folder =
+            if settings.is_transient() { DataFolder::none() } else { DataFolder::open_and_lock(&settings.data_dir)? };
         if let Some(failing) = folder.disk_error() {
             tracing::error!(
                 failing,
                 "Cannot write to the data folder. This peer serves traffic, but it does not vote and saves nothing."
             );
-        } else if let Err(error) = prepare_folder(&folder, settings.cluster.as_ref()) {
+        } else if !folder.is_none()
+            && let Err(error) = prepare_folder(&folder, settings.cluster.as_ref())
+        {
             tracing::error!(%error, "Cannot remove the previous cluster from the data folder");
         }
         let store = ElectionStore::new(folder.create_subfolder(ELECTION_FOLDER));
         let store = match folder.disk_error() {
+            None if folder.is_none() => store.into_memory(),
             None => store,
             Some(failing) => store.into_read_only(failing),
         };
@@ -76,7 +80,11 @@ impl SavedState {
         let own_cookie_key = shared.is_none().then(|| load_or_create_own_cookie_key(&folder)).flatten();
         let keys = shared.as_ref().or(own_cookie_key.as_ref()).ok_or(PeerStartError::NoRandom)?;
         let cookie_keys = CookieKeysCell::from(CookieKeys::from_key_ring(keys));
-        let versions = VersionStore::new(folder.create_subfolder("catalog"));
+        let versions = if folder.is_none() {
+            VersionStore::default()
+        } else {
+            VersionStore::new(folder.create_subfolder("catalog"))
+        };
         let (names, alerts) = (Arc::new(HOST_ADDRESSES.load(&folder)), Arc::new(OWN_ALERTS.load(&folder)));
         let (secrets, discovered) = (load_secrets(&folder), DISCOVERED.load(&folder));
         let (clients, electors) = (SavedClients::load(&folder), Arc::new(ELECTORS.load(&folder)));

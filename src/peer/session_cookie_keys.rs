@@ -114,6 +114,9 @@ fn has_asked_other_peers(secrets: &Secrets) -> bool {
 /// Returns the key for session cookies that only this peer has, and creates it on first use. If it cannot be saved,
 /// sessions end with the process. Blocks.
 pub(super) fn load_or_create_own_cookie_key(folder: &DataFolder) -> Option<KeyRing> {
+    if folder.is_none() {
+        return ClusterKey::generate().map(KeyRing::of);
+    }
     let file = DurableFile::new(folder.path(), FILE, KEY_FILE_BYTES_MAX);
     match file.read() {
         Ok(None) => {}

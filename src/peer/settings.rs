@@ -34,7 +34,8 @@ pub struct PeerSettings {
     pub id: PeerId,
     /// Region of the peer.
     pub region: RegionName,
-    /// Folder for persistent data. It is created if it is missing. No other peer may use the same folder.
+    /// Folder for persistent data. It is created if it is missing. No other peer may use the same folder. Empty: the peer
+    /// is transient.
     pub data_dir: PathBuf,
     /// Settings of the data plane.
     pub proxy: ProxySettings,
@@ -112,6 +113,11 @@ impl ClusterSettings {
 }
 
 impl PeerSettings {
+    /// Returns true if the peer has no data folder, so that it keeps nothing and never votes.
+    pub fn is_transient(&self) -> bool {
+        self.data_dir.as_os_str().is_empty()
+    }
+
     /// Applies the rules for nodes on Unix sockets to this process.
     pub fn apply_node_socket_rules(&self) {
         let nodes = self.catalog.nodes().filter_map(|(_, node)| node.address.host.socket_path());

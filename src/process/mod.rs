@@ -33,7 +33,7 @@ use crate::config::{LoadedSettings, Settings, SettingsSources};
 use crate::peer::Handles;
 use crate::signals::RequestSignals;
 use crate::start::{BoundSockets, start_on};
-use crate::{RunningPeer, StartError};
+use crate::{Peer, StartError};
 
 pub(crate) use launcher::{is_launcher, run_launcher};
 
@@ -74,7 +74,7 @@ async fn start(
     sources: SettingsSources,
     stored: SharedSockets,
     predecessor: Option<&Predecessor>,
-) -> Result<(PeerProcess, RunningPeer), CliError> {
+) -> Result<(PeerProcess, Peer), CliError> {
     // This comes before the settings, which can take a while to load. Until then, SIGHUP would end the process, and
     // systemd does not start it again after that signal.
     let signals = RequestSignals::install()?;

@@ -18,7 +18,7 @@ use evenkeel_core::model::{ListenerName, PoolName};
 use evenkeel_proxy::{ListenersError, OpenListener, ProxySettings};
 
 use super::file_watcher::{FileStamp, FileWatcher};
-use crate::RunningPeer;
+use crate::Peer;
 use crate::config::{self, DocumentFault, LoadedSettings, Settings, SettingsError, SettingsSources};
 use crate::peer::{ClusterSettings, PeerSettings};
 
@@ -80,7 +80,7 @@ impl SettingsReloader {
     }
 
     /// Reads the settings again, and applies those that need no restart.
-    pub(crate) fn reload(&mut self, cause: ReloadCause, running: &RunningPeer) {
+    pub(crate) fn reload(&mut self, cause: ReloadCause, running: &Peer) {
         running.peer().reopen_logs();
         // Later writes to the files count as another change.
         self.watch.store_stamps();
@@ -124,7 +124,7 @@ impl SettingsReloader {
         &mut self,
         new_settings: &Settings,
         cause: ReloadCause,
-        running: &RunningPeer,
+        running: &Peer,
     ) -> Result<Vec<&'static str>, ListenersError> {
         let has_new_listeners = self.settings.peer.proxy.listeners != new_settings.peer.proxy.listeners;
         let bound = has_new_listeners.then(|| running.peer().bind(&new_settings.peer.proxy.listeners));
@@ -176,7 +176,7 @@ impl SettingsReloader {
     }
 
     /// Applies the TLS profiles for nodes. Returns true if they have changed.
-    fn apply_tls_profiles(&mut self, new_settings: &Settings, running: &RunningPeer) -> bool {
+    fn apply_tls_profiles(&mut self, new_settings: &Settings, running: &Peer) -> bool {
         if self.settings.peer.tls == new_settings.peer.tls {
             return false;
         }
@@ -191,7 +191,7 @@ impl SettingsReloader {
     }
 
     /// Applies `carry_to`. Returns true if it has changed.
-    fn apply_carry_rules(&mut self, new_settings: &Settings, running: &RunningPeer) -> bool {
+    fn apply_carry_rules(&mut self, new_settings: &Settings, running: &Peer) -> bool {
         if self.settings.peer.carry_to == new_settings.peer.carry_to {
             return false;
         }
@@ -202,7 +202,7 @@ impl SettingsReloader {
     }
 
     /// Applies the GeoIP database. Returns true if it has changed.
-    fn apply_geoip(&mut self, new_settings: &Settings, running: &RunningPeer) -> bool {
+    fn apply_geoip(&mut self, new_settings: &Settings, running: &Peer) -> bool {
         if self.settings.peer.geo == new_settings.peer.geo {
             return false;
         }
@@ -216,7 +216,7 @@ impl SettingsReloader {
     }
 
     /// Applies the drivers. Returns true if they have changed.
-    fn apply_drivers(&mut self, new_settings: &Settings, running: &RunningPeer) -> bool {
+    fn apply_drivers(&mut self, new_settings: &Settings, running: &Peer) -> bool {
         if self.settings.peer.drivers == new_settings.peer.drivers {
             return false;
         }
@@ -228,7 +228,7 @@ impl SettingsReloader {
     }
 
     /// Applies the webhooks and commands. Returns true if they have changed.
-    fn apply_receivers(&mut self, new_settings: &Settings, running: &RunningPeer) -> bool {
+    fn apply_receivers(&mut self, new_settings: &Settings, running: &Peer) -> bool {
         if self.settings.peer.receivers == new_settings.peer.receivers {
             return false;
         }
@@ -239,7 +239,7 @@ impl SettingsReloader {
     }
 
     /// Applies the OpenID providers and the issuers of tokens. Returns true if they have changed.
-    fn apply_providers(&mut self, new_settings: &Settings, running: &RunningPeer) -> bool {
+    fn apply_providers(&mut self, new_settings: &Settings, running: &Peer) -> bool {
         if self.settings.peer.providers == new_settings.peer.providers {
             return false;
         }
@@ -250,7 +250,7 @@ impl SettingsReloader {
     }
 
     /// Applies the users and certificates of the API. Returns true if the settings of the API have changed.
-    fn apply_api(&mut self, new_settings: &Settings, running: &RunningPeer) -> bool {
+    fn apply_api(&mut self, new_settings: &Settings, running: &Peer) -> bool {
         if self.settings.api == new_settings.api {
             return false;
         }
@@ -271,7 +271,7 @@ impl SettingsReloader {
     }
 
     /// Applies the settings of speed tests. Returns true if they have changed.
-    fn apply_speed_test(&mut self, new_settings: &Settings, running: &RunningPeer) -> bool {
+    fn apply_speed_test(&mut self, new_settings: &Settings, running: &Peer) -> bool {
         if self.settings.peer.speed == new_settings.peer.speed {
             return false;
         }
@@ -282,7 +282,7 @@ impl SettingsReloader {
     }
 
     /// Applies the names for DNS answers. Returns true if they have changed.
-    fn apply_dns(&mut self, read: &Settings, running: &RunningPeer) -> bool {
+    fn apply_dns(&mut self, read: &Settings, running: &Peer) -> bool {
         let (Some(old), Some(new)) = (&mut self.settings.peer.dns, &read.peer.dns) else { return false };
         if (old.rate_limit, &old.names) == (new.rate_limit, &new.names) {
             return false;
@@ -294,7 +294,7 @@ impl SettingsReloader {
     }
 
     /// Applies the cluster keys or certificates, and the keys of session cookies. Returns true if they have changed.
-    fn apply_cluster_keys(&mut self, new_settings: &Settings, running: &RunningPeer) -> bool {
+    fn apply_cluster_keys(&mut self, new_settings: &Settings, running: &Peer) -> bool {
         let (Some(old), Some(new)) = (&mut self.settings.peer.cluster, &new_settings.peer.cluster) else {
             return false;
         };
@@ -319,7 +319,7 @@ impl SettingsReloader {
         &mut self,
         new_settings: &Settings,
         pending_file: Option<&JsonObject>,
-        running: &RunningPeer,
+        running: &Peer,
     ) -> CatalogReload {
         let now = &mut self.settings.peer;
         let follows = now.follow_file;

@@ -13,7 +13,7 @@ use evenkeel_core::view::{AttemptedNodes, LocalStatus, NodeView, PickRequest, Pi
 use super::http::retry::AttemptError;
 use super::listener_counters::increment;
 use super::pick::pick_next_now;
-use super::worker::Worker;
+use crate::pick::PickSource;
 
 /// Time after the first failed connection from which on further attempts count as retries. Each node that does not
 /// respond takes `connect_timeout`, and no client waits for all nodes of a large pool.
@@ -162,11 +162,16 @@ impl Attempts {
     }
 
     /// Returns true if another healthy node can take the request or connection now, instead of `node`.
-    pub(crate) fn can_switch_node(&self, worker: &Worker, node: &PickedNode, pick_request: &PickRequest<'_>) -> bool {
+    pub(crate) fn can_switch_node(
+        &self,
+        source: &impl PickSource,
+        node: &PickedNode,
+        pick_request: &PickRequest<'_>,
+    ) -> bool {
         let mut attempted = self.nodes.clone();
         attempted.add(node);
         self.has_healthy_alternative(node, pick_request.role)
-            && pick_next_now(worker, pick_request, &attempted).is_ok_and(|next| is_healthy(next.node()))
+            && pick_next_now(source, pick_request, &attempted).is_ok_and(|next| is_healthy(next.node()))
     }
 
     /// Returns the time limit of an attempt at `node`, if `remaining` is left for all attempts. As long as another

@@ -75,6 +75,11 @@ pub(crate) enum ConnectError {
 }
 
 impl ConnectError {
+    /// Converts the error of a socket that could not be connected to this address.
+    pub(crate) fn from_socket(error: io::Error, address: SocketAddr) -> Self {
+        if ProbeError::from_connect(&error, address).is_own() { Self::Own(error) } else { Self::Failed(error) }
+    }
+
     /// Converts the error of a connection through another peer, which had `connect_timeout` for it.
     pub(crate) fn from_carrier(error: CarryError, connect_timeout: Duration) -> Self {
         match error {
@@ -274,7 +279,7 @@ pub(crate) async fn connect_or_fail_early(
 }
 
 /// Returns the time after which a node is blamed for a connection that it has `limit` for. A path has failed by then.
-fn opening_timeout(node: &NodeView, limit: Duration) -> Duration {
+pub(crate) fn opening_timeout(node: &NodeView, limit: Duration) -> Duration {
     if node.node.is_carried { limit.saturating_add(PATH_SILENCE_MAX) } else { limit }
 }
 
@@ -337,13 +342,9 @@ async fn connect_to_address(
     proxy_header: Option<&[u8]>,
     scratch: &ScratchBuffer,
 ) -> Result<Stream, ConnectError> {
-    let stream = sys::connect_with_delayed_ack(host, address).await.map_err(|error| {
-        if ProbeError::from_connect(&error, address).is_own() {
-            ConnectError::Own(error)
-        } else {
-            ConnectError::Failed(error)
-        }
-    })?;
+    let stream = sys::connect_with_delayed_ack(host, address)
+        .await
+        .map_err(|error| ConnectError::from_socket(error, address))?;
     sys::tune_connection(&stream);
     greet_node(Stream::Plain(stream), tls, proxy_header, scratch).await
 }

@@ -11,11 +11,13 @@
 //!    another attempt follows a failed one.
 //! 5. `copy/` moves the bytes.
 //!
-//! `explain/` does steps 1 to 3 with the same code, and sends nothing.
+//! `explain/` does steps 1 to 3 with the same code, and sends nothing. `call/` does steps 3 and 4 for a program that
+//! embeds the peer, on its threads.
 
 pub mod access_log;
 mod attempts;
 mod buffer;
+pub mod call;
 mod carried;
 mod client_disconnect;
 mod connect;

@@ -1,14 +1,18 @@
 //! Picks a node for a request or connection, and queues it if every node is full.
 
 use std::ptr;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicU64, fence};
 use std::time::Duration;
 
 use evenkeel_core::balance::{PoolActivity, QueueFullError};
+use evenkeel_core::model::{AdminState, PoolName};
 use evenkeel_core::sys;
+use evenkeel_core::sys::Rng;
 use evenkeel_core::view::{AttemptedNodes, PickRequest, PickedNode, PoolView, UnavailableError, View};
+use evenkeel_core::view::{NodeView, PickContext};
 use tokio::time::{sleep_until, timeout, timeout_at};
 
 use super::listen::OpenListener;
@@ -38,8 +42,39 @@ pub(crate) enum NoNodeError {
     Waking,
 }
 
-/// Picks a node of the pool for traffic of a listener. If necessary, waits for a slot, for a node that accepts writes,
-/// or for the first node of a pool that is asleep. The function `is_browser` says whether the client can show a page.
+/// The source of views and random numbers for picks: a worker, or the caller of a program.
+pub(crate) trait PickSource {
+    /// Calls the function `ask` with the current view of the nodes.
+    fn with_view<T>(&self, ask: impl FnOnce(&View) -> T) -> T;
+
+    fn with_rng<T>(&self, draw: impl FnOnce(&mut Rng) -> T) -> T;
+
+    /// Returns the current state of the pool with this name.
+    fn current_pool(&self, name: &PoolName) -> Option<Arc<PoolView>> {
+        self.with_view(|view| view.pool(name).map(Arc::clone))
+    }
+
+    /// Returns true if a picked node may still get traffic: it is in the view, and it is not drained, or the session of
+    /// this client may stay there.
+    fn may_still_use(&self, node: &NodeView, ask: &PickContext) -> bool {
+        let serves = |current: &NodeView| current.state.admin == AdminState::Enabled || ask.stays_at(current);
+        self.with_view(|view| {
+            view.node_by_key(node.key).is_some_and(|(_, of)| Arc::ptr_eq(&of.live, &node.live) && serves(of))
+        })
+    }
+}
+
+impl<S: PickSource> PickSource for Rc<S> {
+    fn with_view<T>(&self, ask: impl FnOnce(&View) -> T) -> T {
+        S::with_view(self, ask)
+    }
+
+    fn with_rng<T>(&self, draw: impl FnOnce(&mut Rng) -> T) -> T {
+        S::with_rng(self, draw)
+    }
+}
+
+/// Picks a node like [`pick_or_queue`], and counts a failure for the listener.
 pub(crate) async fn pick_or_wait(
     worker: &Worker,
     listener: &OpenListener,
@@ -47,41 +82,54 @@ pub(crate) async fn pick_or_wait(
     attempted: &AttemptedNodes,
     is_browser: impl FnOnce() -> bool,
 ) -> Result<PickedNode, NoNodeError> {
-    let mut picked = pick_now(worker, pick_request, attempted);
+    let counts = &listener.failures;
+    pick_or_queue(worker, pick_request, attempted, is_browser).await.inspect_err(|error| match error {
+        NoNodeError::Unusable if !worker.was_pool_replaced(listener, pick_request.pool) => increment(&counts.no_node),
+        NoNodeError::QueueFull => increment(&counts.queue_full),
+        NoNodeError::QueueTimeout => increment(&counts.timeouts_queue),
+        NoNodeError::OverCapacity => increment(&counts.over_capacity),
+        NoNodeError::NoPrimary => increment(&counts.no_primary),
+        NoNodeError::Unusable | NoNodeError::Waking => {}
+    })
+}
+
+/// Picks a node of the pool. If necessary, waits for a slot, for a node that accepts writes,
+/// or for the first node of a pool that is asleep. The function `is_browser` says whether the client can show a page.
+pub(crate) async fn pick_or_queue(
+    source: &impl PickSource,
+    pick_request: &PickRequest<'_>,
+    attempted: &AttemptedNodes,
+    is_browser: impl FnOnce() -> bool,
+) -> Result<PickedNode, NoNodeError> {
+    let mut picked = pick_now(source, pick_request, attempted);
     if matches!(picked, Err(UnavailableError::NoNode))
-        && let Some(pool) = worker.current_pool(pick_request.pool).filter(|pool| pool.pool.is_asleep())
+        && let Some(pool) = source.current_pool(pick_request.pool).filter(|pool| pool.pool.is_asleep())
         && let Some(scaling) = &pool.pool.scaling
     {
         pool.live.is_wanted.store(true, Relaxed);
         if scaling.wake_page && is_browser() {
             return Err(NoNodeError::Waking);
         }
-        picked = Box::pin(wait_for_first_node(worker, &pool, scaling.wake_timeout, pick_request, attempted)).await;
+        picked = Box::pin(wait_for_first_node(source, &pool, scaling.wake_timeout, pick_request, attempted)).await;
     }
     match picked {
         Ok(picked) => Ok(picked),
-        Err(UnavailableError::NoNode) => {
-            if !worker.was_pool_replaced(listener, pick_request.pool) {
-                increment(&listener.failures.no_node);
-            }
-            Err(NoNodeError::Unusable)
-        }
+        Err(UnavailableError::NoNode) => Err(NoNodeError::Unusable),
         Err(UnavailableError::OverCapacity) => {
-            increment(&listener.failures.over_capacity);
-            if let Some(pool) = worker.current_pool(pick_request.pool) {
+            if let Some(pool) = source.current_pool(pick_request.pool) {
                 count_rejection(&pool.live, &pool.live.turned_away_over_capacity);
             }
             Err(NoNodeError::OverCapacity)
         }
         Err(lacking @ (UnavailableError::Full | UnavailableError::NoPrimary)) => {
-            Box::pin(wait_for_node(worker, listener, pick_request, attempted, lacking)).await
+            Box::pin(wait_for_node(source, pick_request, attempted, lacking)).await
         }
     }
 }
 
 /// Waits until the first node of a pool that is asleep is up. Meanwhile, the control plane asks the leader for it.
 async fn wait_for_first_node(
-    worker: &Worker,
+    source: &impl PickSource,
     pool: &PoolView,
     max_wait: Duration,
     pick_request: &PickRequest<'_>,
@@ -91,7 +139,7 @@ async fn wait_for_first_node(
     let _position = pool.live.waking.wait(pool.pool.queue).map_err(|QueueFullError| UnavailableError::NoNode)?;
     loop {
         sleep_until(deadline.min(sys::now() + CHECK_INTERVAL).into()).await;
-        match pick_now(worker, pick_request, attempted) {
+        match pick_now(source, pick_request, attempted) {
             Err(UnavailableError::NoNode) if sys::now() < deadline => pool.live.is_wanted.store(true, Relaxed),
             picked => return picked,
         }
@@ -106,11 +154,11 @@ fn count_rejection(pool: &PoolActivity, of_cause: &AtomicU64) {
 
 /// Picks a node without waiting. Fails while other requests are queued, because a new request must not overtake them.
 pub(crate) fn pick_now(
-    worker: &Worker,
+    source: &impl PickSource,
     pick_request: &PickRequest<'_>,
     attempted: &AttemptedNodes,
 ) -> Result<PickedNode, UnavailableError> {
-    try_pick(worker, pick_request, attempted, |view| {
+    try_pick(source, pick_request, attempted, |view| {
         let pool = view.pool(pick_request.pool).ok_or(UnavailableError::NoNode)?;
         if pool.live.queue.is_empty() { Ok(()) } else { Err(UnavailableError::Full) }
     })
@@ -119,11 +167,11 @@ pub(crate) fn pick_now(
 /// Picks a node without waiting, for a request that had one before. It does not yield to queued requests: most of them
 /// came later, and all of them may wait for the same node, because their sessions belong to it.
 pub(crate) fn pick_next_now(
-    worker: &Worker,
+    source: &impl PickSource,
     pick_request: &PickRequest<'_>,
     attempted: &AttemptedNodes,
 ) -> Result<PickedNode, UnavailableError> {
-    try_pick(worker, pick_request, attempted, |_| Ok(()))
+    try_pick(source, pick_request, attempted, |_| Ok(()))
 }
 
 /// Picks a node and takes a slot there, unless the function `check` returns an error for the view.
@@ -131,23 +179,23 @@ pub(crate) fn pick_next_now(
 /// A node that is removed or drained is stopped once nothing is in flight there, and that may have been checked just
 /// before this slot was taken. So a newer view is checked too.
 fn try_pick(
-    worker: &Worker,
+    source: &impl PickSource,
     pick_request: &PickRequest<'_>,
     attempted: &AttemptedNodes,
     check: impl Fn(&View) -> Result<(), UnavailableError>,
 ) -> Result<PickedNode, UnavailableError> {
     loop {
-        let (picked, by) = worker.with_view(|view| {
+        let (picked, by) = source.with_view(|view| {
             let picked = check(view);
             let picked = picked.and_then(|()| {
-                view.pick_node_with_clock(pick_request, attempted, &mut worker.rng.borrow_mut(), sys::now)
+                source.with_rng(|rng| view.pick_node_with_clock(pick_request, attempted, rng, sys::now))
             });
             (picked, ptr::from_ref(view))
         });
         let picked = picked?;
         // Either this slot is visible when a view without this node is published, or that view is visible here.
         fence(SeqCst);
-        if worker.with_view(|now| ptr::eq(now, by)) || worker.may_still_use(picked.node(), &pick_request.ask) {
+        if source.with_view(|now| ptr::eq(now, by)) || source.may_still_use(picked.node(), &pick_request.ask) {
             tracing::debug!(
                 pool = %pick_request.pool,
                 node = %picked.node().node.id,
@@ -163,13 +211,12 @@ fn try_pick(
 /// Waits in the queue until a node has a free slot, or until the pool has a primary. If the other one is missing
 /// afterwards, waits in the queue for that.
 async fn wait_for_node(
-    worker: &Worker,
-    listener: &OpenListener,
+    source: &impl PickSource,
     pick_request: &PickRequest<'_>,
     attempted: &AttemptedNodes,
     mut lacking: UnavailableError,
 ) -> Result<PickedNode, NoNodeError> {
-    let Some(pool) = worker.current_pool(pick_request.pool) else { return Err(NoNodeError::Unusable) };
+    let Some(pool) = source.current_pool(pick_request.pool) else { return Err(NoNodeError::Unusable) };
     let deadline = sys::now() + pool.pool.queue_timeout;
     loop {
         let (line, rejected) = if lacking == UnavailableError::NoPrimary {
@@ -178,7 +225,6 @@ async fn wait_for_node(
             (&pool.live.queue, &pool.live.turned_away_queue_full)
         };
         let reject = || {
-            increment(&listener.failures.queue_full);
             count_rejection(&pool.live, rejected);
             Err(NoNodeError::QueueFull)
         };
@@ -193,13 +239,13 @@ async fn wait_for_node(
             Err(QueueFullError) => return reject(),
         };
         let turn = async move {
-            let find_home = || worker.with_view(|view| view.full_session_node(pick_request, attempted).map(Arc::clone));
+            let find_home = || source.with_view(|view| view.full_session_node(pick_request, attempted).map(Arc::clone));
             let mut home = None;
             loop {
-                if home.is_some() || worker.with_view(View::limits_regions) {
+                if home.is_some() || source.with_view(View::limits_regions) {
                     while timeout(CHECK_INTERVAL, &mut waiting).await.is_err() {
                         let has_left = home.is_some() && find_home().map(|node| node.key) != home;
-                        if has_left || worker.with_view(View::limits_regions) {
+                        if has_left || source.with_view(View::limits_regions) {
                             waiting.request_another_turn();
                         }
                     }
@@ -207,7 +253,7 @@ async fn wait_for_node(
                     (&mut waiting).await;
                 }
                 // The view may have changed meanwhile, and the state of this pool with it.
-                match try_pick(worker, pick_request, attempted, |_| Ok(())) {
+                match try_pick(source, pick_request, attempted, |_| Ok(())) {
                     Ok(picked) => {
                         waiting.finish();
                         return Ok(picked);
@@ -228,23 +274,17 @@ async fn wait_for_node(
             Ok(Ok(picked)) => return Ok(picked),
             Ok(Err(still)) if still == lacking => return reject(),
             Ok(Err(UnavailableError::NoNode)) => {
-                if !worker.was_pool_replaced(listener, pick_request.pool) {
-                    increment(&listener.failures.no_node);
-                }
                 return Err(NoNodeError::Unusable);
             }
             Ok(Err(UnavailableError::OverCapacity)) => {
-                increment(&listener.failures.over_capacity);
                 count_rejection(&pool.live, &pool.live.turned_away_over_capacity);
                 return Err(NoNodeError::OverCapacity);
             }
             Ok(Err(other @ (UnavailableError::Full | UnavailableError::NoPrimary))) => lacking = other,
             Err(_) if lacking == UnavailableError::NoPrimary => {
-                increment(&listener.failures.no_primary);
                 return Err(NoNodeError::NoPrimary);
             }
             Err(_) => {
-                increment(&listener.failures.timeouts_queue);
                 count_rejection(&pool.live, &pool.live.turned_away_queue_timeout);
                 return Err(NoNodeError::QueueTimeout);
             }

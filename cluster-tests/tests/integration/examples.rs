@@ -3,14 +3,16 @@
 
 use std::time::Duration;
 
-use cluster_tests::api::{Api, Request};
 use cluster_tests::node::TestNode;
 use cluster_tests::peer::write_settings;
 use cluster_tests::process::{Process, Spawn};
+use cluster_tests::raw::get_once;
 use cluster_tests::settings::{Pool, Settings};
-use cluster_tests::wait::WAIT_TIMEOUT;
+use cluster_tests::wait::{WAIT_TIMEOUT, wait_until};
 use cluster_tests::{binary, ports};
 use rustix::process::Signal;
+
+use crate::embedding;
 
 /// Maximum duration of a program that waits for two elections.
 const ELECTIONS_LIMIT: Duration = Duration::from_secs(60);
@@ -30,22 +32,65 @@ fn wait_printed(program: &mut Process, text: &str, times: usize) {
 }
 
 #[test]
-fn an_embedded_peer_has_an_api_and_prints_each_change_of_a_node() {
-    let node = TestNode::start("web-1");
-    let pool = Pool::new("web").checked_fast().nodes([node.address()]);
-    let mut program = start("embed_peer", &Settings::default().serve("http", pool));
-    wait_printed(&mut program, "web-1: unknown -> up", 1);
-    let address = program.wait_log("the address of the API", WAIT_TIMEOUT, |log| {
-        log.lines().find_map(|line| line.strip_prefix("API: http://")?.parse().ok())
-    });
-    let api = Api { address, namespace: None };
-    let nodes = api.request(&Request::get("/api/v1/nodes"), WAIT_TIMEOUT).expect("the API responds");
-    assert_eq!((nodes.status, nodes.json["items"][0]["id"].as_str()), (200, Some("web-1")));
+fn the_front_page_and_the_manual_begin_with_the_first_example() {
+    let example = include_str!("../../../examples/first_service.rs");
+    let code = &example[example.find("#[tokio::main]").unwrap()..];
+    let front_page = include_str!("../../../src/lib.rs").replace("//! ", "").replace("//!", "");
+    assert!(front_page.contains(code) && include_str!("../../../docs/manual/embedding.md").contains(code));
+}
 
-    drop(node);
-    wait_printed(&mut program, "web-1: up -> down", 1);
-    program.signal(Signal::INT);
-    assert!(program.wait(WAIT_TIMEOUT).success());
+#[test]
+fn a_shop_takes_the_stock_of_its_own_region_while_there_is_one() {
+    let (program, seed) = (binary::build_example("shop"), ports::free().to_string());
+    let start = |service: &str, region: &str, listen: &str| {
+        let spawn = Spawn::new(service, &program, Signal::KILL).args([service, region, listen, "0", &seed]);
+        let mut process = spawn.start(tempfile::tempdir().unwrap());
+        let address = process.wait_log("an address", WAIT_TIMEOUT, |log| log.trim().rsplit(' ').next()?.parse().ok());
+        (process, address)
+    };
+    let (_far, (_orders, orders)) = (start("stock", "us", &seed), start("orders", "eu", "127.0.0.1:0"));
+    let order = || get_once(orders, "/").unwrap().text();
+    assert_eq!(
+        order(),
+        "Ordered in eu, from the stock in us
+"
+    );
+    let (mut near, _) = start("stock", "eu", "127.0.0.1:0");
+    wait_until("the near stock", || {
+        order()
+            == "Ordered in eu, from the stock in eu
+"
+    });
+    near.signal(Signal::INT);
+    while near.exited().is_none() {
+        assert!(order().starts_with("Ordered in eu"));
+    }
+    assert_eq!(
+        order(),
+        "Ordered in eu, from the stock in us
+"
+    );
+}
+
+#[test]
+fn a_grpc_client_prints_the_status_of_a_server() {
+    let (program, runtime) = (binary::build_example("grpc_client"), tokio::runtime::Runtime::new().unwrap());
+    let (peer, _registration) = runtime.block_on(async {
+        let peer = embedding::builder("server", &[]).start().await.unwrap();
+        let server = axum::Router::new().fallback_service(tonic_health::server::health_reporter().1);
+        let registration = peer.register("stock", embedding::serve(server).await.port()).await.unwrap();
+        (peer, registration)
+    });
+    let spawn = Spawn::new("client", &program, Signal::KILL).args(["stock", &embedding::address_of(&peer).to_string()]);
+    let mut client = spawn.start(tempfile::tempdir().unwrap());
+    assert_eq!(
+        (client.wait(WAIT_TIMEOUT).success(), client.log().as_str()),
+        (
+            true,
+            "stock: SERVING
+"
+        )
+    );
 }
 
 #[test]
@@ -71,11 +116,12 @@ fn an_mqtt_client_leaves_a_broker_that_fails_and_returns_when_it_is_back() {
     wait_printed(&mut client, "Using broker mqtt-1", 1);
 
     drop(broker);
-    wait_printed(&mut client, "Broker mqtt-1 failed, and is not used for 1 s", 1);
+    wait_printed(&mut client, "Broker mqtt-1 has closed the connection", 1);
     wait_printed(&mut client, "Using broker mqtt-2", 1);
     drop(backup);
-    wait_printed(&mut client, "Broker mqtt-1 failed, and is not used for 2 s", 1);
+    wait_printed(&mut client, "Broker mqtt-2 has closed the connection", 1);
 
+    let used = client.log().matches("Using broker mqtt-1").count();
     let _broker = TestNode::start_at("mqtt-1", first);
-    wait_printed(&mut client, "Using broker mqtt-1", 2);
+    wait_printed(&mut client, "Using broker mqtt-1", used + 1);
 }

@@ -15,6 +15,7 @@ mod compression;
 mod damaged;
 mod docker_driver;
 mod drain;
+mod embedding;
 mod example_responses;
 mod examples;
 mod failing_nodes;

@@ -26,6 +26,7 @@ mod discovery;
 mod dns_answers;
 mod dns_floods;
 mod driver_outages;
+mod embedded_services;
 mod exits_under_faults;
 mod failing_nodes;
 mod failover;

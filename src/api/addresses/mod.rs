@@ -1,5 +1,6 @@
 //! The floating addresses of all peers: their list, and the request that moves one.
 
+#[cfg(feature = "cli")]
 pub(crate) mod command;
 
 use std::collections::BTreeMap;

@@ -1,9 +1,9 @@
 //! Active alerts, and test messages to the receivers of notifications.
 
+#[cfg(feature = "cli")]
 pub(crate) mod command;
 pub(crate) mod silences;
 
-use clap::Args;
 use evenkeel_control::alert::{ActiveAlert, ReceiverReply, ReceiverTest};
 use evenkeel_control::problems::Problem;
 use evenkeel_core::model::{Alert, AlertSubject, PeerId, PoolName, ReceiverName, RegionName};
@@ -104,7 +104,8 @@ pub(crate) struct ReceiverTestResponse {
     pub(crate) hint: Option<String>,
 }
 
-#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 struct TestReceiver {
     /// Name of a `[[webhook]]` or `[[command]]` in the settings of any running peer.
     receiver: String,

@@ -3,7 +3,6 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use clap::Args;
 use evenkeel_cluster::catalog::{CatalogChange, ManagedSilence, SilenceChange, WriteReceipt};
 use evenkeel_core::model::{AlertCondition, Catalog, PoolName, RegionName};
 use evenkeel_core::settings::find_nearest;
@@ -79,28 +78,29 @@ pub(crate) struct NewSilenceResponse {
 }
 
 /// The alerts to silence. Set at least one of `pool`, `region` and `condition`, or only `all`.
-#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "SilenceAsked")]
 pub(super) struct BeginSilence {
     /// Alerts of this pool.
-    #[arg(long)]
+    #[cfg_attr(feature = "cli", arg(long))]
     pool: Option<String>,
     /// Alerts of this region.
-    #[arg(long)]
+    #[cfg_attr(feature = "cli", arg(long))]
     region: Option<String>,
     /// Alerts of this condition, such as node_down.
-    #[arg(long)]
+    #[cfg_attr(feature = "cli", arg(long))]
     condition: Option<String>,
     /// Every alert.
-    #[arg(long, conflicts_with_all = ["pool", "region", "condition"])]
+    #[cfg_attr(feature = "cli", arg(long, conflicts_with_all = ["pool", "region", "condition"]))]
     #[serde(default)]
     all: bool,
     /// Duration, such as 2h; at most 30d.
-    #[arg(long = "for", value_name = "TIME")]
+    #[cfg_attr(feature = "cli", arg(long = "for", value_name = "TIME"))]
     pub(super) duration: String,
     /// Reason, shown in the list of silences.
-    #[arg(long, value_name = "TEXT")]
+    #[cfg_attr(feature = "cli", arg(long, value_name = "TEXT"))]
     reason: Option<String>,
 }
 
@@ -158,7 +158,8 @@ fn parse_condition(name: &str) -> Result<String, ApiError> {
     Err(ApiError::bad_body(format!("Unknown condition {:?}. {hint}", evenkeel_core::settings::shorten(name))))
 }
 
-#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 pub(super) struct EndSilence {
     /// Id of the silence, from `evenkeel alerts silences`.
     pub(super) silence: String,

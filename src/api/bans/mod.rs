@@ -1,11 +1,11 @@
 //! The bans of clients: their list, and the requests that add and remove one.
 
+#[cfg(feature = "cli")]
 pub(crate) mod command;
 
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use clap::Args;
 use evenkeel_control::limits::{Ban, BanError};
 use evenkeel_core::model::Cidr;
 use evenkeel_core::model::bounds::BAN_MAX;
@@ -55,7 +55,8 @@ impl Operation for ListBans {
 }
 
 /// A new ban.
-#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "BanRequest")]
 struct AddBan {
@@ -63,10 +64,10 @@ struct AddBan {
     #[schemars(with = "String")]
     client: Cidr,
     /// Duration of the ban, from 1s to 30d; default: 1h.
-    #[arg(long = "for")]
+    #[cfg_attr(feature = "cli", arg(long = "for"))]
     duration: Option<String>,
     /// Reason, which the list of bans shows.
-    #[arg(long, value_name = "TEXT")]
+    #[cfg_attr(feature = "cli", arg(long, value_name = "TEXT"))]
     reason: Option<String>,
 }
 
@@ -87,7 +88,8 @@ impl Operation for AddBan {
     }
 }
 
-#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 struct RemoveBan {
     /// The banned address, or a range such as 203.0.113.0/24.
     #[schemars(with = "String", example = &"203.0.113.7")]

@@ -1,6 +1,8 @@
 //! The catalog as a whole: the desired state, the managed changes on top of it, its history, and rollbacks.
 
+#[cfg(feature = "cli")]
 pub(crate) mod command;
+#[cfg(feature = "dashboard")]
 pub(crate) mod page;
 pub(crate) mod resources;
 pub(crate) mod visible;

@@ -1,13 +1,14 @@
 //! The certificates of the catalog and of this peer's files: their list, and the requests that add, check and renew
 //! them.
 
+#[cfg(feature = "cli")]
 pub(crate) mod command;
+#[cfg(feature = "dashboard")]
 pub(crate) mod page;
 
 use axum::http::StatusCode;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use clap::Args;
 use evenkeel_cluster::catalog::{JsonObject, WriteReceipt};
 use evenkeel_control::certificates::{AccountBinding, CheckFinding, NextStep, OrderedCertificate, check_name};
 use evenkeel_core::model::SiteName;
@@ -128,14 +129,15 @@ impl Operation for ListCertificates {
 }
 
 /// The further names of a certificate.
-#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "CertificateRequest")]
 struct PutCertificate {
     /// A host name, or a wildcard such as '*.example.com'.
     name: String,
     /// Further names of the same certificate; default: an existing certificate keeps its names.
-    #[arg(value_name = "OTHER_NAME")]
+    #[cfg_attr(feature = "cli", arg(value_name = "OTHER_NAME"))]
     other_names: Option<Vec<String>>,
 }
 
@@ -166,7 +168,8 @@ impl Operation for PutCertificate {
     }
 }
 
-#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 struct DeleteCertificate {
     /// A host name, or a wildcard such as '*.example.com'.
     name: String,
@@ -194,7 +197,8 @@ fn has_name(certificate: &Value, name: &SiteName) -> bool {
     names.filter_map(|text| text.parse::<SiteName>().ok()).any(|other| other == *name)
 }
 
-#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 struct RenewCertificate {
     /// A host name, or a wildcard such as '*.example.com'.
     name: String,
@@ -221,7 +225,8 @@ pub(crate) struct CheckResponse {
     pub(crate) findings: Vec<CheckFinding>,
 }
 
-#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 struct CheckCertificate {
     /// A host name, or a wildcard such as '*.example.com'.
     name: String,

@@ -1,17 +1,12 @@
 //! Formats values for the output of commands.
 
-use std::fmt::Display;
 use std::time::Duration;
 
 use evenkeel_cluster::catalog::WriteReceipt;
 use evenkeel_core::model::PeerId;
 
 use crate::api::operation::values::join_values;
-
-/// Formats a value; a dash if there is none.
-pub(crate) fn or_dash(value: Option<impl Display>) -> String {
-    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
-}
+pub(crate) use crate::api::operation::values::or_dash;
 
 /// Formats a number with one decimal digit and its unit.
 pub(crate) fn format_number(number: impl Into<Option<f64>>, unit: &str) -> String {

@@ -1,5 +1,6 @@
 //! The DNS server of a peer: which addresses a client gets for a name and why, and its metrics.
 
+#[cfg(feature = "cli")]
 pub(crate) mod command;
 
 use std::net::{IpAddr, Ipv4Addr};

@@ -1,11 +1,11 @@
 //! The leader, the electors, and changes to the electors.
 
+#[cfg(feature = "cli")]
 pub(crate) mod command;
 
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use clap::Args;
 use evenkeel_cluster::catalog::{ChangeElectorsError, reason_to_keep_elector};
 use evenkeel_cluster::election::{ElectionStatus, Leadership};
 use evenkeel_cluster::wire::ElectorsChange;
@@ -162,12 +162,13 @@ pub(crate) struct ElectorsChanged {
     here_alone: bool,
 }
 
-#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Elector")]
 pub(crate) struct AddElector {
     /// The peer's id.
-    #[arg(value_name = "PEER")]
+    #[cfg_attr(feature = "cli", arg(value_name = "PEER"))]
     #[schemars(with = "PeerId")]
     pub(crate) id: String,
 }
@@ -183,12 +184,13 @@ impl Operation for AddElector {
     }
 }
 
-#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 pub(crate) struct RemoveElector {
     /// The peer's id.
     pub(crate) peer: String,
     /// Remove the elector on this peer only, to recover from a permanent loss of quorum.
-    #[arg(skip)]
+    #[cfg_attr(feature = "cli", arg(skip))]
     #[serde(default)]
     pub(crate) forget: bool,
 }

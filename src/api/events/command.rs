@@ -7,9 +7,9 @@ use tokio::time::sleep;
 
 use super::response::EventResponse;
 use super::{FollowEvents, LAST_EVENT_ID, ListEvents, STREAM};
+use crate::api::client::table::show_matches;
 use crate::api::client::transport::ApiRequest;
 use crate::api::client::{ApiCallError, CliError, Column, OperationArgs, Reply, RequestArgs};
-use crate::api::history::filter::show_matches;
 use crate::api::operation::{ErrorResponse, Operation, SERVER_ERROR_CODES, join_values};
 
 #[derive(Clone, Debug, Args)]

@@ -1,7 +1,9 @@
 //! Events of the cluster, as a list or as a stream.
 
+#[cfg(feature = "cli")]
 pub(crate) mod command;
 pub(crate) mod cursor;
+#[cfg(feature = "dashboard")]
 pub(crate) mod page;
 pub(crate) mod response;
 pub(crate) mod stream;
@@ -11,7 +13,6 @@ use std::sync::Arc;
 use axum::Json;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use clap::Args;
 use evenkeel_control::history::{HistoryKind, HistoryQuery};
 use evenkeel_core::model::EventKind;
 use evenkeel_core::model::bounds::API_STREAMS_MAX;
@@ -89,13 +90,14 @@ impl Operation for FollowEvents {
     }
 }
 
-#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 struct ListEvents {
     /// Only this kind, such as verdict_changed or plan_ended. If the value is invalid, the error lists all kinds.
-    #[arg(long)]
+    #[cfg_attr(feature = "cli", arg(long))]
     #[schemars(extend("enum" = EventKind::KINDS))]
     kind: Option<String>,
-    #[command(flatten)]
+    #[cfg_attr(feature = "cli", command(flatten))]
     #[serde(flatten)]
     scope: HistoryScope,
 }

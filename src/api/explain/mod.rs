@@ -1,15 +1,17 @@
 //! Explains how a request would be routed, and why.
 
+#[cfg(feature = "cli")]
 pub(crate) mod command;
+#[cfg(feature = "dashboard")]
 pub(crate) mod page;
 pub(crate) mod response;
+#[cfg(feature = "dashboard")]
 pub(crate) mod text;
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use axum::http::{StatusCode, Uri};
-use clap::Args;
 use evenkeel_core::model::{ListenerName, Scheme, parse_server_name};
 use evenkeel_core::sys::Rng;
 use evenkeel_proxy::explain::{ExplainError, ExplainRequest, ExplainedAction, Explanation};
@@ -29,33 +31,34 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
 /// Maximum number of headers of the request to explain.
 const FIELDS_MAX: usize = 64;
 
-#[derive(Args, Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 pub(crate) struct Explain {
     /// URL of the request; for a TCP connection, omit it and set the listener.
     #[schemars(url, example = &"https://www.example.com/api")]
     url: Option<String>,
     /// Client address; default: 127.0.0.1.
-    #[arg(long, value_name = "ADDRESS")]
+    #[cfg_attr(feature = "cli", arg(long, value_name = "ADDRESS"))]
     from: Option<IpText>,
     /// Request method; default: GET.
-    #[arg(long, requires = "url")]
+    #[cfg_attr(feature = "cli", arg(long, requires = "url"))]
     #[schemars(pattern("^[A-Z]{1,10}$"))]
     method: Option<String>,
     /// Request header, as Name:Value; can be repeated.
-    #[arg(long, value_name = "NAME:VALUE", requires = "url")]
+    #[cfg_attr(feature = "cli", arg(long, value_name = "NAME:VALUE", requires = "url"))]
     #[serde(default)]
     #[schemars(inner(pattern("^[^:]+:.*$")))]
     header: Vec<String>,
     /// Listener that receives the request; default: the first one for the scheme of the URL, or else the first HTTP
     /// listener.
-    #[arg(long, value_name = "NAME")]
+    #[cfg_attr(feature = "cli", arg(long, value_name = "NAME"))]
     listener: Option<NameText>,
     /// Name that the client requests in its TLS handshake (SNI); default: the host of an HTTPS URL.
-    #[arg(long, value_name = "NAME")]
+    #[cfg_attr(feature = "cli", arg(long, value_name = "NAME"))]
     #[schemars(pattern("^[a-z0-9-]{1,20}\\.[a-z]{1,10}$"))]
     server_name: Option<String>,
     /// Address of a proxy that opens the connection, and names the client in a PROXY header.
-    #[arg(long, value_name = "ADDRESS")]
+    #[cfg_attr(feature = "cli", arg(long, value_name = "ADDRESS"))]
     proxy: Option<IpText>,
 }
 

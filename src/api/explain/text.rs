@@ -7,7 +7,7 @@ use evenkeel_proxy::explain::NoRetryReason;
 use super::response::{
     AuthorizationCheck, CandidateResponse, ExplainResponse, Forwarding, LimitResponse, MatchedRouteResponse, RateUsage,
 };
-use crate::api::client::or_dash;
+use crate::api::operation::values::or_dash;
 use crate::api::operation::{Open, join_values};
 
 /// Describes the matching routes, their limits, and the result. The candidates are not included.

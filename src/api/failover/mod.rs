@@ -1,6 +1,8 @@
 //! Manual failover and its status: moved nodes, shifted regions, scaled pools and blacklisted servers.
 
+#[cfg(feature = "dashboard")]
 pub(crate) mod actions;
+#[cfg(feature = "cli")]
 pub(crate) mod command;
 pub(crate) mod plans;
 pub(crate) mod regions;

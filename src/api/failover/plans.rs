@@ -4,7 +4,6 @@
 use std::fmt;
 
 use axum::http::StatusCode;
-use clap::Args;
 use evenkeel_control::failover::{ManualOperation, OperationAction, OperationError, OperationResponse};
 use evenkeel_core::model::{FailoverMode, NodeId, PlanId, PlanOutcome, ServerCandidate, ServerId};
 use schemars::JsonSchema;
@@ -18,20 +17,21 @@ use crate::api::operation::{
     parse_node_id,
 };
 
-#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "MoveAsked")]
 pub(crate) struct MoveNode {
     /// The node to move.
     node: String,
     /// Target server; default: the best one that responds.
-    #[arg(long, value_name = "SERVER")]
+    #[cfg_attr(feature = "cli", arg(long, value_name = "SERVER"))]
     to: Option<String>,
     /// Default: `failover.mode` of the pool.
-    #[arg(skip)]
+    #[cfg_attr(feature = "cli", arg(skip))]
     pub(super) mode: Option<FailoverMode>,
     /// Ignore the limits `moves_per_hour` and `cooldown` of the pool.
-    #[arg(long)]
+    #[cfg_attr(feature = "cli", arg(long))]
     #[serde(default)]
     ignore_limits: bool,
 }
@@ -49,7 +49,8 @@ impl Operation for MoveNode {
     }
 }
 
-#[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "Direction")]
 pub(crate) enum ScaleDirection {
@@ -57,7 +58,8 @@ pub(crate) enum ScaleDirection {
     Down,
 }
 
-#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "ScaleAsked")]
 pub(crate) struct ScalePool {
@@ -84,7 +86,8 @@ impl Operation for ScalePool {
     }
 }
 
-#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 pub(super) struct ResolvePlan {
     /// Id of the plan, such as i42; `evenkeel failover` lists all plans.
     plan: String,

@@ -1,7 +1,6 @@
 //! Manual shifts of traffic away from regions and back, and failover drills.
 
 use axum::http::StatusCode;
-use clap::Args;
 use evenkeel_cluster::catalog::{CatalogChange, DrillChange, ManagedState, ShiftChange, WriteReceipt};
 use evenkeel_control::failover::can_shift;
 use evenkeel_core::model::{Drill, RegionName, ShiftKind};
@@ -14,24 +13,25 @@ use crate::api::operation::{
 };
 use crate::peer::Handles;
 
-#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "ShiftAsked")]
 pub(crate) struct ShiftRegion {
     /// The region to shift traffic away from.
-    #[arg(long = "from")]
+    #[cfg_attr(feature = "cli", arg(long = "from"))]
     pub(crate) region: String,
     /// Preferred target region; default: the regions that take over when the shifted one is down.
-    #[arg(long, value_name = "REGION")]
+    #[cfg_attr(feature = "cli", arg(long, value_name = "REGION"))]
     pub(crate) to: Option<String>,
     /// Percentage of the traffic to shift, 1 to 100; default: 100.
-    #[arg(long)]
+    #[cfg_attr(feature = "cli", arg(long))]
     pub(crate) percent: Option<u8>,
     /// Duration, such as 30m or 2h; default: `failover.manual` in the catalog.
-    #[arg(long = "for", value_name = "TIME")]
+    #[cfg_attr(feature = "cli", arg(long = "for", value_name = "TIME"))]
     pub(crate) duration: Option<String>,
     /// Reason, shown to other operators.
-    #[arg(long, value_name = "TEXT")]
+    #[cfg_attr(feature = "cli", arg(long, value_name = "TEXT"))]
     pub(crate) reason: Option<String>,
 }
 
@@ -71,20 +71,21 @@ fn require_nodes_elsewhere(handles: &Handles, region: RegionName) -> Result<Regi
     ))
 }
 
-#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "DrillAsked")]
 pub(super) struct DrillRegion {
     /// The region to shift traffic away from.
     pub(super) region: String,
     /// Preferred target region; default: `drill.to` of the region, or the regions that take over when it is down.
-    #[arg(long, value_name = "REGION")]
+    #[cfg_attr(feature = "cli", arg(long, value_name = "REGION"))]
     pub(super) to: Option<String>,
     /// Percentage of the traffic to shift, 1 to 50; default: `drill.percent` of the region, or 10.
-    #[arg(long)]
+    #[cfg_attr(feature = "cli", arg(long))]
     pub(super) percent: Option<u8>,
     /// Duration, 10s to 1h; default: `drill.for` of the region, or 5m.
-    #[arg(long = "for", value_name = "TIME")]
+    #[cfg_attr(feature = "cli", arg(long = "for", value_name = "TIME"))]
     pub(super) duration: Option<String>,
 }
 
@@ -115,7 +116,8 @@ impl Operation for DrillRegion {
     }
 }
 
-#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 pub(super) struct RestoreRegion {
     /// The region that gets its traffic back.
     pub(super) region: String,

@@ -1,6 +1,5 @@
 //! Blacklist of servers to which no node is moved.
 
-use clap::Args;
 use evenkeel_cluster::catalog::{CatalogChange, ManagedServer, WriteReceipt};
 use evenkeel_core::model::ServerId;
 use evenkeel_core::sys;
@@ -12,17 +11,18 @@ use crate::api::operation::{
     ApiError, ApiRoute, Call, Operation, Operator, check_reason, parse_duration_field, rfc3339_from_ms, whole_ms,
 };
 
-#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Blacklist")]
 pub(super) struct BlacklistServer {
     /// The server to exclude: the id of a `[[server]]`.
     pub(super) server: String,
     /// Duration, such as 24h; default: until the server is removed from the blacklist.
-    #[arg(long = "for", value_name = "TIME")]
+    #[cfg_attr(feature = "cli", arg(long = "for", value_name = "TIME"))]
     duration: Option<String>,
     /// Reason, shown to other operators.
-    #[arg(long, value_name = "TEXT")]
+    #[cfg_attr(feature = "cli", arg(long, value_name = "TEXT"))]
     reason: Option<String>,
 }
 
@@ -42,7 +42,8 @@ impl Operation for BlacklistServer {
     }
 }
 
-#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 pub(super) struct AllowServer {
     /// The server: the id of a `[[server]]`.
     pub(super) server: String,

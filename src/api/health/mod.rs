@@ -1,5 +1,6 @@
 //! Readiness of the peer for traffic, and the health of the peer, its pools and its cluster.
 
+#[cfg(feature = "cli")]
 pub(crate) mod command;
 pub(crate) mod metrics;
 pub(crate) mod report;

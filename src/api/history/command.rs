@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use clap::Subcommand;
 
-use super::filter::show_matches;
 use super::{ListSamples, SampleResponse};
+use crate::api::client::table::show_matches;
 use crate::api::client::{CliError, Column, OperationArgs, format_duration, format_number, or_dash};
 use crate::api::events::command::{EventsArgs, events};
 use crate::api::speed_tests::ListPastSpeedTests;

@@ -1,14 +1,11 @@
 //! Filters of queries for the history: the period, and the node, pool or region.
 
-use clap::Args;
 use evenkeel_control::history::{HistoryFilter, HistoryKind, HistoryPage, HistoryQuery};
 use evenkeel_core::model::PeerId;
 use evenkeel_core::sys;
 use schemars::JsonSchema;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::api::client::{Callable, CliError, Column, RequestArgs, format_table, missing_peers_text, report_progress};
 use crate::api::operation::{
     ApiError, ListResponse, NameText, PageRequest, TimeText, parse_name, parse_time, rfc3339_from_ms,
 };
@@ -16,22 +13,23 @@ use crate::api::operation::{
 /// Time by which the clocks of other peers may be ahead.
 const AHEAD_MS: u64 = 60_000;
 
-#[derive(Args, Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 pub(crate) struct HistoryScope {
     /// Start time: RFC 3339, milliseconds since 1970, or relative to now, such as -2h; default: -24h.
-    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    #[cfg_attr(feature = "cli", arg(long, value_name = "TIME", allow_hyphen_values = true))]
     pub(crate) since: Option<TimeText>,
     /// End time (exclusive), in the same formats; default: now.
-    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    #[cfg_attr(feature = "cli", arg(long, value_name = "TIME", allow_hyphen_values = true))]
     pub(crate) until: Option<TimeText>,
     /// Only this node.
-    #[arg(long)]
+    #[cfg_attr(feature = "cli", arg(long))]
     pub(crate) node: Option<NameText>,
     /// Only this pool.
-    #[arg(long)]
+    #[cfg_attr(feature = "cli", arg(long))]
     pub(crate) pool: Option<NameText>,
     /// Only this region.
-    #[arg(long)]
+    #[cfg_attr(feature = "cli", arg(long))]
     pub(crate) region: Option<NameText>,
 }
 
@@ -95,25 +93,6 @@ pub(crate) fn page_response<T, S>(
     missing: Vec<PeerId>,
 ) -> ListResponse<S> {
     ListResponse::new(page.items.into_iter().map(show).collect(), page.next.map(|next| next.to_string()), missing)
-}
-
-/// Prints a list from the history. If it is empty, the text `no_match` on standard error replaces the table.
-pub(crate) async fn show_matches<T: DeserializeOwned>(
-    request: &RequestArgs,
-    operation: &impl Callable<Response = ListResponse<T>>,
-    columns: &[Column<T>],
-    no_match: &str,
-    color: bool,
-) -> Result<(), CliError> {
-    let text = |list: ListResponse<T>| {
-        let missing = missing_peers_text(&list.missing_peers);
-        if !list.items.is_empty() {
-            return format_table(columns, &list.items, color) + &missing;
-        }
-        report_progress(no_match);
-        missing.trim_start().to_owned()
-    };
-    request.show(operation, text).await
 }
 
 #[cfg(test)]

@@ -1,13 +1,14 @@
 //! Metrics of nodes and regions over time, combined from all peers.
 
+#[cfg(feature = "cli")]
 pub(crate) mod command;
 pub(crate) mod filter;
+#[cfg(feature = "dashboard")]
 pub(crate) mod page;
 pub(crate) mod traffic;
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use clap::Args;
 use evenkeel_control::history::{self, HistoryCounters, HistoryKind, HistoryQuery, RegionSample, Resolution};
 use evenkeel_core::model::{NodeSample, PeerId, RegionName};
 use evenkeel_core::sys;
@@ -37,18 +38,19 @@ const RESOLUTIONS: [(&str, Resolution); 4] = [
     ("all", Resolution::Whole),
 ];
 
-#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 pub(crate) struct ListSamples {
-    #[command(flatten)]
+    #[cfg_attr(feature = "cli", command(flatten))]
     #[serde(flatten)]
     scope: HistoryScope,
     /// Interval of the values: `measured` (as recorded), `5m`, `1h`, or `all` (one for the whole period). Default: it
     /// depends on the period; `evenkeel` without --node and --json uses `all`.
-    #[arg(long)]
+    #[cfg_attr(feature = "cli", arg(long))]
     #[schemars(extend("enum" = RESOLUTIONS.map(|(name, _)| name)))]
     resolution: Option<String>,
     /// Only measurements of this peer; default: all peers combined.
-    #[arg(long)]
+    #[cfg_attr(feature = "cli", arg(long))]
     peer: Option<NameText>,
 }
 

@@ -1,6 +1,8 @@
 //! The instances that sources have found, and the origin of each node.
 
+#[cfg(feature = "cli")]
 pub(crate) mod app;
+#[cfg(feature = "cli")]
 pub(crate) mod command;
 pub(crate) mod registration;
 

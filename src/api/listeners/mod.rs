@@ -1,5 +1,6 @@
 //! Metrics of the traffic of clients: listeners, access logs, traces and limits.
 
+#[cfg(feature = "dashboard")]
 pub(crate) mod page;
 
 use std::collections::BTreeMap;

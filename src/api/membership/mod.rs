@@ -3,10 +3,15 @@
 //! The service cannot write its own settings, so the commands do: `invite.rs`, `join.rs` and `leave.rs`, by way of
 //! `machine.rs` and `settings_file.rs`. They write what a user could write, and restart the peer.
 
+#[cfg(feature = "cli")]
 pub(crate) mod invite;
+#[cfg(feature = "cli")]
 pub(crate) mod join;
+#[cfg(feature = "cli")]
 pub(crate) mod leave;
+#[cfg(feature = "cli")]
 mod machine;
+#[cfg(feature = "cli")]
 mod settings_file;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -89,6 +94,8 @@ impl Operation for GetMachine {
         let cluster = status.as_ref().and_then(|status| status.settings.cluster.as_ref());
         let is_own = |seed: &Seed| handles.cluster.iter().any(|of| *seed == Seed::Address(of.advertise));
         let has_secrets = handles.secrets.table().has_saved_entries();
+        // A transient peer has no copy of anything.
+        let is_ordinary = |id: &&PeerId| state.peers.iter().all(|row| row.id != **id || !row.is_transient);
         let keepers = handles.secrets.keepers().unwrap_or_default();
         Ok(MachineResponse {
             id: handles.id.clone(),
@@ -100,10 +107,10 @@ impl Operation for GetMachine {
             has_cluster: handles.cluster.is_some(),
             founds_alone: cluster.is_none_or(|of| of.founders == Founders::Seeds && of.seeds.iter().all(is_own)),
             has_data: !state.applied.desired().is_empty() || has_secrets || !handles.limits.bans().is_empty(),
-            has_only_secrets: has_secrets && keepers.iter().all(|peer| *peer == handles.id),
+            has_only_secrets: has_secrets && keepers.iter().filter(is_ordinary).all(|peer| *peer == handles.id),
             adds_electors: state.applied.managed().is_some_and(|managed| managed.target_electors.is_some()),
-            others: living_peers(&state.peers).cloned().collect(),
-            dead: handles.dead_peers(),
+            others: living_peers(&state.peers).filter(is_ordinary).cloned().collect(),
+            dead: handles.dead_peers().iter().filter(is_ordinary).cloned().collect(),
             held_addresses: handles.addresses.list().into_iter().filter(|(_, held)| *held).map(|(ip, _)| ip).collect(),
             election: LeaderResponse::from_handles(handles),
         })
@@ -207,7 +214,7 @@ fn on_admission(handles: &Handles, settings: ClusterSettings) -> OnAdmission {
         tracing::info!("{happened}");
         events.push(Event { id: format!("invitation-{own}-{member}-{at_ms}"), at_ms, peer: own.clone(), happened });
         let state = cell.load();
-        let running = state.peers.iter().filter(|row| row.state != PeerState::Dead);
+        let running = state.peers.iter().filter(|row| row.state != PeerState::Dead && !row.is_transient);
         let is_elector = |id: &PeerId| state.election.electors.as_ref().is_some_and(|all| all.contains(id));
         let electors = running.clone().filter(|row| is_elector(&row.id) && row.id != *member);
         json!(ClusterDetails {

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use clap::Args;
 use evenkeel_cluster::catalog::{CatalogChange, CatalogSource, WriteReceipt};
 use evenkeel_cluster::drains::PeerDrain;
 use evenkeel_core::model::{DrainProgress, NodeId, PeerId};
@@ -16,14 +15,15 @@ use crate::api::operation::{
 };
 use crate::peer::Handles;
 
-#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Drain")]
 pub(super) struct DrainNode {
     /// The node.
     pub(super) node: String,
     /// Time for active requests to finish, such as 30s; then their connections are closed. Default: no limit.
-    #[arg(long, value_name = "TIME")]
+    #[cfg_attr(feature = "cli", arg(long, value_name = "TIME"))]
     pub(super) timeout: Option<String>,
 }
 
@@ -55,7 +55,8 @@ fn outage_warning(view: &View, id: &NodeId) -> Option<String> {
     (!has_usable_node).then(|| format!("Pool {name} has no usable node left. {}", view.outage_handling(pool)))
 }
 
-#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 pub(crate) struct UndrainNode {
     /// The node.
     pub(super) node: String,

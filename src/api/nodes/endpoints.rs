@@ -1,15 +1,13 @@
-//! The best nodes for a client that connects to them directly, and the command `evenkeel endpoints`.
+//! The best nodes for a client that connects to them directly.
 
 use std::net::IpAddr;
 
-use clap::Args;
 use evenkeel_core::model::{NodeAddress, NodeId, PeerId, PoolName, RegionName};
 use evenkeel_core::view::PoolView;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::api::access::ApiClient;
-use crate::api::client::{CliError, Column, OperationArgs, format_list, format_number};
 use crate::api::operation::{
     ApiError, ApiRoute, Call, IpText, NameText, Open, Operation, PoolNode, find_pool, group_by_region, now_rfc3339,
     parse_client_ip, to_ms,
@@ -27,35 +25,36 @@ fn uses_backups(pool: &PoolView) -> bool {
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "Endpoints")]
 pub(crate) struct EndpointsResponse {
-    from: Option<IpAddr>,
+    pub(super) from: Option<IpAddr>,
     /// The region of the client.
-    region: RegionName,
-    items: Vec<EndpointResponse>,
-    as_of: String,
-    missing_peers: Vec<PeerId>,
+    pub(super) region: RegionName,
+    pub(super) items: Vec<EndpointResponse>,
+    pub(super) as_of: String,
+    pub(super) missing_peers: Vec<PeerId>,
 }
 
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
-struct EndpointResponse {
-    id: NodeId,
-    address: Open<NodeAddress>,
-    region: RegionName,
-    pool: PoolName,
-    health_score: f64,
-    latency_ms: Option<f64>,
-    connections: u32,
+pub(super) struct EndpointResponse {
+    pub(super) id: NodeId,
+    pub(super) address: Open<NodeAddress>,
+    pub(super) region: RegionName,
+    pub(super) pool: PoolName,
+    pub(super) health_score: f64,
+    pub(super) latency_ms: Option<f64>,
+    pub(super) connections: u32,
 }
 
-#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 pub(crate) struct ListEndpoints {
     /// Client address; default: the one from which the request comes.
-    #[arg(long, value_name = "ADDRESS")]
+    #[cfg_attr(feature = "cli", arg(long, value_name = "ADDRESS"))]
     from: Option<IpText>,
     /// Only this pool.
-    #[arg(long)]
+    #[cfg_attr(feature = "cli", arg(long))]
     pool: Option<NameText>,
     /// Maximum number of items. Default: 10.
-    #[arg(skip)]
+    #[cfg_attr(feature = "cli", arg(skip))]
     #[schemars(range(min = 1, max = 100))]
     limit: Option<usize>,
 }
@@ -101,42 +100,5 @@ impl Operation for ListEndpoints {
         });
         let (region, missing_peers) = (home.clone(), call.handles.dead_peers());
         Ok(EndpointsResponse { from, region, items: items.collect(), as_of: now_rfc3339(), missing_peers })
-    }
-}
-
-const COLUMNS: [Column<EndpointResponse>; 7] = [
-    ("ADDRESS", |node| node.address.to_string()),
-    ("NODE", |node| node.id.to_string()),
-    ("POOL", |node| node.pool.to_string()),
-    ("REGION", |node| node.region.to_string()),
-    (">SCORE", |node| format_number(node.health_score, "")),
-    (">LATENCY", |node| format_number(node.latency_ms, " ms")),
-    (">CONNECTIONS", |node| node.connections.to_string()),
-];
-
-/// Runs `evenkeel endpoints`.
-pub(crate) async fn show_endpoints(args: &OperationArgs<ListEndpoints>, color: bool) -> Result<(), CliError> {
-    args.show(|_, body| endpoints_text(&body, color)).await
-}
-
-fn endpoints_text(body: &EndpointsResponse, color: bool) -> String {
-    let list = format_list(&COLUMNS, &body.items, "No healthy nodes", color);
-    format!("Region of the client: {}\n{list}", body.region)
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-    use crate::api::tests::complete;
-
-    #[test]
-    fn a_list_without_endpoints_says_so() {
-        let node = json!({ "id": "web-1", "address": "10.0.0.1:80", "latency_ms": 1.25 });
-        let shown = endpoints_text(&complete(&json!({ "region": "eu", "items": [node] })), false);
-        assert!(shown.starts_with("Region of the client: eu\nADDRESS") && shown.contains("web-1"), "{shown}");
-        let empty = endpoints_text(&complete(&json!({ "region": "eu", "items": [] })), false);
-        assert_eq!(empty, "Region of the client: eu\nNo healthy nodes\n");
     }
 }

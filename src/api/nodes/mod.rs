@@ -1,16 +1,26 @@
 //! Nodes in the API.
 
+#[cfg(feature = "dashboard")]
 pub(crate) mod actions;
+#[cfg(feature = "cli")]
+pub(crate) mod balance_commands;
+#[cfg(feature = "cli")]
+pub(crate) mod check_command;
 pub(crate) mod checks;
+#[cfg(feature = "cli")]
 pub(crate) mod command;
 pub(crate) mod counts;
 pub(crate) mod drain;
+#[cfg(feature = "cli")]
 pub(crate) mod drain_command;
 pub(crate) mod endpoints;
+#[cfg(feature = "dashboard")]
 pub(crate) mod list_filter;
+#[cfg(feature = "dashboard")]
 pub(crate) mod list_page;
 pub(crate) mod metrics;
 pub(crate) mod observations;
+#[cfg(feature = "dashboard")]
 pub(crate) mod page;
 pub(crate) mod rebalance;
 

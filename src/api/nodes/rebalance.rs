@@ -1,39 +1,38 @@
-//! Closing long-lived connections on overloaded nodes, and the command `evenkeel rebalance`.
+//! Closing long-lived connections on overloaded nodes.
 
-use clap::Args;
 use evenkeel_core::model::{PeerId, PoolName, RegionName};
 use evenkeel_core::view::RebalanceScope;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::api::client::{CliError, OperationArgs};
 use crate::api::operation::{
-    ApiError, ApiRoute, Call, NameText, Operation, Operator, find_name, find_pool, group_by_region, join_values,
+    ApiError, ApiRoute, Call, NameText, Operation, Operator, find_name, find_pool, group_by_region,
 };
 
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "Rebalanced")]
 pub(crate) struct RebalanceResponse {
-    country: RegionName,
-    rebalanced_connections: u32,
-    missing_peers: Vec<PeerId>,
+    pub(super) country: RegionName,
+    pub(super) rebalanced_connections: u32,
+    pub(super) missing_peers: Vec<PeerId>,
     #[serde(default)]
-    skipped_pools: Vec<SkippedPool>,
+    pub(super) skipped_pools: Vec<SkippedPool>,
 }
 
 /// A pool whose clients would return to the same nodes.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
-struct SkippedPool {
-    pool: PoolName,
-    reason: String,
+pub(super) struct SkippedPool {
+    pub(super) pool: PoolName,
+    pub(super) reason: String,
 }
 
-#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 pub(crate) struct Rebalance {
     /// Region of the nodes.
     region: String,
     /// Only this pool; default: all pools with nodes in the region.
-    #[arg(long)]
+    #[cfg_attr(feature = "cli", arg(long))]
     pool: Option<NameText>,
 }
 
@@ -62,19 +61,4 @@ impl Operation for Rebalance {
         let (rebalanced_connections, missing_peers) = call.handles.context().rebalance(&scope).await;
         Ok(RebalanceResponse { country: region, rebalanced_connections, missing_peers, skipped_pools })
     }
-}
-
-/// Runs `evenkeel rebalance`.
-pub(crate) async fn rebalance(args: &OperationArgs<Rebalance>) -> Result<(), CliError> {
-    let text = |_: &_, RebalanceResponse { rebalanced_connections: closed, missing_peers, skipped_pools, .. }| {
-        let missing = match join_values(missing_peers) {
-            missing if missing.is_empty() => missing,
-            missing => format!("; no response from {missing}"),
-        };
-        let skipped = skipped_pools.iter().map(|SkippedPool { pool, reason }| {
-            format!("Skipped pool {pool}: with {reason}, its clients would return to the same nodes\n")
-        });
-        format!("Connections closed for rebalancing: {closed}{missing}\n{}", skipped.collect::<String>())
-    };
-    args.show(text).await
 }

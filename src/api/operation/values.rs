@@ -141,6 +141,11 @@ impl<T: JsonSchema> JsonSchema for Open<T> {
     }
 }
 
+/// Formats a value; a dash if there is none.
+pub(crate) fn or_dash(value: Option<impl Display>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -42,7 +42,9 @@ fn path_lines(peer: &PeerResponse) -> impl Iterator<Item = String> {
 
 /// Formats the state of a peer, such as `alive, leaving`.
 fn format_state(peer: &PeerResponse) -> String {
-    let notes = [("leaving", peer.leaving), ("doubtful", peer.doubtful)].into_iter().filter(|(_, is_so)| *is_so);
+    let notes = [("transient", peer.transient), ("leaving", peer.leaving), ("doubtful", peer.doubtful)]
+        .into_iter()
+        .filter(|(_, is_so)| *is_so);
     notes.fold(peer.state.to_string(), |state, (note, _)| format!("{state}, {note}"))
 }
 

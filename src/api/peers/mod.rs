@@ -1,8 +1,10 @@
 //! Peers in the API: this one, those known from gossip, and those whose connection was refused.
 
 pub(crate) mod cluster;
+#[cfg(feature = "cli")]
 pub(crate) mod command;
 pub(crate) mod metrics;
+#[cfg(feature = "dashboard")]
 pub(crate) mod page;
 
 use std::env;
@@ -72,6 +74,9 @@ pub(crate) struct PeerResponse {
     pub(crate) api: Option<String>,
     pub(crate) software: Option<String>,
     pub(crate) incarnation: Option<u64>,
+    /// True if it has no data folder, like most peers that programs embed.
+    #[serde(default)]
+    pub(crate) transient: bool,
     /// True while it shuts down.
     pub(crate) leaving: bool,
     /// True if its health votes do not count, because they contradict most other peers.
@@ -173,9 +178,12 @@ fn own_peer(handles: &Handles, cluster: Option<&ClusterHandles>, doubtful: bool)
         state: PeerState::Alive.into(),
         this: true,
         addresses: cluster.map(|cluster| cluster.advertise).into_iter().collect(),
-        api: cluster.map(|cluster| reachable_api(&cluster.api, cluster.advertise)),
+        api: cluster
+            .filter(|cluster| !cluster.api.is_empty())
+            .map(|cluster| reachable_api(&cluster.api, cluster.advertise)),
         software: Some(concat!("evenkeel ", env!("CARGO_PKG_VERSION")).to_owned()),
         incarnation: cluster.map(|cluster| cluster.incarnation),
+        transient: handles.data_folder.is_none(),
         leaving: handles.readiness.check() == Err(crate::peer::NotReadyError::Draining),
         doubtful,
         catalog_version: handles.catalog.applied().last_change_number(),
@@ -197,6 +205,7 @@ fn known_peer(row: &PeerRow, link: Option<&PeerLink>, doubtful: bool, now: Insta
         api: row.api.as_deref().map(|api| reachable_api(api, row.address)),
         software: row.software.clone(),
         incarnation: Some(row.incarnation),
+        transient: row.is_transient,
         leaving: row.leaving,
         doubtful,
         catalog_version: None,
@@ -219,6 +228,7 @@ fn refused_peer(refusal: &SeenRefusal, now: Instant) -> PeerResponse {
         api: None,
         software: None,
         incarnation: None,
+        transient: false,
         leaving: false,
         doubtful: false,
         catalog_version: None,

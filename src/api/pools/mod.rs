@@ -1,7 +1,9 @@
 //! Pools in the API.
 
+#[cfg(feature = "cli")]
 pub(crate) mod command;
 pub(crate) mod metrics;
+#[cfg(feature = "dashboard")]
 pub(crate) mod page;
 
 use std::sync::Arc;

@@ -4,6 +4,7 @@
 pub(crate) mod earlier_outages;
 pub(crate) mod finder;
 pub(crate) mod own;
+#[cfg(feature = "dashboard")]
 pub(crate) mod page;
 pub(crate) mod providers;
 pub(crate) mod setup;

@@ -1,6 +1,5 @@
 //! Forecasts of the load of a region.
 
-use clap::Args;
 use evenkeel_control::history::{HistoryFilter, HistoryKind, HistoryQuery, Resolution};
 use evenkeel_core::model::{NodeSample, PeerId, RegionName};
 use evenkeel_core::report::{Forecast, ForecastError, SeriesMetric, TimeSeries, forecast, round_hundredths};
@@ -27,12 +26,13 @@ pub(crate) struct ForecastResponse {
     pub(super) missing_peers: Vec<PeerId>,
 }
 
-#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 pub(crate) struct GetForecast {
     /// The region.
     region: String,
     /// Number of hours to forecast, 1 to 24; default: 1.
-    #[arg(long, default_value = "1", help = "Number of hours to forecast, 1 to 24")]
+    #[cfg_attr(feature = "cli", arg(long, default_value = "1", help = "Number of hours to forecast, 1 to 24"))]
     #[schemars(range(min = 1, max = 24))]
     hours: Option<u16>,
 }
@@ -53,7 +53,8 @@ impl Operation for GetForecast {
         let (days, missing_peers) = region_samples(&call.handles, of_region(14 * 24, Resolution::Hour)).await;
         let (today, _) = region_samples(&call.handles, of_region(24, Resolution::FiveMinutes)).await;
         let view = call.handles.view.load();
-        let others_keep_one = view.members().others().any(|member| !missing_peers.contains(&member.id));
+        let others_keep_one =
+            view.members().ordinary().any(|of| of != view.members().own() && !missing_peers.contains(&of.id));
         let has_history = call.handles.history.counts().is_some() || others_keep_one;
         let found = spawn_blocking(move || {
             let of = |metric| forecast_metric(&days, &today, has_history, metric, hours, now_ms);

@@ -1,11 +1,11 @@
 //! Reports about past traffic.
 
+#[cfg(feature = "cli")]
 pub(crate) mod command;
 pub(crate) mod forecast;
 
 use std::collections::{BTreeSet, HashSet};
 
-use clap::Args;
 use evenkeel_control::history::{HistoryFilter, HistoryKind, HistoryPage, HistoryQuery, Resolution};
 use evenkeel_core::model::bounds::HISTORY_ITEMS_MAX;
 use evenkeel_core::model::{Event, NodeSample, PeerId, SpeedTestResult};
@@ -30,10 +30,11 @@ const HOURS_DEFAULT: u64 = 24;
 /// memory.
 const PAGES_MAX: usize = 64;
 
-#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 pub(crate) struct GetReport {
     /// Number of hours to look back, 1 to 744; default: 24.
-    #[arg(long, default_value = "24", help = "Number of hours to look back, 1 to 744")]
+    #[cfg_attr(feature = "cli", arg(long, default_value = "24", help = "Number of hours to look back, 1 to 744"))]
     #[schemars(range(min = 1, max = 744))]
     hours: Option<u16>,
 }

@@ -1,11 +1,11 @@
 //! Restarts of the peer's process without downtime. `evenkeel run` carries them out; a program that embeds a peer does
 //! not.
 
+#[cfg(feature = "cli")]
 pub(crate) mod command;
 pub(crate) mod control;
 
 use axum::http::StatusCode;
-use clap::Args;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
@@ -42,10 +42,11 @@ impl Operation for GetRestart {
 }
 
 /// Replaces the process by a new one, and returns once that has checked its settings.
-#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 pub(crate) struct Restart {
     /// Restart although another peer is restarting, or changes cannot be saved.
-    #[arg(long)]
+    #[cfg_attr(feature = "cli", arg(long))]
     #[serde(default)]
     force: bool,
 }

@@ -87,6 +87,8 @@ pub struct BoundApi {
 enum ApiSocket {
     Ip(std::net::TcpListener),
     Unix(StdUnixListener, SocketPath),
+    /// The peer is embedded, and its program has asked for no socket.
+    None,
 }
 
 /// The path of a Unix socket, which is removed with the socket.
@@ -139,15 +141,7 @@ pub(crate) fn bind_inherited(settings: &ApiSettings, inherited: &mut SharedSocke
             (ApiSocket::Unix(listener, path), settings.listen().clone())
         }
     };
-    let settings = Arc::new(ArcSwap::from_pointee(settings.clone()));
-    Ok(BoundApi {
-        socket: Arc::new(socket),
-        listen,
-        settings,
-        shown_settings: SettingsCell::default(),
-        restarts: RestartCell::default(),
-        commands: Arc::default(),
-    })
+    Ok(BoundApi { socket: Arc::new(socket), listen, ..BoundApi::without_socket(settings) })
 }
 
 /// Removes the socket that a killed process left behind. Keeps a socket on which a process still listens, and files of
@@ -161,19 +155,32 @@ fn remove_stale_socket(path: &Path) -> io::Result<()> {
 }
 
 impl BoundApi {
+    pub(crate) fn without_socket(settings: &ApiSettings) -> Self {
+        let (shown_settings, restarts, commands) = Default::default();
+        let (listen, settings) = (settings.listen().clone(), Arc::new(ArcSwap::from_pointee(settings.clone())));
+        Self { socket: Arc::new(ApiSocket::None), listen, settings, shown_settings, restarts, commands }
+    }
+
+    /// Returns false if the API is off.
+    pub(crate) fn has_socket(&self) -> bool {
+        !matches!(*self.socket, ApiSocket::None)
+    }
+
     /// Returns the address as a URL: `http://127.0.0.1:8080`, `https://10.0.0.1:8080` or `unix:/run/evenkeel/api.sock`.
+    /// It is empty if the API is off.
     pub fn url(&self) -> String {
         match &self.listen {
+            _ if !self.has_socket() => String::new(),
             ListenAddress::Ip(address) if self.settings.load().tls().is_some() => format!("https://{address}"),
             ListenAddress::Ip(address) => format!("http://{address}"),
             listen @ ListenAddress::Unix(_) => listen.to_string(),
         }
     }
 
-    /// Returns the actual TCP address; `None` if the API listens on a Unix socket.
+    /// Returns the actual TCP address; `None` if the API is off, or listens on a Unix socket.
     pub fn address(&self) -> Option<SocketAddr> {
         match &self.listen {
-            ListenAddress::Ip(address) => Some(*address),
+            ListenAddress::Ip(address) => self.has_socket().then_some(*address),
             ListenAddress::Unix(_) => None,
         }
     }
@@ -220,6 +227,7 @@ impl BoundApi {
         match &*self.socket {
             ApiSocket::Ip(listener) => copies.add(PURPOSE, listener.try_clone()?),
             ApiSocket::Unix(listener, _) => copies.add(PURPOSE, listener.try_clone()?),
+            ApiSocket::None => {}
         }
         Ok(())
     }
@@ -254,6 +262,7 @@ impl BoundApi {
         let accepting = match &*self.socket {
             ApiSocket::Ip(listener) => AsyncSocket::Ip(TcpListener::from_std(listener.try_clone()?)?),
             ApiSocket::Unix(listener, _) => AsyncSocket::Unix(UnixListener::from_std(listener.try_clone()?)?),
+            ApiSocket::None => return Err(io::Error::other("the API is off")),
         };
         let commands = self.commands.get().map(CommandSocket::to_listener).transpose()?;
         Ok(ApiListener { accepting, commands, settings })

@@ -1,12 +1,13 @@
 //! The router, and the layers that all requests pass: checks of host and origin, authentication, and limits for size
 //! and time.
 
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 
 use axum::Router;
-use axum::extract::{DefaultBodyLimit, Request};
+use axum::extract::{ConnectInfo, DefaultBodyLimit, Request};
 use axum::http::{HeaderValue, StatusCode, Uri, header};
-use axum::middleware::{Next, from_fn, from_fn_with_state};
+use axum::middleware::{Next, from_fn, from_fn_with_state, map_request};
 use axum::response::Response;
 use axum::routing::{MethodFilter, any, on};
 use evenkeel_core::model::bounds::API_BODY_BYTES_MAX;
@@ -14,37 +15,65 @@ use tower::{ServiceBuilder, ServiceExt};
 use tower_http::limit::RequestBodyLimitLayer;
 use tower_http::timeout::TimeoutLayer;
 
+use super::BoundApi;
 use super::request_body::read_body;
 use crate::api::access::gate::ApiClient;
 use crate::api::access::{Authenticator, RequiredAccess, UserRole, authorize, reject_cross_site_requests};
-use crate::api::dashboard::{Dashboard, add_pages, redirect_browser_to_dashboard, show_error_if_page};
 use crate::api::operation::endpoint::Endpoint;
 use crate::api::operation::error::{ApiError, unify_error_format};
 use crate::api::operation::{ApiRoute, ApiState, REQUEST_TIMEOUT};
-use crate::api::subjects::{ACTIONS, endpoints, pages, public_endpoints};
+use crate::api::problems::finder::Problems;
+use crate::api::subjects::{endpoints, public_endpoints};
+#[cfg(feature = "dashboard")]
+use crate::api::{dashboard, pages};
+use crate::peer::Handles;
 
 /// Creates the router of the API and the dashboard. `gate` authenticates the callers.
 pub(crate) fn create_router(api: ApiState, gate: Authenticator) -> Router {
-    route_by_socket(endpoints, Dashboard::new(api, gate, &ACTIONS))
+    route_by_socket(endpoints, api, gate)
+}
+
+/// Creates the router for a program that serves the API itself. Its clients are known by their [`ConnectInfo`].
+pub(crate) fn router_for_program(handles: &Handles, bound: &BoundApi) -> Router {
+    let gate = Authenticator::new(Arc::clone(bound.settings()), Arc::clone(&handles.limits.limiter));
+    let api = ApiState::new(Problems::new(handles.clone()), bound.shown_settings(), bound.restart_cell());
+    create_router(api, gate).layer(map_request(async |mut request: Request| {
+        let from = request.extensions().get::<ConnectInfo<SocketAddr>>().map(|from| from.ip());
+        request.extensions_mut().insert(ApiClient::Ip(from.unwrap_or(Ipv4Addr::UNSPECIFIED.into())));
+        request
+    }))
 }
 
 /// The socket for commands has a router of its own, so that not even `Allow` tells others of its operations.
-fn route_by_socket(endpoints: fn() -> Vec<Endpoint>, dashboard: Dashboard) -> Router {
+fn route_by_socket(endpoints: fn() -> Vec<Endpoint>, api: ApiState, gate: Authenticator) -> Router {
+    let pages = Router::new();
+    #[cfg(feature = "dashboard")]
+    let pages = dashboard::add_pages(
+        pages,
+        pages::pages(),
+        dashboard::Dashboard::new(api.clone(), gate.clone(), &pages::ACTIONS),
+    );
     let public = endpoints().into_iter().filter(|endpoint| endpoint.route.access != RequiredAccess::CommandSocket);
-    let (public, of_owner) = (route_requests(public, dashboard.clone()), Arc::new(OnceLock::new()));
+    let (public, of_owner) = (route_requests(public, pages.clone(), &api, &gate), Arc::new(OnceLock::new()));
     let choose = move |request: Request| match ApiClient::from_extensions(request.extensions()) {
-        ApiClient::Owner => of_owner.get_or_init(|| route_requests(endpoints(), dashboard)).clone().oneshot(request),
+        ApiClient::Owner => {
+            of_owner.get_or_init(|| route_requests(endpoints(), pages, &api, &gate)).clone().oneshot(request)
+        }
         _ => public.oneshot(request),
     };
     // The `Allow` header is added only when a response leaves the inner router.
     Router::new().fallback(choose).layer(from_fn(finish_response))
 }
 
-fn route_requests(endpoints: impl IntoIterator<Item = Endpoint>, dashboard: Dashboard) -> Router {
-    let (gate, in_time) =
-        (dashboard.gate.clone(), TimeoutLayer::with_status_code(StatusCode::SERVICE_UNAVAILABLE, REQUEST_TIMEOUT));
+fn route_requests(
+    endpoints: impl IntoIterator<Item = Endpoint>,
+    pages: Router,
+    api: &ApiState,
+    gate: &Authenticator,
+) -> Router {
+    let in_time = TimeoutLayer::with_status_code(StatusCode::SERVICE_UNAVAILABLE, REQUEST_TIMEOUT);
     let operations = endpoints.into_iter().map(Arc::new).fold(Router::new(), |router, endpoint| {
-        let (ApiRoute { method, path, access, .. }, api) = (endpoint.route.clone(), dashboard.api.clone());
+        let (ApiRoute { method, path, access, .. }, api) = (endpoint.route.clone(), api.clone());
         let method = MethodFilter::try_from(method).expect("operations have the usual methods");
         let handler = on(method, move |path, request| async move { endpoint.serve(api, path, request).await })
             // The body is read only after authentication, and only for methods that the path supports.
@@ -53,19 +82,21 @@ fn route_requests(endpoints: impl IntoIterator<Item = Endpoint>, dashboard: Dash
     });
     let no_path = any(path_not_found)
         // Clients that may not read anything do not learn which paths exist.
-        .layer(from_fn_with_state((gate.clone(), RequiredAccess::Role(UserRole::Viewer)), authorize))
-        .layer(from_fn(redirect_browser_to_dashboard));
-    add_pages(operations, pages(), dashboard)
+        .layer(from_fn_with_state((gate.clone(), RequiredAccess::Role(UserRole::Viewer)), authorize));
+    #[cfg(feature = "dashboard")]
+    let no_path = no_path.layer(from_fn(dashboard::redirect_browser_to_dashboard));
+    operations
+        .merge(pages)
         .fallback_service(no_path)
         // The framework has a lower limit of its own, which is too small for a catalog.
         .layer(DefaultBodyLimit::disable())
         .layer(RequestBodyLimitLayer::new(API_BODY_BYTES_MAX))
-        .layer(from_fn_with_state(gate, reject_cross_site_requests))
+        .layer(from_fn_with_state(gate.clone(), reject_cross_site_requests))
 }
 
 /// Creates the router for a test.
 #[cfg(test)]
-pub(crate) fn router(handles: crate::peer::Handles, gate: Authenticator) -> Router {
+pub(crate) fn router(handles: Handles, gate: Authenticator) -> Router {
     create_router(crate::api::tests::api_state(handles), gate)
 }
 
@@ -77,8 +108,11 @@ async fn path_not_found(uri: Uri) -> ApiError {
 /// Gives all error responses the same format, and adds headers that keep browsers from caching or running a response.
 async fn finish_response(request: Request, next: Next) -> Response {
     let (method, uri) = (request.method().clone(), request.uri().clone());
-    let response = unify_error_format(next.run(request).await, &method, uri.path());
-    let mut response = show_error_if_page(uri.path(), response).await;
+    let mut response = unify_error_format(next.run(request).await, &method, uri.path());
+    #[cfg(feature = "dashboard")]
+    {
+        response = dashboard::show_error_if_page(uri.path(), response).await;
+    }
     for (name, value) in [
         (header::CACHE_CONTROL, "no-store"),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
@@ -126,8 +160,8 @@ mod tests {
             (response.status(), allow, response.into_body().collect().await.unwrap().to_bytes())
         };
         let gate = gate(UserList::default());
-        let dashboard = Dashboard::new(api_state(handles()), gate.clone(), &ACTIONS);
-        let with_key = route_by_socket(|| vec![Endpoint::of::<ShowKey>()], dashboard.clone());
+        let dashboard = dashboard::Dashboard::new(api_state(handles()), gate.clone(), &pages::ACTIONS);
+        let with_key = route_by_socket(|| vec![Endpoint::of::<ShowKey>()], dashboard.api.clone(), gate.clone());
         let caller = gate.authenticate(&Default::default(), ApiClient::LOCAL).await.unwrap();
         let visitor = Visitor { caller, client: ApiClient::LOCAL, token: "".into(), has_session: false };
         assert_eq!(dashboard.call(&visitor, ShowKey {}, None).await.unwrap_err().status, StatusCode::NOT_FOUND);

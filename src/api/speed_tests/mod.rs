@@ -1,10 +1,11 @@
 //! Results of speed tests, and requests for new ones. A request names nodes, never addresses.
 
+#[cfg(feature = "cli")]
 pub(crate) mod command;
+#[cfg(feature = "dashboard")]
 pub(crate) mod page;
 pub(crate) mod run;
 
-use clap::Args;
 use evenkeel_control::history::HistoryKind;
 use evenkeel_control::speed_test::{compute_region_links, select_latest_results};
 use evenkeel_core::model::{
@@ -29,16 +30,17 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
 /// Default period of a list of a node's speed tests, if the request has no `hours`: a day.
 const HOURS_DEFAULT: u64 = 24;
 
-#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 pub(crate) struct ListSpeedTests {
     /// Only this node.
-    #[arg(skip)]
+    #[cfg_attr(feature = "cli", arg(skip))]
     node: Option<NameText>,
     /// Only this pool.
-    #[arg(long)]
+    #[cfg_attr(feature = "cli", arg(long))]
     pool: Option<NameText>,
     /// Only this region.
-    #[arg(skip)]
+    #[cfg_attr(feature = "cli", arg(skip))]
     region: Option<NameText>,
 }
 
@@ -70,9 +72,10 @@ impl Operation for ListSpeedTests {
     }
 }
 
-#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 pub(crate) struct ListPastSpeedTests {
-    #[command(flatten)]
+    #[cfg_attr(feature = "cli", command(flatten))]
     #[serde(flatten)]
     pub(crate) scope: HistoryScope,
 }
@@ -88,12 +91,13 @@ impl Operation for ListPastSpeedTests {
     }
 }
 
-#[derive(Args, Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 pub(crate) struct ListNodeSpeedTests {
     /// The node.
     pub(crate) node: String,
     /// Number of hours to look back; default: 24.
-    #[arg(long, default_value = "24", help = "Number of hours to look back")]
+    #[cfg_attr(feature = "cli", arg(long, default_value = "24", help = "Number of hours to look back"))]
     #[schemars(range(min = 1, max = 8784))]
     pub(crate) hours: Option<u32>,
 }

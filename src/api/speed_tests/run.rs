@@ -2,8 +2,7 @@
 
 use axum::response::Response;
 use bytes::Bytes;
-use clap::Args;
-use clap::builder::{PossibleValuesParser, TypedValueParser as _};
+
 use evenkeel_control::speed_test::{
     PeerSelection, SpeedTestEvent, SpeedTestJob, SpeedTestProgress, SpeedTestStage, TestTarget,
 };
@@ -53,24 +52,25 @@ impl Operation for RunSpeedTests {
 }
 
 /// Targets of a measurement: exactly one of `nodes`, `all` and `peers`.
-#[derive(Args, Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 #[serde(default, deny_unknown_fields)]
 #[schemars(rename = "SpeedTestsAsked")]
 pub(crate) struct SpeedTestTargets {
     /// Nodes to measure.
-    #[arg(value_name = "NODE")]
+    #[cfg_attr(feature = "cli", arg(value_name = "NODE"))]
     pub(crate) nodes: Vec<String>,
     /// Measure every node.
-    #[arg(long)]
+    #[cfg_attr(feature = "cli", arg(long))]
     pub(crate) all: bool,
     /// Measure the links between peers, for `evenkeel speed-test matrix`.
-    #[arg(long, conflicts_with = "from")]
+    #[cfg_attr(feature = "cli", arg(long, conflicts_with = "from"))]
     pub(crate) peers: bool,
     /// Maximum amount of data in each direction; default: `speed_test.size` of the pool.
-    #[arg(long, value_parser = PossibleValuesParser::new(["1MB", "10MB", "100MB"]).try_map(|size| serde_json::from_value::<SpeedTestSize>(size.into())))]
+    #[cfg_attr(feature = "cli", arg(long, value_parser = size_parser()))]
     pub(crate) size: Option<SpeedTestSize>,
     /// Peer that runs the tests, or `every` to test from each peer in turn; default: `speed_test.from` of the pool.
-    #[arg(long, value_name = "PEER")]
+    #[cfg_attr(feature = "cli", arg(long, value_name = "PEER"))]
     pub(crate) from: Option<String>,
 }
 
@@ -220,4 +220,11 @@ impl From<SpeedTestEvent> for SpeedTestLine {
             }
         }
     }
+}
+
+#[cfg(feature = "cli")]
+fn size_parser() -> impl clap::builder::TypedValueParser<Value = SpeedTestSize> {
+    use clap::builder::{PossibleValuesParser, TypedValueParser as _};
+    PossibleValuesParser::new(["1MB", "10MB", "100MB"])
+        .try_map(|size| serde_json::from_value::<SpeedTestSize>(size.into()))
 }

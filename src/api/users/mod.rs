@@ -1,5 +1,6 @@
 //! The users of sites and proxies: their lists, and the requests that set and remove them. No response has a hash.
 
+#[cfg(feature = "cli")]
 pub(crate) mod command;
 
 use axum::http::StatusCode;

@@ -22,7 +22,7 @@ use super::node::SampleNode;
 use super::{PEERS, log_settings};
 use crate::api::ApiSettings;
 use crate::peer::{self, PeerSettings};
-use crate::{RunningPeer, StartError, config};
+use crate::{Peer, StartError, config};
 
 /// API port of the first peer, if it is free.
 const API_PORT: u16 = 8080;
@@ -32,7 +32,7 @@ pub(super) struct DemoPeer {
     settings: config::Settings,
     /// Address of the peer's API.
     api: SocketAddr,
-    running: Option<RunningPeer>,
+    running: Option<Peer>,
 }
 
 impl DemoPeer {
@@ -56,7 +56,7 @@ impl DemoPeer {
         &self.settings.peer.id
     }
 
-    pub(super) fn running(&self) -> Option<&RunningPeer> {
+    pub(super) fn running(&self) -> Option<&Peer> {
         self.running.as_ref()
     }
 

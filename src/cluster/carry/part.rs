@@ -148,7 +148,7 @@ impl Part for PathsPart {
         let mut carriers = if carried.is_empty() { Vec::new() } else { self.link.known().peers };
         carriers.retain(|peer| {
             let member = Member { id: peer.id.clone(), region: peer.region.clone() };
-            carried.iter().any(|node| node.node.is_reached_by(&member))
+            carried.iter().any(|node| view.members().may_carry(&member, &node.node))
         });
         let chosen = self.choose_paths(&view, &carriers);
         self.request_missing_paths(&carriers, &chosen, step);

@@ -82,15 +82,18 @@ pub(super) struct Target {
 /// The nodes to which this peer carries connections.
 pub(super) type Targets = HashMap<NodeKey, Target>;
 
-/// Returns the nodes of the own private region that `rules` permit, and the own discovered nodes that ask for it.
+/// Returns the nodes of the own private region that `rules` permit, the own discovered nodes that ask for it, and the
+/// services of the own program.
 pub(super) fn find_targets(view: &View, rules: &[CarryRule], discovered: &Discovered) -> Targets {
     // A move in the catalog could give a discovered node another address.
     let own = NodeScope::Peer(view.members().own().id.clone());
-    let listed = discovered.nodes.iter().filter(|(_, node)| node.scope == own);
+    let is_on_duty = view.members().is_on_duty(&view.members().own().id);
+    let is_offered = |node: &Node| node.scope == own || (is_on_duty && discovered.own_services.contains(&node.id));
+    let listed = discovered.nodes.iter().filter(|(_, node)| is_offered(node));
     let listed: HashMap<_, _> = listed.map(|(_, node)| (&node.id, &node.address)).collect();
-    let permits = |node: &Node, address: &SocketAddr| match node.scope {
-        NodeScope::Peer(_) => listed.get(&node.id) == Some(&&node.address),
-        _ => rules.iter().any(|rule| rule.permits(&node.address.host, address.ip())),
+    let permits = |node: &Node, address: &SocketAddr| {
+        let has_rule = || rules.iter().any(|rule| rule.permits(&node.address.host, address.ip()));
+        listed.get(&node.id) == Some(&&node.address) || (node.scope != own && is_on_duty && has_rule())
     };
     let is_reached_here_alone =
         |node: &Node| node.scope == own || node.scope == NodeScope::Region && node.region.is_some();

@@ -1,6 +1,7 @@
 //! The parts that sources add to the catalog. They are in no revision: each peer derives them from the reports of all
 //! peers.
 
+use evenkeel_core::model::NodeId;
 use evenkeel_core::model::{Catalog, Node, Pool, PoolName, Route, Server};
 
 use super::managed::ManagedState;
@@ -16,6 +17,8 @@ pub struct Discovered {
     pub routes: Vec<Route>,
     /// Servers to which nodes can move.
     pub servers: Vec<Server>,
+    /// The nodes that the program of this peer has registered.
+    pub own_services: Vec<NodeId>,
 }
 
 impl Discovered {

@@ -11,7 +11,7 @@ const ELECTORS_MIN: usize = 3;
 
 /// Returns a warning with the remedy if there are fewer than three electors although enough peers are running.
 pub fn describe_few_electors(own: &PeerId, electors: &Electors, rows: &[PeerRow]) -> Option<String> {
-    let living = rows.iter().filter(|row| row.state == PeerState::Alive).map(|row| &row.id);
+    let living = rows.iter().filter(|row| row.state == PeerState::Alive && !row.is_transient).map(|row| &row.id);
     let mut others: Vec<&PeerId> = living.chain([own]).filter(|id| !electors.contains(id)).collect();
     others.sort_unstable();
     let missing = ELECTORS_MIN.saturating_sub(electors.len());

@@ -33,9 +33,10 @@ impl PeerCall for DesiredRequest {
 }
 
 /// Store for the desired states of the last catalog revisions, on disk or yet to be written there.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct VersionStore {
-    folder: PathBuf,
+    /// `None`: the peer keeps nothing, and gets earlier states from others.
+    folder: Option<PathBuf>,
     /// Desired states that are not on disk yet. They are limited to those in the newest history.
     unwritten: Arc<Mutex<BTreeMap<Etag, Arc<CatalogBody>>>>,
     /// Results of the last call of [`Self::etags_without_secrets`].
@@ -45,7 +46,7 @@ pub struct VersionStore {
 impl VersionStore {
     /// Creates a store for desired states in this folder.
     pub fn new(folder: PathBuf) -> Self {
-        Self { folder, unwritten: Arc::default(), without_secrets: Arc::default() }
+        Self { folder: Some(folder), ..Self::default() }
     }
 
     /// Makes the desired state of a body available, and drops unwritten ones that are no longer in its history. The
@@ -61,8 +62,8 @@ impl VersionStore {
         self.remove_other_files(etags_to_keep);
         let mut outcome = Ok(());
         while let Some((etag, body)) = self.first_unwritten() {
-            if self.read_from_disk(etag).is_none() {
-                let written = self.file(etag).replace(&json::encode_canonical(&body.desired));
+            if let Some(file) = self.file(etag).filter(|_| self.read_from_disk(etag).is_none()) {
+                let written = file.replace(&json::encode_canonical(&body.desired));
                 outcome = outcome.and(written.map_err(|error| error.to_string()));
             }
             self.lock_unwritten().remove(&etag);
@@ -79,7 +80,7 @@ impl VersionStore {
     }
 
     fn remove_other_files(&self, etags_to_keep: &BTreeSet<Etag>) {
-        if let Ok(entries) = fs::read_dir(&self.folder) {
+        if let Some(Ok(entries)) = self.folder.as_ref().map(fs::read_dir) {
             for entry in entries.flatten() {
                 let name = entry.file_name();
                 let etag = name.to_str().and_then(|name| name.strip_prefix(DESIRED)?.parse::<Etag>().ok());
@@ -114,12 +115,12 @@ impl VersionStore {
     }
 
     fn read_from_disk(&self, etag: Etag) -> Option<JsonObject> {
-        let desired = json::parse_object(&self.file(etag).read().ok()??).ok()?;
+        let desired = json::parse_object(&self.file(etag)?.read().ok()??).ok()?;
         (Etag::of(&desired) == etag).then_some(desired)
     }
 
-    fn file(&self, etag: Etag) -> DurableFile {
-        DurableFile::new(&self.folder, &format!("{DESIRED}{etag}"), VALUE_BODY_BYTES_MAX)
+    fn file(&self, etag: Etag) -> Option<DurableFile> {
+        Some(DurableFile::new(self.folder.as_ref()?, &format!("{DESIRED}{etag}"), VALUE_BODY_BYTES_MAX))
     }
 }
 

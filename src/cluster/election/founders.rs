@@ -66,6 +66,9 @@ pub enum FoundersError {
          `evenkeel peers` for refused connections. To create a new cluster, remove that key"
     )]
     Existing,
+    /// No seed can be an elector.
+    #[error("no seed has a data folder; add the address of a peer that has one to the seeds, such as this one")]
+    Transient,
     /// The peers cannot be electors, for example because there are too many.
     #[error(transparent)]
     Electors(#[from] ElectorsError),

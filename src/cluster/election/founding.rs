@@ -9,6 +9,7 @@ use evenkeel_core::sys::{self, NameResolver};
 use tokio::time::timeout;
 
 use super::founders::Founders;
+use super::founders::FoundersError;
 use crate::context::PeerContext;
 use crate::gossip::Seed;
 use crate::supervise::ChildSpec;
@@ -30,11 +31,21 @@ pub fn founding_child(context: &PeerContext, founders: &Founders, seeds: &[Seed]
         let mut resolver = SeedResolver::new();
         let own = &context.own.id;
         while context.state.load().election.committed.is_none() {
-            let seeds = resolver.resolve(&seeds, sys::now()).await;
+            let mut seeds = resolver.resolve(&seeds, sys::now()).await;
             let state = context.state.load();
-            let others = state.peers.iter().filter(|peer| peer.state == PeerState::Alive && peer.id != *own);
+            // A peer publishes its software after it has said whether it is transient.
+            let known = state.peers.iter().filter(|peer| peer.state == PeerState::Alive && peer.software.is_some());
+            let (transient, others): (Vec<_>, Vec<_>) = known.partition(|peer| peer.is_transient);
+            let is_transient = |address: &SocketAddr| transient.iter().any(|peer| peer.address == *address);
+
+            let had_seeds = !seeds.is_empty();
+            seeds.retain(|addresses| addresses.is_empty() || !addresses.iter().all(is_transient));
+            let others = others.into_iter().filter(|peer| peer.id != *own);
             let others: Vec<_> = others.map(|peer| (&peer.id, peer.address)).collect();
-            let found = founders.electors((own, advertise), &seeds, &others);
+            let found = match had_seeds && seeds.is_empty() {
+                true => Err(FoundersError::Transient),
+                false => founders.electors((own, advertise), &seeds, &others),
+            };
             context.state.update_and_wake_if(|state| {
                 state.founding = found.as_ref().err().map(ToString::to_string);
                 // A list that was found once is not withdrawn.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::bounds::ELECTORS_MAX;
 use evenkeel_core::model::bounds::{PAUSES_EXCUSED_MAX, PEERS_MAX};
 use evenkeel_core::model::{ClusterId, Electors, EntryHeader, PeerId, Term, ValueHash};
 use evenkeel_core::sys::Rng;
@@ -48,6 +49,8 @@ pub struct Election {
     /// value may have megabytes, and a full disk often stays full for long.
     unwritten: Option<(u32, Instant)>,
     pub(super) stopping: bool,
+    /// True if this peer cannot keep a ballot, so that it never recovers one: it only follows.
+    pub(super) never_votes: bool,
     /// Number of pauses that were excused since this peer heard its leader, or a quorum of its followers.
     pub(super) pauses: u8,
     strangers: BTreeMap<PeerId, ClusterId>,
@@ -111,6 +114,7 @@ impl Election {
             fetch_paused: false,
             unwritten: None,
             stopping: false,
+            never_votes: false,
             pauses: 0,
             strangers: BTreeMap::new(),
             reported_leader: Leadership::Nobody,
@@ -123,9 +127,7 @@ impl Election {
         match event {
             Event::Received { from, message } => self.receive(&from, message, now, rng),
             Event::Linked(peer) => self.on_peer_linked(peer),
-            Event::Unlinked(peer) => {
-                self.linked.remove(&peer);
-            }
+            Event::Unlinked(peer) => self.on_peer_unlinked(&peer),
             Event::DeadlineReached => self.on_deadline(now, rng),
             Event::Paused => self.excuse_pause(now),
             Event::Persisted(number) => {
@@ -191,7 +193,7 @@ impl Election {
             ElectionRole::Candidate(candidate) => Some(candidate.give_up_at),
             ElectionRole::Leader(leader) => Some(leader.heartbeat_at),
         };
-        let recovery = (self.memory() == BallotMemory::Lost).then_some(self.recovery.status_request_at);
+        let recovery = self.is_recovering().then_some(self.recovery.status_request_at);
         [role, recovery, self.ballots.retry_at].into_iter().flatten().min()
     }
 
@@ -257,8 +259,25 @@ impl Election {
         if let ElectionRole::Leader(leader) = &mut self.role {
             leader.repeat_announcement();
         }
-        if self.memory() == BallotMemory::Lost {
+        if self.is_recovering() {
             self.send(peer, Message::StatusRequest { run_id: self.run_id });
+        }
+    }
+
+    /// Forgets the progress and the status of a peer that is no elector, if their tables are filling up: peers with new
+    /// ids may come and go without end.
+    fn on_peer_unlinked(&mut self, peer: &PeerId) {
+        self.linked.remove(peer);
+        if self.electors().is_some_and(|electors| electors.contains(peer)) {
+            return;
+        }
+        if let ElectionRole::Leader(leader) = &mut self.role
+            && leader.followers.len() > ELECTORS_MAX
+        {
+            leader.followers.remove(peer);
+        }
+        if self.recovery.statuses.len() > ELECTORS_MAX {
+            self.recovery.statuses.remove(peer);
         }
     }
 
@@ -285,7 +304,7 @@ impl Election {
     fn on_deadline(&mut self, now: ClockReading, rng: &mut Rng) {
         self.resume_fetches(now);
         self.ballots.retry_at.take_if(|at| *at <= now.at);
-        if self.memory() == BallotMemory::Lost && self.recovery.status_request_at <= now.at {
+        if self.is_recovering() && self.recovery.status_request_at <= now.at {
             self.request_status(now);
         }
         match &self.role {

@@ -28,13 +28,13 @@ use crate::wire::{BallotMemory, ElectorStatus, Message};
 /// The status messages that a peer without a ballot has received since its start.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub(super) struct Recovery {
-    statuses: BTreeMap<PeerId, PeerStatus>,
+    pub(super) statuses: BTreeMap<PeerId, PeerStatus>,
     pub(super) status_request_at: Instant,
 }
 
 /// The status of another peer.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
-struct PeerStatus {
+pub(super) struct PeerStatus {
     term: Term,
     electors: Option<ElectorsHash>,
     status: ElectorStatus,
@@ -93,6 +93,11 @@ impl Recovery {
 }
 
 impl Election {
+    /// Returns whether this peer has no ballot, and tries to get one.
+    pub(super) fn is_recovering(&self) -> bool {
+        self.memory() == BallotMemory::Lost && !self.never_votes
+    }
+
     pub(super) fn request_status(&mut self, now: ClockReading) {
         self.recovery.status_request_at = now.at + self.settings.timing.min_timeout.get();
         // Repeat the request to peers that have responded, because an operator may have removed a lost elector there.
@@ -128,14 +133,14 @@ impl Election {
     /// majority.
     pub fn peers_missing_for_recovery(&self) -> BTreeSet<PeerId> {
         match self.next_recovery_step() {
-            Some(RecoveryStep::Wait(missing)) if self.memory() == BallotMemory::Lost => missing,
+            Some(RecoveryStep::Wait(missing)) if self.is_recovering() => missing,
             _ => BTreeSet::new(),
         }
     }
 
     /// Completes the recovery, if all status messages and the newest value have arrived.
     pub(super) fn recover_if_possible(&mut self, now: ClockReading, rng: &mut Rng) {
-        if self.memory() == BallotMemory::Whole {
+        if !self.is_recovering() {
             return;
         }
         let (term, accepted, founding) = match self.next_recovery_step() {

@@ -38,6 +38,8 @@ pub struct ElectionStore {
     /// Values that were written but that no ballot names yet: [`ElectionStore::keep`] does not remove them. The lock is
     /// held while the file of a value is written or removed.
     pins: Mutex<BTreeMap<ValueHash, Weak<()>>>,
+    /// The values of a peer without a data folder, which has no ballot to read either.
+    in_memory: Option<Mutex<BTreeMap<ValueHash, Vec<u8>>>>,
 }
 
 /// Keeps a value on disk that no ballot names yet, until all clones of the pin are dropped.
@@ -68,7 +70,18 @@ impl ElectionStore {
             cached: Mutex::default(),
             spared: Mutex::default(),
             pins: Mutex::default(),
+            in_memory: None,
         }
+    }
+
+    /// Returns a store that writes no files.
+    pub fn into_memory(self) -> Self {
+        Self { in_memory: Some(Mutex::default()), ..self }
+    }
+
+    /// Returns true if the store forgets everything with its process.
+    pub fn is_in_memory(&self) -> bool {
+        self.in_memory.is_some()
     }
 
     /// Returns the store in read-only mode, because another process may be using the folder.
@@ -168,6 +181,9 @@ impl ElectionStore {
     }
 
     fn read_ballot(&self) -> Result<Option<Ballot>, String> {
+        if self.is_in_memory() {
+            return Ok(None);
+        }
         let Some(bytes) = self.ballot.read().map_err(|error| error.to_string())? else { return Ok(None) };
         let ballot = Ballot::decode(&bytes);
         ballot.map(Some).map_err(|error| format!("{}: {error}", self.ballot.path().display()))
@@ -177,7 +193,7 @@ impl ElectionStore {
     pub fn write_ballot(&self, ballot: &Ballot) -> Result<(), String> {
         self.check_writable()?;
         let bytes = ballot.encode().map_err(|error| error.to_string())?;
-        self.ballot.replace(&bytes).map_err(|error| error.to_string())
+        if self.is_in_memory() { Ok(()) } else { self.ballot.replace(&bytes).map_err(|error| error.to_string()) }
     }
 
     /// Writes a value. It is on disk when this returns, and stays there while the pin exists.
@@ -186,8 +202,9 @@ impl ElectionStore {
         let value = Arc::new(ClusterValue::decode(bytes, hash).map_err(|error| error.to_string())?);
         let mut pins = lock(&self.pins);
         let file = self.value_file(hash);
-        let is_there = matches!(file.read(), Ok(Some(existing)) if existing == bytes);
-        if !is_there {
+        if let Some(values) = &self.in_memory {
+            lock(values).insert(hash, bytes.to_vec());
+        } else if !matches!(file.read(), Ok(Some(existing)) if existing == bytes) {
             file.replace(bytes).map_err(|error| error.to_string())?;
         }
         let pinned = pins.get(&hash).and_then(Weak::upgrade);
@@ -217,12 +234,17 @@ impl ElectionStore {
 
     /// Returns the bytes of a value for another peer, which verifies the hash itself.
     pub fn bytes(&self, hash: ValueHash) -> Result<Option<Vec<u8>>, DurableError> {
-        self.value_file(hash).read()
+        self.in_memory.as_ref().map_or_else(|| self.value_file(hash).read(), |of| Ok(lock(of).get(&hash).cloned()))
     }
 
     /// Removes all values except `values` and pinned ones. A value that cannot be removed is tried again next time.
     pub fn remove_other_values(&self, values: &BTreeSet<ValueHash>) {
         lock(&self.cached).retain(|(hash, _)| values.contains(hash));
+        if let Some(in_memory) = &self.in_memory {
+            let mut pins = lock(&self.pins);
+            pins.retain(|_, pin| pin.strong_count() > 0);
+            lock(in_memory).retain(|hash, _| values.contains(hash) || pins.contains_key(hash));
+        }
         for (hash, path) in self.value_files().filter(|(hash, _)| !values.contains(hash)) {
             let mut pins = lock(&self.pins);
             pins.retain(|_, pin| pin.strong_count() > 0);

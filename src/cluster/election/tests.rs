@@ -305,3 +305,14 @@ fn a_peer_of_another_cluster_is_reported_once_and_ignored() {
     assert!(matches!(peer.handle_and_persist(0, hail([3; 16])).as_slice(), [Output::Send { .. }]));
     assert_eq!(peer.machine.strangers().len(), 0, "a peer that has joined the cluster is no stranger");
 }
+
+#[test]
+fn a_peer_that_cannot_keep_a_ballot_does_not_lead_even_as_the_only_elector() {
+for never_votes in [false, true] {
+let mut peer = TestPeer::new("a", Ballot::lost(MinElectionTimeout::default()));
+peer.machine.never_votes = never_votes;
+peer.handle_and_persist(0, Event::FirstElectors(Some(Electors::alone("a".parse().unwrap()))));
+(0..50).for_each(|_| _ = peer.handle_and_persist(100, Event::DeadlineReached));
+assert_eq!(peer.machine.leadership() == Leadership::Nobody, never_votes);
+}
+}

@@ -53,6 +53,8 @@ pub(super) struct Sighting {
     pub(super) is_alive: bool,
     /// Heartbeat counter of the peer, which increases while the peer is alive.
     pub(super) heartbeat: u64,
+    /// True if the peer has no data folder.
+    pub(super) is_transient: bool,
     /// True if the peer is shutting down.
     pub(super) leaving: bool,
     /// True if the peer restarts, or is about to.
@@ -65,7 +67,7 @@ impl Sighting {
     /// Returns whether the two differ only in their heartbeats.
     fn differs_only_in_heartbeat(&self, other: &Self) -> bool {
         let facts = |sighting: &Self| (sighting.incarnation, sighting.address, sighting.is_alive);
-        let plans = |sighting: &Self| (sighting.leaving, sighting.restarting);
+        let plans = |sighting: &Self| (sighting.leaving, sighting.restarting, sighting.is_transient);
         facts(self) == facts(other)
             && plans(self) == plans(other)
             && (&self.region, &self.election) == (&other.region, &other.election)
@@ -180,10 +182,10 @@ impl OtherPeerStates {
         self.update_states(now)
     }
 
-    /// Removes the peers whose last sighting matches, because they belong to another cluster.
-    pub(super) fn remove_foreign_peers(&mut self, is_foreign: impl Fn(&Sighting) -> bool) {
+    /// Removes the peers whose last sighting matches, because they belong to another cluster or have left for good.
+    pub(super) fn remove_peers(&mut self, is_gone: impl Fn(&Sighting) -> bool) {
         let before = self.peers.len();
-        self.peers.retain(|_, peer| !is_foreign(&peer.sighting));
+        self.peers.retain(|_, peer| !is_gone(&peer.sighting));
         self.changed |= self.peers.len() != before;
     }
 
@@ -279,6 +281,12 @@ impl OtherPeerStates {
 }
 
 impl KnownPeer {
+    /// Returns whether the peer shuts down. The link to a transient one may show that before gossip does.
+    pub(super) fn is_leaving(&self) -> bool {
+        let has_closed = self.link == Some(LinkStatus::Closed) && self.state == PeerState::Dead;
+        self.sighting.leaving || (self.sighting.is_transient && has_closed)
+    }
+
     fn evaluate_state(&self, is_stalled: bool, detection: Duration, now: Instant) -> (PeerState, &'static str) {
         let risen_since = self.last_heartbeat > self.link_changed;
         if self.link == Some(LinkStatus::Closed) && !risen_since {
@@ -333,6 +341,7 @@ mod tests {
                 region: None,
                 is_alive,
                 heartbeat,
+                is_transient: false,
                 leaving: false,
                 restarting: false,
                 election: None,
@@ -487,9 +496,9 @@ mod tests {
         let mut fixture = Fixture::new();
         fixture.receive_sighting(0, 1, true);
         fixture.membership.take_changed();
-        fixture.membership.remove_foreign_peers(|sighting| sighting.incarnation == 2);
+        fixture.membership.remove_peers(|sighting| sighting.incarnation == 2);
         assert_eq!((fixture.state(), fixture.membership.take_changed()), (ALIVE, false));
-        fixture.membership.remove_foreign_peers(|sighting| sighting.incarnation == 1);
+        fixture.membership.remove_peers(|sighting| sighting.incarnation == 1);
         assert_eq!((fixture.state(), fixture.membership.take_changed()), (None, true));
     }
 

@@ -40,6 +40,8 @@ pub struct PeerRow {
     pub incarnation: u64,
     /// Time when the heartbeat of the peer last increased, or when the peer was first seen.
     pub heard: Instant,
+    /// True if the peer has no data folder.
+    pub is_transient: bool,
     /// True if the peer is shutting down.
     pub leaving: bool,
     /// True if the peer restarts, or is about to.
@@ -57,12 +59,20 @@ pub struct PeerSetup {
     pub has_pools: bool,
     /// True if it has `cluster.existing`, like a peer that has joined by invitation.
     pub has_joined: bool,
+    /// True if it has no data folder. Such a peer never counts as joined.
+    pub is_transient: bool,
 }
 
 impl fmt::Display for PeerSetup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let joined = if self.has_joined { " joined" } else { "" };
-        write!(f, "{} {}{joined}", self.preset.name(), if self.has_pools { "pools" } else { "empty" })
+        let kind = if self.is_transient {
+            " transient"
+        } else if self.has_joined {
+            " joined"
+        } else {
+            ""
+        };
+        write!(f, "{} {}{kind}", self.preset.name(), if self.has_pools { "pools" } else { "empty" })
     }
 }
 
@@ -71,7 +81,8 @@ impl PeerSetup {
     pub(super) fn parse(text: &str) -> Option<Self> {
         let mut words = text.split(' ');
         let (preset, has_pools) = (words.next()?.parse().ok()?, words.next()? != "empty");
-        Some(Self { preset, has_pools, has_joined: words.next() == Some("joined") })
+        let kind = words.next();
+        Some(Self { preset, has_pools, has_joined: kind == Some("joined"), is_transient: kind == Some("transient") })
     }
 }
 
@@ -122,6 +133,7 @@ impl PeerRow {
             catalog: None,
             incarnation: 1,
             heard,
+            is_transient: false,
             leaving: false,
             restarting: false,
             election: None,

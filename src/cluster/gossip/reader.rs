@@ -21,6 +21,7 @@ use super::keys;
 use super::membership::Sighting;
 use super::peer_facts::PeerFacts;
 use super::peer_info::ElectionReport;
+use super::peer_info::PeerSetup;
 use super::peer_read_state::PeerReadState;
 use crate::link::PeerLink;
 
@@ -36,6 +37,8 @@ pub(super) struct GossipReader {
     cluster: Option<String>,
     /// Incarnations in the state that belong to another cluster.
     foreign: BTreeSet<ChitchatId>,
+    /// Transient peers in the state that have said goodbye, with their addresses. Nobody waits for their return.
+    departed: BTreeMap<PeerId, SocketAddr>,
     /// Number of values that could not be read.
     unreadable_values_total: u64,
 }
@@ -95,6 +98,16 @@ impl GossipReader {
         is_foreign && latest().is_some_and(|(id, _)| self.foreign.contains(id))
     }
 
+    /// Returns whether a transient peer has said goodbye.
+    pub(super) fn has_departed(&self, peer: &PeerId) -> bool {
+        self.departed.contains_key(peer)
+    }
+
+    /// Returns the addresses of the transient peers that have said goodbye.
+    pub(super) fn departed_addresses(&self) -> impl Iterator<Item = SocketAddr> {
+        self.departed.values().copied()
+    }
+
     /// Returns the published facts about a peer.
     pub(super) fn peer_facts(&self, peer: &PeerId) -> PeerFacts {
         self.peers.get(peer).map(|state| state.facts.clone()).unwrap_or_default()
@@ -144,17 +157,22 @@ impl GossipReader {
                 chosen.insert(peer.clone(), id);
             }
         }
+        let has_departed = |state: &NodeState| state.contains_key(keys::LEAVING) && is_transient(state);
+        let (departed, mut chosen): (Vec<_>, Vec<_>) =
+            chosen.into_iter().partition(|(_, id)| has_departed(&states[*id]));
+        self.departed = departed.into_iter().map(|(peer, id)| (peer, id.gossip_advertise_addr)).collect();
+        // Invented names must not displace known peers, nor dead peers living ones.
+        chosen.sort_by_key(|(peer, id)| (!live.contains(id), !self.peers.contains_key(peer)));
+        chosen.truncate(PEERS_MAX - 1);
         let mut update =
             GossipUpdate { sightings: Vec::new(), events: Vec::new(), speeds: Vec::new(), containers: Vec::new() };
-        let gone: Vec<PeerId> = self.peers.keys().filter(|peer| !chosen.contains_key(*peer)).cloned().collect();
+        let staying: BTreeSet<&PeerId> = chosen.iter().map(|(peer, _)| peer).collect();
+        let gone: Vec<PeerId> = self.peers.keys().filter(|peer| !staying.contains(peer)).cloned().collect();
         for peer in gone {
             self.peers.remove(&peer);
             update.events.push(Event::Forgotten { observer: peer });
         }
-        let mut chosen: Vec<_> = chosen.into_iter().collect();
-        // Invented names must not displace known peers.
-        chosen.sort_by_key(|(peer, id)| (!live.contains(id), !self.peers.contains_key(peer)));
-        for (peer, id) in chosen.into_iter().take(PEERS_MAX) {
+        for (peer, id) in chosen {
             let Some(state) = states.get(id) else { continue };
             let read = self.peers.entry(peer.clone()).or_insert_with(|| PeerReadState::new(id.clone()));
             let unreadable = read.read_changes(&peer, id, state, &mut update, now);
@@ -165,6 +183,7 @@ impl GossipReader {
                 region: state.get(keys::REGION).and_then(|region| region.parse().ok()),
                 is_alive: live.contains(id),
                 heartbeat: state.heartbeat().into(),
+                is_transient: is_transient(state),
                 leaving: state.contains_key(keys::LEAVING),
                 restarting: state.contains_key(keys::RESTARTING),
                 election: state.get(keys::ELECTION).and_then(ElectionReport::parse),
@@ -173,6 +192,11 @@ impl GossipReader {
         }
         update
     }
+}
+
+fn is_transient(state: &NodeState) -> bool {
+    let setup = state.get(keys::LEVEL).and_then(|level| PeerSetup::parse(level.split_once(' ')?.1));
+    setup.is_some_and(|setup| setup.is_transient)
 }
 
 #[cfg(test)]
@@ -272,4 +296,27 @@ mod tests {
         read(&mut reader, &BTreeMap::from([(other_peer.clone(), state(Some(OTHER))), (restarted, state(Some(OWN)))]));
         assert!(!reader.is_foreign_link(&link("b", 4)));
     }
+
+#[test]
+fn a_transient_peer_that_says_goodbye_is_forgotten_and_an_ordinary_one_is_not() {
+let mut states = BTreeMap::from([(incarnation("lb", 1, 2), state(None)), (incarnation("replica", 1, 3), state(None))]);
+states.values_mut().zip(["2 lan empty", "2 lan empty transient"]).for_each(|(of, text)| of.set(keys::LEVEL, text));
+let mut reader = GossipReader::default();
+assert_eq!(read(&mut reader, &states).len(), 2);
+states.values_mut().for_each(|state| state.set(keys::LEAVING, true));
+assert_eq!(read(&mut reader, &states), [("lb".to_owned(), ([192, 0, 2, 2], 7_940).into())]);
+assert_eq!(Vec::from_iter(reader.departed_addresses()), [([192, 0, 2, 3], 7_940).into()]);
+assert!(reader.has_departed(&"replica".parse().unwrap()) && reader.peers.len() == 1);
+}
+
+#[test]
+fn dead_peers_make_room_for_a_living_one() {
+let dead = (0..PEERS_MAX).map(|number| (incarnation(&format!("dead-{number}"), 1, 2), state(None)));
+let (mut states, mut reader, new) = (BTreeMap::from_iter(dead), GossipReader::default(), incarnation("new", 1, 3));
+read(&mut reader, &states);
+states.insert(new.clone(), state(None));
+let update = reader.read(&incarnation("own", 1, 1), &states, &[new].into(), sys::now());
+assert!(matches!(update.events[0], Event::Forgotten { .. }));
+assert_eq!((update.sightings[0].id.as_str(), reader.peers.len()), ("new", PEERS_MAX - 1));
+}
 }

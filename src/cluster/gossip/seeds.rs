@@ -68,6 +68,11 @@ impl HostNameSeeds {
         }
     }
 
+    /// Returns whether a name has this address.
+    pub(super) fn leads_to(&self, address: SocketAddr) -> bool {
+        self.names.values().any(|record| record.addresses.contains(&address))
+    }
+
     /// Returns the addresses to contact now: those for which `is_met` returns false.
     pub(super) fn take_due_addresses(&mut self, now: Instant, is_met: impl Fn(SocketAddr) -> bool) -> Vec<SocketAddr> {
         let mut due = Vec::new();

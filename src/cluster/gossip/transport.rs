@@ -13,10 +13,12 @@
 //! the first messages of exchanges are dropped here. They are dropped one by one and not three at a time: the remaining
 //! ones are spread over time, and heartbeats arrive more evenly than with twice the interval.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use bytes::Bytes;
 use chitchat::transport::{Socket, Transport};
@@ -30,6 +32,9 @@ use super::metrics::GossipCounters;
 use super::settings::GossipTiming;
 use crate::link::{Channel, Link, MessageTarget, ReceivedMessage};
 
+/// The addresses that transient peers have left. chitchat would try them for minutes, and the link would dial each.
+pub(super) type DesertedAddresses = Arc<ArcSwap<BTreeSet<SocketAddr>>>;
+
 /// The transport from which chitchat opens its socket.
 pub(super) struct LinkTransport {
     pub(super) link: Arc<dyn Link>,
@@ -38,6 +43,7 @@ pub(super) struct LinkTransport {
     pub(super) own: ChitchatId,
     pub(super) cluster: ClusterName,
     pub(super) timing: GossipTiming,
+    pub(super) deserted: DesertedAddresses,
 }
 
 /// The socket. While it exists, nothing else can read the inbox.
@@ -48,6 +54,7 @@ struct LinkSocket {
     budget: Budget,
     guard: MessageFilter,
     rounds: RoundLimiter,
+    deserted: DesertedAddresses,
     /// Time without a new heartbeat after which a peer does not count as living.
     detection: Duration,
 }
@@ -62,6 +69,7 @@ impl Transport for LinkTransport {
             counts: Arc::clone(&self.counts),
             budget: Budget::new(self.timing.bytes_per_second, now),
             rounds: RoundLimiter::new(now),
+            deserted: Arc::clone(&self.deserted),
             detection: self.timing.detection_time(),
             guard: MessageFilter::new(self.cluster.as_str(), &self.own, self.timing.retention_max(), now)?,
         }))
@@ -73,6 +81,9 @@ impl Socket for LinkSocket {
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
         let begins = matches!(message, ChitchatMessage::Syn { .. });
         let now = sys::now();
+        if begins && self.deserted.load().contains(&to) {
+            return Ok(());
+        }
         if begins && !self.rounds.should_begin_exchange(now, || self.guard.count_living(now, self.detection)) {
             return Ok(());
         }

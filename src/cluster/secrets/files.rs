@@ -27,7 +27,7 @@ const KEPT_AFTER_START: Duration = Duration::from_secs(600);
 #[derive(Clone, Debug, Default)]
 pub struct SavedSecrets {
     pub(super) table: Arc<SecretTable>,
-    /// The data folder; `None`: a test saves nothing.
+    /// The data folder; `None`: nothing is saved.
     pub(super) folder: Option<DataFolder>,
     /// The files that could not be read, or their folder.
     pub(super) unreadable: Vec<PathBuf>,
@@ -42,6 +42,9 @@ impl SavedSecrets {
 
 /// Reads the secrets that this peer has saved. It gets those that it cannot read from other peers. Blocks.
 pub fn load_secrets(data_folder: &DataFolder) -> SavedSecrets {
+    if data_folder.is_none() {
+        return SavedSecrets::default();
+    }
     let folder = data_folder.path().join(FOLDER);
     let is_closed = fs::read_dir(&folder).is_err_and(|error| error.kind() != ErrorKind::NotFound);
     let mut unreadable = Vec::from_iter(is_closed.then(|| folder.clone()));

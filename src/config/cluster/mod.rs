@@ -116,7 +116,7 @@ pub(super) fn read_cluster(s: &mut SectionReader<'_>, id: Option<&PeerId>) -> Op
     let cookie_keys = files.read_cookie_keys(s)?;
     let own_address = |family| sys::outgoing_address(family).or_else(|| address_towards_seeds(family, &seeds));
     let advertise = advertise.and_then(AdvertisedAddress::new).or_else(|| default_advertise(listen, own_address));
-    if advertise.is_none() && listen.ip().is_unspecified() {
+    if advertise.is_none() && listen.ip().is_unspecified() && listen.port() != 0 {
         // The network may come up later: until then the peer does not start, and its service manager starts it
         // again.
         let message = format!(

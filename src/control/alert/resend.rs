@@ -140,7 +140,7 @@ fn gets_messages(receiver: &ReceiverName, alert: &ManagedAlert, applied: &Applie
 /// Requests the alerts that another peer has raised itself, because there is no leader. Of the live peers, the one with
 /// the lowest id does so. Returns `None` if that is this peer, or if it does not respond.
 async fn request_raised_alerts(handle: &AlertHandle, members: &Members) -> Option<Vec<Alert>> {
-    let peer = members.iter().map(|member| &member.id).min().filter(|peer| **peer != members.own().id)?;
+    let peer = Some(&members.first().id).filter(|peer| **peer != members.own().id)?;
     Some(handle.request_report(peer).await?.alerts)
 }
 

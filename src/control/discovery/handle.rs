@@ -84,7 +84,7 @@ impl DiscoveryHandle {
             matches!(source, Source::Registered(_)) || sources.iter().any(|of| of.source(&own) == *source)
         };
         saved.retain(|peer, _| *peer == own || address.is_some());
-        saved.entry(own.clone()).or_default().retain(|listing| exists(&listing.source));
+        saved.entry(own.clone()).or_default().retain(|of| exists(&of.source) && of.service().is_none());
         let mut table = LeaseTable::new(own.clone(), saved, now);
         table.set_ended(read_ended(&secrets.table()));
         context.state.update_and_wake_if(|state| state.set_discovered(merge(&own, &table.leases(now))));
@@ -201,7 +201,7 @@ impl DiscoveryHandle {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn change_table<T>(&self, change: impl FnOnce(&mut LeaseTable) -> T) -> T {
+    pub(super) fn change_table<T>(&self, change: impl FnOnce(&mut LeaseTable) -> T) -> T {
         let result = change(&mut self.lock_table());
         // If the queue is full, the part wakes anyway.
         let _ = self.wake.try_send(());

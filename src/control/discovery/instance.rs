@@ -92,6 +92,12 @@ impl Listing {
         instance.place.as_ref().ok().map(|place| &place.pool)
     }
 
+    /// Returns the node of the service that the program of a peer has registered; `None`: the listing is another one.
+    pub(super) fn service(&self) -> Option<&NodeId> {
+        let instance = self.instances.first()?;
+        instance.place.as_ref().ok()?.program.map(|_| &instance.id)
+    }
+
     /// Returns true if another listing is at most a renewal of this one.
     pub(super) fn has_same_content(&self, other: &Self) -> bool {
         (self.rivalry(), self.ttl_ms, &self.instances, &self.servers)
@@ -124,12 +130,26 @@ pub(super) struct Place {
     /// True if that peer carries the connections of the others to it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) through_peer: bool,
+    /// `None`: the instance is not the program that embeds that peer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) program: Option<Program>,
+}
+
+/// The facts about a service that only its own program knows.
+#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Serialize)]
+pub(super) struct Program {
+    pub(super) is_http2: bool,
+    /// True if it gets no requests at present. For peers of earlier releases, its place is draining then.
+    pub(super) is_unready: bool,
+    /// True if its region is private. A peer that has just started may not have the catalog, which says that too.
+    pub(super) is_private: bool,
 }
 
 impl Place {
     /// Creates the place of an instance that all peers reach.
     pub(super) fn new(pool: PoolName, address: Option<NodeAddress>, region: Option<RegionName>) -> Self {
-        Self { pool, site: None, address, weight: 1, region, is_local: false, is_draining: false, through_peer: false }
+        let (is_local, is_draining, through_peer) = (false, false, false);
+        Self { pool, site: None, address, weight: 1, region, is_local, is_draining, through_peer, program: None }
     }
 }
 

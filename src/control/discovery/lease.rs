@@ -129,7 +129,8 @@ impl LeaseTable {
 
     /// Returns the registrations of each silent peer whose instances pass their checks.
     pub(super) fn orphans(&self, passes_checks: impl Fn(&NodeId) -> bool, now: Instant) -> Reports {
-        let works = |listing: &Listing| matches!(&listing.source, Source::Registered(id) if passes_checks(id));
+        let works =
+            |of: &Listing| of.service().is_none() && matches!(&of.source, Source::Registered(id) if passes_checks(id));
         let silent = self.peers.keys().filter(|peer| **peer != self.own && self.is_silent(peer, now));
         silent.map(|peer| (peer.clone(), self.report_of(peer).into_iter().filter(works).collect())).collect()
     }
@@ -173,6 +174,16 @@ impl LeaseTable {
         }
         removed.iter().for_each(|is_own| self.count_change(*is_own));
         !removed.is_empty()
+    }
+
+    /// Removes the services of silent peers that meet a condition.
+    pub(super) fn remove_services(&mut self, is_gone: impl Fn(&PeerId, &NodeId) -> bool, now: Instant) {
+        for (peer, of) in self.peers.iter_mut().filter(|(peer, of)| **peer != self.own && now >= of.heard + SILENCE_MAX)
+        {
+            let before = of.leases.len();
+            of.leases.retain(|_, (listing, _)| !listing.service().is_some_and(|id| is_gone(peer, id)));
+            self.changes += u64::from(of.leases.len() < before);
+        }
     }
 
     /// Removes what has no lease any more. The function `passes_checks` says whether this peer reaches a node.

@@ -11,6 +11,7 @@ use serde_json::json;
 
 use super::instance::{ListedInstance, Place, Site, Source, read_parts};
 use super::lease::Lease;
+use super::service::undeclared_pool;
 
 /// An instance, as this peer sees it.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -39,13 +40,20 @@ type Owners<'a> = BTreeMap<&'a str, (&'a NodeId, &'a Place, &'a Site)>;
 /// Returns the parts of the catalog that the listings make.
 pub(super) fn merge(own: &PeerId, leases: &[Lease<'_>]) -> Discovered {
     let mut owners = Owners::new();
-    let accepted = decide(own, leases, &mut owners).into_iter().filter(|(status, _)| status.refusal.is_none());
-    let nodes = accepted.filter_map(|(status, place)| Some((status.pool.clone()?, to_node(&status, place?)?)));
-    let mut discovered = Discovered { nodes: nodes.collect(), ..Discovered::default() };
+    let (mut discovered, mut speaks_http2) = (Discovered::default(), BTreeMap::new());
+    for (status, place) in decide(own, leases, &mut owners) {
+        let Some(place) = place.filter(|_| status.refusal.is_none()) else { continue };
+        discovered.nodes.extend(to_node(&status, place).map(|node| (place.pool.clone(), node)));
+        if let Some(program) = place.program {
+            *speaks_http2.entry(&place.pool).or_insert(true) &= program.is_http2;
+            discovered.own_services.extend((status.peer == *own).then_some(status.id));
+        }
+    }
     for catalog in owners.iter().filter_map(|(host, (_, place, site))| site.to_catalog(host, &place.pool).ok()) {
         discovered.pools.extend_from_slice(catalog.pools());
         discovered.routes.extend_from_slice(catalog.routes());
     }
+    discovered.pools.extend(speaks_http2.into_iter().map(|(name, http2)| undeclared_pool(name.clone(), http2)));
     let with_servers = leases.iter().filter(|lease| !lease.listing.servers.is_empty());
     for catalog in with_servers.filter_map(|lease| read_parts(json!({ "server": lease.listing.servers })).ok()) {
         discovered.servers.extend_from_slice(catalog.servers());
@@ -130,9 +138,17 @@ fn to_node(InstanceStatus { id, peer, is_local, .. }: &InstanceStatus, place: &P
     Some(Node {
         weight: Weight::new(place.weight)?,
         region: place.region.clone(),
-        admin: if place.is_draining { draining } else { AdminState::Enabled },
+        admin: match place.program {
+            Some(program) if program.is_unready => AdminState::Disabled,
+            _ if place.is_draining => draining,
+            _ => AdminState::Enabled,
+        },
         origin: if *is_local { NodeOrigin::DiscoveredLocally } else { NodeOrigin::Discovered },
-        scope: if place.through_peer { NodeScope::Peer(peer.clone()) } else { NodeScope::Cluster },
+        scope: match place.program {
+            Some(program) if program.is_private => NodeScope::Region,
+            _ if place.through_peer => NodeScope::Peer(peer.clone()),
+            _ => NodeScope::Cluster,
+        },
         ..Node::new(id.clone(), place.address.clone()?)
     })
 }

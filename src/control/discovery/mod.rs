@@ -1,5 +1,6 @@
 //! Nodes and servers that nobody writes into the catalog: containers with a label (`docker.rs`), the output of a
-//! program (`exec.rs`), and instances that register themselves (`registered.rs`).
+//! program (`exec.rs`), instances that register themselves (`registered.rs`), and the services of programs that embed a
+//! peer (`service.rs`).
 //!
 //! ```text
 //! source --listing--> table of this peer <--reports--> tables of the other peers
@@ -24,10 +25,12 @@ mod reachable;
 mod registered;
 #[cfg(test)]
 mod released;
+mod service;
 mod settings;
 
 pub use handle::{DISCOVERED, DiscoveryHandle, DiscoveryRequest};
 pub use instance::{Listing, Reports, Source, is_route_of_label};
 pub use merge::InstanceStatus;
 pub use registered::{Registration, RegistrationError};
+pub use service::{OwnService, ServiceState};
 pub use settings::SourceSettings;

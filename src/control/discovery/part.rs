@@ -92,6 +92,7 @@ impl Part for DiscoveryPart {
         }
         let is_tick = self.expires_at <= now;
         if is_tick {
+            table.remove_services(|peer, id| handle.has_service_died(peer, id), now);
             table.expire(|id| handle.passes_checks(id), now);
             self.expires_at = now + TICK;
         }

@@ -79,7 +79,7 @@ impl DiscoveryHandle {
     }
 
     /// Returns the time for a renewal or an end. It is after all that this peer has seen, whatever the clocks say.
-    fn next_time_ms(&self, id: &NodeId) -> u64 {
+    pub(super) fn next_time_ms(&self, id: &NodeId) -> u64 {
         let ended_ms =
             self.secrets.table().get(&format!("{DEREGISTERED_PREFIX}{id}")).and_then(|of| of.value.parse().ok());
         let seen_ms = self.lock_table().last_renewal_ms(&Source::Registered(id.clone())).max(ended_ms);
@@ -97,13 +97,19 @@ impl DiscoveryHandle {
 
     fn registered_id(&self, pool: &PoolName, address: SocketAddr) -> Result<NodeId, RegistrationError> {
         let ip = address.ip();
-        let is_special = match ip {
-            IpAddr::V4(ip) => ip.is_link_local() || ip.is_broadcast(),
-            IpAddr::V6(ip) => ip.is_unicast_link_local(),
-        };
+
         let machine = if self.own.is_local(ip) { self.own.peer.to_string() } else { ip.to_string() };
         let machine = self.private_region().map(|region| format!("{region}-")).unwrap_or_default() + &machine;
         let id = to_name(&format!("{pool}-{machine}-{}", address.port())).ok();
-        id.filter(|_| !is_special && !ip.is_unspecified() && !ip.is_multicast()).ok_or(RegistrationError::Address(ip))
+        id.filter(|_| is_of_machine(ip)).ok_or(RegistrationError::Address(ip))
     }
+}
+
+/// Returns whether an instance may have this address.
+pub(super) fn is_of_machine(ip: IpAddr) -> bool {
+    let is_special = match ip {
+        IpAddr::V4(ip) => ip.is_link_local() || ip.is_broadcast(),
+        IpAddr::V6(ip) => ip.is_unicast_link_local(),
+    };
+    !is_special && !ip.is_unspecified() && !ip.is_multicast()
 }

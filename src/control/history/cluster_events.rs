@@ -92,14 +92,15 @@ impl ClusterEventDetector {
             let lives = row.state != PeerState::Dead;
             let before = self.peers.get(id).copied().filter(|previous| previous.incarnation == incarnation);
             match (before, lives) {
-                (None, true) => events.push(self.start_event(id, region, incarnation, now_ms)),
+                // Transient peers come and go all day. Only the loss of one is an event.
+                (None, true) if !row.is_transient => events.push(self.start_event(id, region, incarnation, now_ms)),
                 // The peer has just restarted and has not responded yet; its row is from the time before.
                 (None, false) if self.peers.contains_key(id) && !row.leaving => continue,
                 _ => {}
             }
             let before = before.unwrap_or(ObservedPeer { incarnation, lives, has_stopped: false });
             let peer_event = || PeerEvent { member: id.clone(), region: region.cloned() };
-            if row.leaving && !before.has_stopped {
+            if row.leaving && !before.has_stopped && !row.is_transient {
                 events.push(self.stop_event(id, region, incarnation, now_ms));
             } else if before.lives && !lives && !row.leaving {
                 let event_id = self.next_event_id("lost", now_ms);

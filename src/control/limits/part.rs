@@ -171,7 +171,7 @@ impl Part for LimitsPart {
     }
 
     fn on_wake(&mut self, step: &mut Step<Event>) {
-        self.handle.limiter.set_peers(step.state.members.iter().count());
+        self.handle.limiter.set_peers(step.state.members.ordinary().count().max(1));
         if follow(&mut self.catalog, &step.state.applied.catalog) {
             let before = std::mem::replace(&mut self.needs, CatalogNeeds::of(&self.catalog));
             if before.places && !self.needs.places {

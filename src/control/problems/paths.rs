@@ -25,7 +25,7 @@ pub fn path_problems(
     }
     let describe = |((region, owner), nodes): ((&RegionName, Option<&PeerId>), Vec<&NodeView>)| {
         let first = &nodes.first()?.node;
-        let carriers: Vec<&Member> = view.members().iter().filter(|member| first.is_reached_by(member)).collect();
+        let carriers: Vec<&Member> = view.members().iter().filter(|of| view.members().may_carry(of, first)).collect();
         let (reason, advice) = match carriers.first() {
             _ if !first.is_carried => (
                 "only the peers there get a connection".to_owned(),

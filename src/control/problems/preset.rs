@@ -52,7 +52,7 @@ mod tests {
             (Preset::Lan, Some(Preset::Lan), 170, Some("Peer sin is 170 ms away, too far for the preset `lan`")),
             (Preset::Wan, Some(Preset::Lan), 170, Some("This peer has the preset `wan`, but sin has `lan`")),
         ] {
-            let setup = other.map(|preset| PeerSetup { preset, has_pools: true, has_joined: false });
+            let setup = other.map(|preset| PeerSetup { preset, has_pools: true, ..PeerSetup::default() });
             let row = PeerRow { setup, ..PeerRow::new(id.clone(), ([192, 0, 2, 9], 7_940).into(), sys::now()) };
             let found = unsuitable_preset(own, &[row], Some((Duration::from_millis(round_trip_ms), &id)));
             assert_eq!(found.as_ref().map(|problem| &problem.message[..expected.map_or(0, str::len)]), expected);

@@ -1,7 +1,10 @@
 //! Living peers of the cluster, as seen by one peer.
 
+use std::collections::BTreeSet;
+
 use super::bounds::PEERS_MAX;
 use super::id::{PeerId, RegionName};
+use super::{Node, NodeScope};
 
 /// A living peer of the cluster, with its region.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -18,12 +21,16 @@ pub struct Members {
     sorted: Vec<Member>,
     own: usize,
     left_out: usize,
+    /// The peers without a data folder.
+    transient: BTreeSet<PeerId>,
+    /// Those of them whose region has an ordinary peer.
+    off_duty: BTreeSet<PeerId>,
 }
 
 impl Members {
     /// Creates the list of living peers for a cluster that consists only of this peer.
     pub fn alone(own: Member) -> Self {
-        Self { sorted: vec![own], own: 0, left_out: 0 }
+        Self::new(own, [])
     }
 
     /// Creates the list of living peers from this peer and others. If two have the same id, the first one counts, and
@@ -37,7 +44,39 @@ impl Members {
         sorted.truncate(PEERS_MAX - 1);
         let at = sorted.partition_point(|member| member.id < own.id);
         sorted.insert(at, own);
-        Self { sorted, own: at, left_out }
+        Self { sorted, own: at, left_out, transient: BTreeSet::new(), off_duty: BTreeSet::new() }
+    }
+
+    /// Marks the peers that have no data folder.
+    #[must_use]
+    pub fn with_transient(mut self, transient: BTreeSet<PeerId>) -> Self {
+        self.transient = transient;
+        let served: BTreeSet<&RegionName> = self.ordinary().map(|member| &member.region).collect();
+        let off_duty = self.iter().filter(|of| self.transient.contains(&of.id) && served.contains(&of.region));
+        self.off_duty = off_duty.map(|member| member.id.clone()).collect();
+        self
+    }
+
+    /// Returns the living peers that have a data folder, sorted by id.
+    pub fn ordinary(&self) -> impl Iterator<Item = &Member> {
+        self.iter().filter(|member| !self.transient.contains(&member.id))
+    }
+
+    /// Returns the peer for what only one may do without a leader: the first by id, and an ordinary one if there is
+    /// any.
+    pub fn first(&self) -> &Member {
+        self.ordinary().next().unwrap_or(&self.sorted[0])
+    }
+
+    /// Returns whether a peer checks nodes and carries connections for others. A transient peer does so only while its
+    /// region has no ordinary one.
+    pub fn is_on_duty(&self, id: &PeerId) -> bool {
+        !self.off_duty.contains(id)
+    }
+
+    /// Returns whether a peer is one of those that carry the connections of others to a node.
+    pub fn may_carry(&self, peer: &Member, node: &Node) -> bool {
+        node.is_reached_by(peer) && (self.is_on_duty(&peer.id) || matches!(node.scope, NodeScope::Peer(_)))
     }
 
     /// Returns this peer.
@@ -48,7 +87,7 @@ impl Members {
     /// Returns the region of nodes without a region, for decisions of the whole cluster: the region of the first peer
     /// by id. When a peer selects a node for a request, such nodes are in its own region instead.
     pub fn default_node_region(&self) -> &RegionName {
-        self.sorted.first().map_or(&self.own().region, |first| &first.region)
+        &self.first().region
     }
 
     /// Returns all living peers, sorted by id.

@@ -11,6 +11,8 @@ use rustix::fs::{FlockOperation, flock};
 
 /// Name of the lock file of the folder.
 const LOCK: &str = "lock";
+/// The path of [`DataFolder::none`]. No file can be created below it.
+const NOWHERE: &str = "/dev/null";
 
 /// The reason why a peer cannot use its data folder.
 #[derive(Debug, thiserror::Error)]
@@ -65,6 +67,16 @@ impl DataFolder {
             Err(rustix::io::Errno::WOULDBLOCK) => Err(FolderError::InUse { path: path.to_path_buf() }),
             Err(error) => Err(FolderError::Unusable { path: path.to_path_buf(), error: error.into() }),
         }
+    }
+
+    /// Returns the folder of a peer that keeps nothing.
+    pub fn none() -> Self {
+        Self { path: NOWHERE.into(), lock: None, failing: None }
+    }
+
+    /// Returns true if the peer keeps nothing.
+    pub fn is_none(&self) -> bool {
+        self.path == Path::new(NOWHERE)
     }
 
     fn open_lock_file(path: &Path) -> io::Result<File> {

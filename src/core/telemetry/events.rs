@@ -2,10 +2,15 @@
 //! history.
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::sync::watch;
+use tokio_stream::Stream;
+use tokio_stream::wrappers::WatchStream;
 
 use crate::model::bounds::{EVENTS_KEPT_MAX, EVENTS_UNWRITTEN_MAX, NODES_MAX};
 use crate::model::{Event, EventKind, NodeId, PlanKind, PlanOutcome, ShiftKind, Verdict};
@@ -30,6 +35,8 @@ struct EventBuffer {
     /// Events that were dropped because too many were waiting to be written.
     lost: u64,
     counts: EventCounts,
+    /// True if the peer has stopped.
+    is_closed: bool,
 }
 
 impl EventLog {
@@ -86,8 +93,14 @@ impl EventLog {
 
     /// Subscribes to the events that are added from now on.
     pub fn subscribe(&self) -> EventSubscription {
-        let added = self.added.subscribe();
+        let added = WatchStream::from_changes(self.added.subscribe());
         EventSubscription { next: self.lock().total, log: self.clone(), added }
+    }
+
+    /// Ends all subscriptions after their last event, because the peer has stopped.
+    pub fn close(&self) {
+        self.lock().is_closed = true;
+        self.added.send_replace(());
     }
 
     /// Starts to collect events for the history, beginning with those that are already in memory.
@@ -111,37 +124,60 @@ impl EventLog {
     }
 }
 
-/// A subscription to the events of a peer.
+/// The notice in a stream that its reader was too slow, with the number of items that it has missed. The stream goes
+/// on.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+#[error("the stream has skipped {0} items, because it was read too slowly")]
+pub struct SkippedError(pub u64);
+
+/// A subscription to the events of a peer. It is a [`Stream`] that ends with the peer. A subscriber that is behind by
+/// more than a thousand events misses the oldest ones.
 #[derive(Debug)]
 pub struct EventSubscription {
     log: EventLog,
     /// The number of events before the next one.
     next: usize,
-    added: watch::Receiver<()>,
+    added: WatchStream<()>,
 }
 
 impl EventSubscription {
-    /// Waits for the next event. A subscriber that is slower than the peer for more than a thousand events misses the
-    /// oldest ones. After the end of the peer, this waits forever.
-    ///
-    /// The future is cancel safe: no event is lost if it is dropped.
-    pub async fn next(&mut self) -> Event {
-        loop {
-            if let Some(event) = self.take_added() {
-                return event;
-            }
-            // This cannot fail, because `log` has a sender.
-            let _ = self.added.changed().await;
-        }
+    /// Waits for the next item of the stream; `None`: the peer has stopped. The future is cancel safe.
+    pub async fn recv(&mut self) -> Option<Result<Event, SkippedError>> {
+        poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 
-    fn take_added(&mut self) -> Option<Event> {
-        let state = self.log.lock();
-        let oldest = state.total - state.last.len();
-        let next = self.next.max(oldest);
-        let event = state.last.get(next - oldest)?.clone();
-        self.next = next + 1;
-        Some(event)
+    /// Waits for the next event. Unlike [`Self::recv`], this says nothing of skipped events, and waits forever after
+    /// the end of the peer. The future is cancel safe.
+    pub async fn next(&mut self) -> Event {
+        loop {
+            match self.recv().await {
+                Some(Ok(event)) => return event,
+                Some(Err(SkippedError(_))) => {}
+                None => std::future::pending().await,
+            }
+        }
+    }
+}
+
+impl Stream for EventSubscription {
+    type Item = Result<Event, SkippedError>;
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let Self { log, next, added } = self.get_mut();
+        loop {
+            let state = log.lock();
+            let oldest = state.total - state.last.len();
+            if *next < oldest {
+                return Poll::Ready(Some(Err(SkippedError((oldest - std::mem::replace(next, oldest)) as u64))));
+            }
+            let event = state.last.get(*next - oldest).cloned();
+            if event.is_some() || state.is_closed {
+                *next += usize::from(event.is_some());
+                return Poll::Ready(event.map(Ok));
+            }
+            drop(state);
+            ready!(Pin::new(&mut *added).poll_next(cx));
+        }
     }
 }
 
@@ -264,4 +300,17 @@ mod tests {
         assert_eq!((unwritten.len(), lost), (EVENTS_UNWRITTEN_MAX, 3));
         assert_eq!(unwritten[0], event(5));
     }
+
+#[tokio::test]
+async fn the_stream_counts_the_events_that_it_skips_and_ends_after_the_last_one() {
+let events = EventLog::default();
+let mut subscription = events.subscribe();
+(0..EVENTS_KEPT_MAX + 3).for_each(|number| _ = events.keep(event(number)));
+events.close();
+assert_eq!(subscription.recv().await, Some(Err(SkippedError(3))));
+for number in 3..EVENTS_KEPT_MAX + 3 {
+assert_eq!(subscription.recv().await, Some(Ok(event(number))));
+}
+assert_eq!(subscription.recv().await, None);
+}
 }

@@ -49,6 +49,11 @@ impl ViewCell {
         view
     }
 
+    /// Calls a function with the current view, on any thread. The counters of host names are not added up.
+    pub fn read<T>(&self, ask: impl FnOnce(&View) -> T) -> T {
+        ask(&self.view.load())
+    }
+
     /// Returns a reader for one thread, which costs one relaxed load while the view is the same.
     pub fn cache(&self) -> ViewCache {
         ViewCache(arc_swap::Cache::new(Arc::clone(&self.view)))

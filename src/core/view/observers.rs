@@ -79,7 +79,10 @@ impl ObservedNode {
     }
 
     fn peers_in_scope<'m>(&self, members: &'m Members) -> impl Iterator<Item = &'m Member> {
-        members.iter().filter(|member| self.scope.includes(self.region.as_ref(), member))
+        // No other peer can stand in for the one that reaches such a node.
+        let is_exclusive = self.is_local || matches!(self.scope, NodeScope::Peer(_));
+        let able = members.iter().filter(move |member| is_exclusive || members.is_on_duty(&member.id));
+        able.filter(|member| self.scope.includes(self.region.as_ref(), member))
     }
 
     /// Returns whether this peer is an observer of the node.
@@ -238,4 +241,16 @@ mod tests {
             assert_eq!(node.is_observed_here(&members(&rotated)), observers.contains(&peers[own]));
         }
     }
+
+#[test]
+fn transient_peers_observe_only_in_a_region_without_an_ordinary_peer() {
+let texts = ["a@eu", "lb@eu", "b@us", "c@us"].map(str::to_owned);
+let members = members(&texts).with_transient(["a", "b", "c"].map(|id| id.parse().unwrap()).into());
+assert_eq!(ids(&members, &node("web-1", Some("eu"))), ["lb"]);
+assert_eq!(ids(&members, &node("web-1", Some("us"))), ["b", "c"]);
+assert_eq!(ids(&members, &node("web-1", Some("ap"))), ["b", "c", "lb"]);
+assert_eq!((members.first().id.as_str(), members.default_node_region().as_str()), ("lb", "eu"));
+let own = ObservedNode { scope: NodeScope::Peer("a".parse().unwrap()), ..node("web-1", Some("eu")) };
+assert_eq!(ids(&members, &own), ["a"]);
+}
 }

@@ -22,7 +22,7 @@ use crate::config::{Environment, Setting, Settings};
 use crate::peer::EarlierRequests;
 use crate::signals::{RequestSignals, StopSignals};
 use crate::start::BoundSockets;
-use crate::{RunningPeer, StartError};
+use crate::{Peer, StartError};
 
 /// Time for systemd to close stored sockets.
 const REMOVAL_MAX: Duration = Duration::from_secs(2);
@@ -134,11 +134,7 @@ impl PeerProcess {
     }
 
     /// Responds to signals and requests until the process ends. `predecessor`: the process that this one replaces.
-    pub(crate) async fn run(
-        mut self,
-        mut running: RunningPeer,
-        mut predecessor: Option<Predecessor>,
-    ) -> Result<(), CliError> {
+    pub(crate) async fn run(mut self, mut running: Peer, mut predecessor: Option<Predecessor>) -> Result<(), CliError> {
         let mut is_settled = false;
         loop {
             let request = tokio::select! {
@@ -173,7 +169,7 @@ impl PeerProcess {
     }
 
     /// Ends the start of a peer that accepts connections now.
-    fn finish_start(&mut self, running: &RunningPeer, predecessor: Option<Predecessor>) {
+    fn finish_start(&mut self, running: &Peer, predecessor: Option<Predecessor>) {
         if let Some(predecessor) = predecessor {
             running.api().set_socket_path_shared(false);
             // The old process got the signals until now.
@@ -190,13 +186,13 @@ impl PeerProcess {
         print_now("ready\n".to_owned());
     }
 
-    fn reload(&mut self, cause: ReloadCause, running: &RunningPeer) {
+    fn reload(&mut self, cause: ReloadCause, running: &Peer) {
         self.reloader.reload(cause, running);
         self.store_sockets(running);
     }
 
     /// Lets systemd keep the listening sockets open while the service restarts.
-    fn store_sockets(&mut self, running: &RunningPeer) {
+    fn store_sockets(&mut self, running: &Peer) {
         let Some(manager) = &mut self.manager else { return };
         if let Err(error) = running.copy_sockets().and_then(|sockets| manager.store_sockets(&sockets)) {
             tracing::warn!(
@@ -206,7 +202,7 @@ impl PeerProcess {
         }
     }
 
-    async fn shut_down(&mut self, running: RunningPeer) -> Result<(), CliError> {
+    async fn shut_down(&mut self, running: Peer) -> Result<(), CliError> {
         // Otherwise, the API would accept a restart, and its client would wait for a response in vain.
         self.requests.close();
         while self.requests.try_recv().is_ok() {}

@@ -8,7 +8,7 @@ use evenkeel_core::sys::{self, SharedSockets};
 use tokio::time::{sleep, timeout, timeout_at};
 
 use super::{PeerProcess, wait_stopped};
-use crate::RunningPeer;
+use crate::Peer;
 use crate::api::client::error::CliError;
 use crate::api::{NewProcess, RestartError, RestartRequest};
 use crate::config::Setting;
@@ -26,7 +26,7 @@ const WAIT_MAX: Duration = Duration::from_secs(600);
 const RELEASE_MAX: Duration = Duration::from_secs(30);
 
 /// What follows a restart: this process goes on with a running peer, or ends.
-type AfterRestart = ControlFlow<Result<(), CliError>, RunningPeer>;
+type AfterRestart = ControlFlow<Result<(), CliError>, Peer>;
 
 /// Saves the shared state, unless the new process can get it from another peer.
 async fn save_only_copies(handles: &Handles) -> Result<(), String> {
@@ -41,7 +41,7 @@ async fn save_only_copies(handles: &Handles) -> Result<(), String> {
 impl PeerProcess {
     /// Restarts the peer in a new process, if possible. `request`: the request of the API; `None`: a signal asked for
     /// it.
-    pub(crate) async fn restart(&mut self, running: RunningPeer, request: Option<RestartRequest>) -> AfterRestart {
+    pub(crate) async fn restart(&mut self, running: Peer, request: Option<RestartRequest>) -> AfterRestart {
         if request.as_ref().is_some_and(|request| request.reply.is_closed()) {
             return ControlFlow::Continue(running);
         }
@@ -78,7 +78,7 @@ impl PeerProcess {
     /// the sockets that it shares with this one. Sets `must_stop` if a signal to stop arrived.
     async fn prepare_successor(
         &mut self,
-        running: &RunningPeer,
+        running: &Peer,
         force: bool,
         must_stop: &mut bool,
     ) -> Result<(Successor, SharedSockets), RestartError> {
@@ -126,7 +126,7 @@ impl PeerProcess {
     }
 
     /// Lets the new process take the place of this one. If it fails before it accepts connections, this one goes on.
-    async fn hand_over(&mut self, running: RunningPeer, successor: Successor, sockets: SharedSockets) -> AfterRestart {
+    async fn hand_over(&mut self, running: Peer, successor: Successor, sockets: SharedSockets) -> AfterRestart {
         tracing::info!(process = successor.id(), "A new process takes the place of this one");
         // The API stops as soon as it has answered them.
         while let Ok(request) = self.requests.try_recv() {
@@ -236,7 +236,7 @@ impl PeerProcess {
         ControlFlow::Continue(running)
     }
 
-    async fn start_again(&self, sockets: &SharedSockets, values: &[Setting]) -> Result<RunningPeer, String> {
+    async fn start_again(&self, sockets: &SharedSockets, values: &[Setting]) -> Result<Peer, String> {
         let settings = self.reloader.settings().clone();
         let mut sockets = sockets.try_clone().map_err(|error| error.to_string())?;
         let sockets = BoundSockets::bind(&settings, &mut sockets).map_err(|error| error.to_string())?;

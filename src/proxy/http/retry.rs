@@ -3,6 +3,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use evenkeel_core::sys::Rng;
+
 use super::message::Method;
 use super::status_reply::StatusReply;
 use crate::connect::ConnectError;
@@ -10,6 +12,15 @@ use crate::connect::ConnectError;
 /// Idle times after which a server does not close a connection as idle. Shorter ones say nothing: some servers close
 /// each connection right after the response, without `Connection: close`.
 const KEPT_OPEN: Range<Duration> = Duration::from_millis(10)..Duration::from_millis(500);
+
+/// Minimum and maximum pause before a request is sent again. There is no pause if nothing was sent and a healthy node
+/// is available.
+const RETRY_PAUSE: (Duration, Duration) = (Duration::from_millis(25), Duration::from_millis(250));
+/// Number of times that a request is sent to the same node again because it was not processed. Some servers end each
+/// connection after a number of requests, so a request may meet several ends in a row.
+pub(crate) const REFUSALS_MAX: u8 = 32;
+/// Number of times that a request is sent to the same node through another peer, because its path was lost.
+pub(crate) const LOST_PATHS_MAX: u8 = 2;
 
 /// The reason why an attempt to get a response from a node failed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -105,6 +116,12 @@ pub(crate) enum RetryTarget {
     SameNode,
     /// A retry at another node.
     OtherNode,
+}
+
+/// Returns a random time to wait before a request is sent again.
+pub(crate) fn retry_pause(rng: &mut Rng) -> Duration {
+    let (low, high) = RETRY_PAUSE;
+    low + (high - low).mul_f64(rng.fraction())
 }
 
 #[cfg(test)]

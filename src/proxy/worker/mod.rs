@@ -20,9 +20,9 @@ use std::task::{Poll, Waker};
 use std::time::{Duration, Instant, SystemTime};
 
 use evenkeel_core::balance::NodeActivity;
-use evenkeel_core::model::{AdminState, ListenerRole, PoolName, TrafficFailure};
+use evenkeel_core::model::{ListenerRole, PoolName, TrafficFailure};
 use evenkeel_core::sys::{self, NameResolver, Rng};
-use evenkeel_core::view::{ConnectionClosure, NodeView, PickContext, PickedNode, PoolView, View, ViewCache};
+use evenkeel_core::view::{ConnectionClosure, NodeView, PickedNode, PoolView, View, ViewCache};
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::AbortHandle;
 
@@ -36,6 +36,7 @@ use super::relay::RelayEnd;
 use super::settings::IDLE_CONNECTIONS_DEFAULT;
 use super::tls_stream::ScratchBuffer;
 use super::upstream_pool::{ConnectionPool, NodeConnection};
+use crate::pick::PickSource;
 
 pub(crate) use main_loop::run;
 
@@ -142,11 +143,6 @@ impl Worker {
         self.with_view(|view| view.client_lists().banned.contains(client))
     }
 
-    /// Returns the current state of the pool with this name.
-    pub(crate) fn current_pool(&self, name: &PoolName) -> Option<Arc<PoolView>> {
-        self.view.borrow_mut().load().pool(name).map(Arc::clone)
-    }
-
     /// Returns true if a decision by an earlier view has to be made again: this pool no longer exists, and the current
     /// pool of the listener does.
     pub(crate) fn was_pool_replaced(&self, listener: &OpenListener, pool: &PoolName) -> bool {
@@ -203,15 +199,6 @@ impl Worker {
             ListenerRole::Writer => RelayEnd::Demoted,
             ListenerRole::Reader => RelayEnd::Behind,
         })
-    }
-
-    /// Returns true if a picked node may still get traffic: it is in the view, and it is not drained, or the session of
-    /// this client may stay there.
-    pub(crate) fn may_still_use(&self, node: &NodeView, ask: &PickContext) -> bool {
-        let mut view = self.view.borrow_mut();
-        let current = view.load().node_by_key(node.key);
-        let serves = |current: &NodeView| current.state.admin == AdminState::Enabled || ask.stays_at(current);
-        current.is_some_and(|(_, current)| Arc::ptr_eq(&current.live, &node.live) && serves(current))
     }
 
     /// Registers the current task. It is woken when a connection to a node has to close, when the settings of listeners
@@ -322,6 +309,16 @@ impl Worker {
         }
         // Idle connections occupy a server too. One place stays free for other workers and for health checks.
         count_max.min((node.slots_max() as usize - 1) / settings.workers)
+    }
+}
+
+impl PickSource for Worker {
+    fn with_view<T>(&self, ask: impl FnOnce(&View) -> T) -> T {
+        Self::with_view(self, ask)
+    }
+
+    fn with_rng<T>(&self, draw: impl FnOnce(&mut Rng) -> T) -> T {
+        draw(&mut self.rng.borrow_mut())
     }
 }
 

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 /// The modules of all crates by layer. A module may import lower layers and its own folder.
 const LAYERS: &[(u8, &[&str])] = &[
     (TOP, &["cli"]),
-    (PROCESS, &["process"]),
+    (PROCESS, &["embed", "process"]),
     (14, &["api"]),
     (13, &["config"]),
     (12, &["peer", "signals"]),

@@ -161,6 +161,12 @@ impl CatalogHandle {
 
     /// Adds or removes an elector for a user, if this peer is the leader. From then on, only users choose the electors.
     pub async fn change_electors_as_leader(&self, change: ElectorsChange) -> ChangeElectorsResult {
+        if let ElectorsChange::Add(peer) = &change
+            && self.context.state.load().peers.iter().any(|row| row.id == *peer && row.is_transient)
+        {
+            let why = format!("{peer} has no data folder, so it cannot vote; add a peer that has one");
+            return Err(ChangeElectorsError::Declined(why));
+        }
         if self.applied().managed().is_some_and(|managed| managed.target_electors.is_some()) {
             let term = self.context.state.load().election.leads().ok_or(ChangeElectorsError::NoLeader)?;
             let written = self.write_as_leader(CatalogChange::TargetElectors(None), term).await;

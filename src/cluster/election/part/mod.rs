@@ -142,13 +142,12 @@ impl Part for Elector {
             );
         }
         let mut rng = Rng::new();
+        let settings = ElectionSettings { own: context.own.id.clone(), timing };
+        let mut machine = Election::new(settings, stored.ballot, now(), &mut rng);
+        // Without a cluster, it has nobody to whom it could break a promise.
+        machine.never_votes = store.is_in_memory() && context.link.is_some();
         Ok(Self {
-            machine: Election::new(
-                ElectionSettings { own: context.own.id.clone(), timing },
-                stored.ballot,
-                now(),
-                &mut rng,
-            ),
+            machine,
             published: Arc::clone(&context.state.load().election),
             context,
             store,

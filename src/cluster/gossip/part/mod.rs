@@ -26,6 +26,7 @@ use super::publisher::Publisher;
 use super::reader::GossipReader;
 use super::seeds::HostNameSeeds;
 use super::settings::GossipSettings;
+use super::transport::DesertedAddresses;
 use super::transport::LinkTransport;
 use super::{keys, public_addresses};
 use crate::context::PeerContext;
@@ -91,6 +92,7 @@ struct Gossip {
     is_listening: bool,
     _listener: ListenerHandle,
     seeds: HostNameSeeds,
+    deserted: DesertedAddresses,
     names: NameResolver,
     started_at: Instant,
     tick_at: Instant,
@@ -123,6 +125,7 @@ impl Part for Gossip {
             own: own.clone(),
             cluster: settings.cluster.clone(),
             timing: settings.timing,
+            deserted: DesertedAddresses::default(),
         };
         // The first message already has the status, so that a restart does not seem to have ended.
         let (state, mut publisher) = (context.state.load(), Publisher::default());
@@ -142,6 +145,7 @@ impl Part for Gossip {
             publisher,
             link_events: Some(setup.link.events()),
             seeds: HostNameSeeds::new(&settings.seeds, now),
+            deserted: transport.deserted,
             names: NameResolver::from_system_files(),
             context,
             setup,
@@ -245,8 +249,9 @@ impl Gossip {
         }
         for link in links.peers {
             membership.update_received_datagrams(&link.id, link.datagrams_received, now);
-            // Neither peer knew its cluster when they connected.
-            if link.state == LinkState::Up && reader.is_foreign_link(&link) {
+            let is_up = link.state == LinkState::Up;
+            // Neither peer knew its cluster when they connected, or the other one does not come back.
+            if (is_up && reader.is_foreign_link(&link)) || (!is_up && reader.has_departed(&link.id)) {
                 self.setup.link.forget(&link.id);
             }
         }

@@ -1,6 +1,7 @@
 //! Exchanges the state of peers with chitchat: publishes the changes of this peer, and forwards those of others.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -11,6 +12,7 @@ use evenkeel_core::view::Event;
 use super::super::peer_info::PeerRow;
 use super::super::reader::GossipUpdate;
 use super::{Gossip, GossipMemory, log_changes};
+use crate::gossip::Seed;
 
 /// Time after its start in which a peer learns which other peers are alive.
 const STARTING_TIME: Duration = Duration::from_secs(10);
@@ -34,7 +36,12 @@ impl Gossip {
         let GossipUpdate { sightings, events, speeds, containers } =
             reader.read(&self.own, chitchat.node_states(), &live, now);
         log_changes(&membership.update_sightings(sightings, now));
-        membership.remove_foreign_peers(|sighting| reader.is_foreign(&sighting.id, sighting.incarnation));
+        membership.remove_peers(|of| reader.is_foreign(&of.id, of.incarnation) || reader.has_departed(&of.id));
+        let mut deserted: BTreeSet<SocketAddr> = reader.departed_addresses().collect();
+        let seeds = &self.setup.settings.seeds;
+        deserted.retain(|at| !self.seeds.leads_to(*at) && !seeds.contains(&Seed::Address(*at)));
+        membership.peers().for_each(|peer| _ = deserted.remove(&peer.sighting.address));
+        self.deserted.store(Arc::new(deserted));
         self.setup.counts.set_ignored_totals(reader.unreadable_values_total(), membership.ignored_peers_total());
         let forgotten = events.iter().filter_map(|event| match event {
             Event::Forgotten { observer } => Some(observer),
@@ -91,13 +98,14 @@ impl Gossip {
                     catalog: facts.catalog,
                     incarnation: peer.sighting.incarnation,
                     heard: peer.last_heartbeat,
-                    leaving: peer.sighting.leaving,
+                    is_transient: peer.sighting.is_transient,
+                    leaving: peer.is_leaving(),
                     restarting: peer.sighting.restarting,
                     election: peer.sighting.election.clone(),
                 }
             })
             .collect();
-        let members = living_members(self.context.own.clone(), &rows);
+        let members = living_members(self.context.own.clone(), self.setup.settings.setup.is_transient, &rows);
         self.context.state.update_and_wake_if(|state| {
             state.levels = Arc::new(state.levels.updated(&rows, state.election.electors.as_ref()));
             state.peers = Arc::new(rows);
@@ -111,8 +119,12 @@ impl Gossip {
 }
 
 /// Returns this peer and all others that are not dead, have published their region and are not shutting down.
-fn living_members(own: Member, rows: &[PeerRow]) -> Members {
-    let living = rows.iter().filter(|row| row.state != PeerState::Dead && !row.leaving);
-    let living = living.filter_map(|row| Some(Member { id: row.id.clone(), region: row.region.clone()? }));
-    Members::new(own, living)
+fn living_members(own: Member, is_transient: bool, rows: &[PeerRow]) -> Members {
+    let living = || rows.iter().filter(|row| row.state != PeerState::Dead && !row.leaving);
+    let transient = living().filter(|row| row.is_transient).map(|row| &row.id).chain(is_transient.then_some(&own.id));
+    // A peer of an earlier release counts on all others to check their share of the nodes.
+    let has_earlier = living().any(|row| row.software.is_some() && row.setup.is_none());
+    let transient = transient.filter(|_| !has_earlier).cloned().collect();
+    let others = living().filter_map(|row| Some(Member { id: row.id.clone(), region: row.region.clone()? }));
+    Members::new(own, others).with_transient(transient)
 }

@@ -31,7 +31,7 @@ pub(super) struct DialTarget {
     pub(super) peer: Option<PeerId>,
     pub(super) dialing: Option<ConnectionToken>,
     /// Start of the last dial.
-    dialed_at: Instant,
+    pub(super) dialed_at: Instant,
     pub(super) failures: u32,
     pub(super) not_before: Instant,
     pub(super) wanted_until: Instant,

@@ -550,6 +550,9 @@ impl LinkMachine {
             }
         }
         self.targets.retain(|_, target| target.peer.as_ref() != Some(id) || target.dialing.is_some());
+        // The dial that is in progress is the last one.
+        let dialed = self.targets.values_mut().filter(|target| target.peer.as_ref() == Some(id));
+        dialed.for_each(|target| target.wanted_until = target.dialed_at);
     }
 
     /// Removes the peer that has been lost for longest, if the table is full. Returns false if all peers are linked.

@@ -28,7 +28,7 @@ impl AlertRunner {
         if is_led {
             self.led_at = now;
         }
-        let is_responsible = state.members.iter().map(|member| &member.id).min() == Some(&self.context.own.id);
+        let is_responsible = state.members.first().id == self.context.own.id;
         let had_one = state.applied.revision().is_some();
         let lasts = now.saturating_duration_since(self.led_at) >= LEADERLESS_AFTER;
         let before = self.own.clone();

@@ -134,7 +134,7 @@ async fn send_with_retries(
                     if now >= until || !attempts.record_failure_and_check_retry(&picked, failure, &pick_request, now) {
                         return Err(failure);
                     }
-                    let Ok(next) = pick_next_now(worker, &pick_request, attempts.nodes()) else { return Err(failure) };
+                    let Ok(next) = pick_next_now(*worker, &pick_request, attempts.nodes()) else { return Err(failure) };
                     if attempts.decide_and_count_retry(&next, failure, &pick_request, now) == RetryDecision::No {
                         return Err(failure);
                     }

@@ -3,7 +3,6 @@
 
 use std::ops::ControlFlow::{Break, Continue};
 use std::pin::pin;
-use std::time::Duration;
 
 use evenkeel_core::peer_path::CarryError;
 use evenkeel_core::sys;
@@ -21,19 +20,12 @@ use crate::http::local_reply::LocalReply;
 use crate::http::pick_inputs::PickInputs;
 use crate::http::reply::Reply;
 use crate::http::retry::{AttemptError, RetryTarget};
+use crate::http::retry::{LOST_PATHS_MAX, REFUSALS_MAX, retry_pause};
 use crate::http::status_reply::StatusReply;
 use crate::listener_counters::increment;
+use crate::pick::PickSource as _;
 use crate::pick::{NoNodeError, pick_next_now, pick_now, pick_or_wait};
 use crate::upstream_target::UpstreamTarget;
-
-/// Minimum and maximum pause before a request is sent again. There is no pause if nothing was sent and a healthy node
-/// is available.
-const RETRY_PAUSE: (Duration, Duration) = (Duration::from_millis(25), Duration::from_millis(250));
-/// Number of times that a request is sent to the same node again because it was not processed. Some servers end each
-/// connection after a number of requests, so a request may meet several ends in a row.
-const REFUSALS_MAX: u8 = 32;
-/// Number of times that a request is sent to the same node through another peer, because its path was lost.
-const LOST_PATHS_MAX: u8 = 2;
 
 /// A request to which the client has no response yet.
 pub(super) struct PendingRequest<'w> {
@@ -270,7 +262,5 @@ impl<'w> PendingRequest<'w> {
 
 /// Waits for a random time before a request is sent again.
 pub(super) async fn pause_before_retry(context: &ConnectionContext<'_>) {
-    let (low, high) = RETRY_PAUSE;
-    let fraction = context.worker.rng.borrow_mut().fraction();
-    tokio::time::sleep(low + (high - low).mul_f64(fraction)).await;
+    tokio::time::sleep(context.worker.with_rng(retry_pause)).await;
 }

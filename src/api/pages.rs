@@ -1,0 +1,29 @@
+//! The lists of the pages and actions that the subjects have in the dashboard.
+
+use axum::Router;
+use axum::routing::get;
+
+use super::dashboard::{Action, Dashboard};
+use super::{catalog, certificates, events, explain, failover, listeners, nodes, overview, peers, pools, routes};
+
+/// Returns the pages of the dashboard.
+pub(crate) fn pages() -> Router<Dashboard> {
+    Router::new()
+        .route("/ui/", get(overview::show))
+        .route("/ui/nodes", get(nodes::list_page::show))
+        .route("/ui/nodes/{node}", get(nodes::page::show))
+        .route("/ui/pools/{pool}", get(pools::page::show_pool))
+        .route("/ui/regions/{region}", get(pools::page::show_region))
+        .route("/ui/routes", get(routes::show))
+        .route("/ui/listeners", get(listeners::page::show))
+        .route("/ui/certificates", get(certificates::page::show))
+        .route("/ui/peers", get(peers::page::show))
+        .route("/ui/events", get(events::page::show))
+        .route("/ui/changes", get(catalog::page::show))
+        .route("/ui/changes/{revision}", get(catalog::page::show_revision))
+        .route("/ui/explain", get(explain::page::show))
+}
+
+/// The actions that users can start in the dashboard.
+pub(crate) static ACTIONS: [&[Action]; 4] =
+    [&nodes::actions::ALL, &failover::actions::ALL, &certificates::page::ACTIONS, &[catalog::page::ROLLBACK]];

@@ -1,0 +1,202 @@
+//! Starts a peer from the values that a program gives it, and waits until it has joined its cluster.
+
+use std::fmt::Display;
+use std::future::ready;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use evenkeel_cluster::gossip::Seed;
+use evenkeel_cluster::link::LinkState;
+use evenkeel_core::model::{PeerState, Preset};
+use evenkeel_core::sys::{self, SharedSockets};
+use tokio::time::{sleep, timeout};
+
+use crate::api::server::router::router_for_program;
+use crate::config::{self, BuilderValue, LoadedSettings, ValueOrigin, Warning};
+use crate::peer::ClusterHandles;
+use crate::start::{BoundSockets, start_on};
+use crate::{Peer, StartError};
+
+/// Maximum time for which a starting peer waits for its seeds, and then for the catalog.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Interval at which it looks at its links meanwhile.
+const LOOK_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The settings of a peer that is about to start. [`Peer::builder`] creates it.
+///
+/// Each method sets the key of the settings that it names. Nothing listens that the program has not asked for, and
+/// environment variables have no effect.
+#[derive(Clone)]
+#[must_use = "call `start`"]
+pub struct PeerBuilder {
+    values: Vec<BuilderValue>,
+    text: String,
+}
+
+/// The error if the API would be open to everybody who reaches the program.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+#[error(
+    "the API has no users; create one with `evenkeel token`, and give its [[api.user]] to `settings` of the builder"
+)]
+pub struct NoUsersError;
+
+impl Peer {
+    /// Begins the settings of a peer. No two running peers of a cluster may have the same id.
+    pub fn builder(id: impl Into<String>) -> PeerBuilder {
+        PeerBuilder { values: Vec::new(), text: String::new() }.set("peer", "id", id)
+    }
+
+    /// Returns what [`PeerBuilder::start`] has found to be probably wrong. The log has the same texts.
+    pub fn warnings(&self) -> &[Warning] {
+        &self.warnings
+    }
+
+    /// Returns the API as a router for the program to serve, as with `app.nest_service("/evenkeel", router)`. Its
+    /// clients log in as the `[[api.user]]` of the settings, so serve it over TLS.
+    pub fn api_router(&self) -> Result<Router, NoUsersError> {
+        if self.api().is_open() { Err(NoUsersError) } else { Ok(router_for_program(self.handles(), self.api())) }
+    }
+}
+
+impl PeerBuilder {
+    /// Sets the region (`peer.region`). Calls prefer the nodes there, and the services of the program are in it.
+    pub fn region(self, region: impl Into<String>) -> Self {
+        self.set("peer", "region", region)
+    }
+
+    /// Sets the UDP address for other peers (`cluster.listen`), such as `0.0.0.0:7940`. Port 0 is any free one. Without
+    /// an address, the peer is in no cluster.
+    pub fn listen(self, address: impl Display) -> Self {
+        self.set("cluster", "listen", address.to_string())
+    }
+
+    /// Sets the addresses or host names of peers to contact first, each with a port (`cluster.seeds`).
+    pub fn seeds(self, seeds: impl IntoIterator<Item: Display>) -> Self {
+        self.set("cluster", "seeds", seeds.into_iter().map(|seed| seed.to_string()).collect::<Vec<_>>().join(","))
+    }
+
+    /// Sets the file with the cluster key (`cluster.key_file`). A program that has the key is an administrator of the
+    /// cluster, and can ask for all private keys.
+    pub fn key_file(self, path: impl AsRef<Path>) -> Self {
+        self.set("cluster", "key_file", path.as_ref().to_string_lossy())
+    }
+
+    /// Gives the peer a data folder (`peer.data_dir`), which makes it an ordinary one. Without a folder, it is
+    /// transient: it keeps nothing, and never votes.
+    pub fn data_dir(self, path: impl AsRef<Path>) -> Self {
+        self.set("peer", "data_dir", path.as_ref().to_string_lossy())
+    }
+
+    /// Serves the API at an address (`api.listen`). Without one it is off; see also [`Peer::api_router`].
+    pub fn api(self, address: impl Display) -> Self {
+        self.set("api", "listen", address.to_string())
+    }
+
+    /// Sets the text of a settings file, for all other keys. The other methods override it.
+    pub fn settings(self, toml: impl Into<String>) -> Self {
+        Self { text: toml.into(), ..self }
+    }
+
+    /// Starts the peer on threads of its own, and waits until it knows its cluster. If no seed responds within five
+    /// seconds, or no peer has a data folder, it goes on with a [warning](Peer::warnings).
+    pub async fn start(self) -> Result<Peer, StartError> {
+        let mut loaded = config::load_for_builder(&self.text, &self.values)?;
+        let (mut peer, mut warning) = start_and_join(&loaded).await?;
+        // Peers with different timers take each other for dead.
+        let own = peer.handles().cluster.as_ref().map(|cluster| cluster.preset);
+        let other = preset_of_others(&peer).filter(|preset| Some(*preset) != own && !is_set(&loaded, "cluster.preset"));
+        if let Some(preset) = other.filter(|_| loaded.settings.peer.is_transient()) {
+            peer.stop().await;
+            loaded.settings.peer.cluster.iter_mut().for_each(|cluster| cluster.preset = preset);
+            (peer, warning) = start_and_join(&loaded).await?;
+        }
+        wait_for_catalog(&peer).await;
+        let warning = warning.or_else(|| lacks_ordinary_peer(&peer).then_some(NO_ORDINARY_PEER));
+        let (origin, key) = (ValueOrigin::File { path: "Peer::builder".into(), line: 0 }, "cluster.seeds".to_owned());
+        loaded.warnings.extend(warning.map(|message| Warning { origin, key, message: message.to_owned() }));
+        loaded.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        peer.warnings = loaded.warnings;
+        Ok(peer)
+    }
+
+    fn set(mut self, section: &'static str, key: &'static str, value: impl Into<String>) -> Self {
+        self.values.push((section, key, value.into()));
+        self
+    }
+}
+
+/// Leaves out the text, which may have passwords.
+impl std::fmt::Debug for PeerBuilder {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("PeerBuilder").field("values", &self.values).finish_non_exhaustive()
+    }
+}
+
+const NO_RESPONSE: &str = "no seed has responded, so this peer knows no other one yet; it keeps trying. Check that the \
+    seeds run, and that UDP reaches them";
+const NO_ORDINARY_PEER: &str = "no seed has a data folder, so there will be no leader and no catalog, although \
+    programs can register and call each other; for both, add a peer with a data folder";
+
+fn is_set(loaded: &LoadedSettings, key: &str) -> bool {
+    loaded.values.iter().any(|value| value.key == key && value.origin.is_document())
+}
+
+/// Starts a peer, and waits until it has met another one. Also returns a warning if it has not.
+async fn start_and_join(loaded: &LoadedSettings) -> Result<(Peer, Option<&'static str>), StartError> {
+    let mut settings = loaded.settings.clone();
+    let has_api = is_set(loaded, "api.listen");
+    if settings.peer.proxy.listeners.is_empty() && !has_api {
+        // Nobody could read the announcement.
+        settings.peer.proxy.announce = Duration::ZERO;
+    }
+    let sockets = match has_api {
+        true => BoundSockets::bind(&settings, &mut SharedSockets::default())?,
+        false => BoundSockets::bind_without_api(&settings)?,
+    };
+    let seeds = settings.peer.cluster.as_ref().map(|cluster| cluster.seeds.clone()).unwrap_or_default();
+    let peer = start_on(settings, sockets, ready(())).await?;
+    peer.api().set_shown_settings(loaded.values.clone());
+    let has_others = |of: &&ClusterHandles| seeds.iter().any(|seed| *seed != Seed::Address(of.advertise));
+    let Some(cluster) = peer.handles().cluster.as_ref().filter(has_others) else { return Ok((peer, None)) };
+    let (link, deadline) = (Arc::clone(&cluster.link), sys::now() + JOIN_TIMEOUT);
+    while peer.handles().state().members.is_alone() {
+        let links = link.known();
+        let is_linked = links.peers.iter().any(|link| link.state == LinkState::Up);
+        // One wrong seed among several does no harm.
+        let is_final = sys::now() >= deadline || links.refusals.len() >= seeds.len();
+        match links.refusals.first().filter(|_| is_final && !is_linked) {
+            Some(refusal) => {
+                peer.stop().await;
+                return Err(StartError::Refused { address: refusal.address, reason: refusal.reason.hint() });
+            }
+            None if sys::now() >= deadline => return Ok((peer, Some(NO_RESPONSE))),
+            None => sleep(LOOK_INTERVAL).await,
+        }
+    }
+    Ok((peer, None))
+}
+
+/// Returns the preset of another living peer, and of an ordinary one if there is any.
+fn preset_of_others(peer: &Peer) -> Option<Preset> {
+    let state = peer.handles().state();
+    let living = state.peers.iter().filter(|row| row.state != PeerState::Dead);
+    Some(living.filter_map(|row| row.setup).min_by_key(|setup| setup.is_transient)?.preset)
+}
+
+/// Waits until a peer is ready, and has the catalog of a cluster that has one: it has the settings of the pools.
+async fn wait_for_catalog(peer: &Peer) {
+    let context = peer.handles().context();
+    context.readiness.settled().await;
+    let has_catalog = context
+        .state
+        .wait_for(|state| state.applied.revision().is_some() || state.peers.iter().all(|row| row.catalog.is_none()));
+    let _ = timeout(JOIN_TIMEOUT, has_catalog).await;
+    context.wait_until_view_has_catalog().await;
+}
+
+fn lacks_ordinary_peer(peer: &Peer) -> bool {
+    let handles = peer.handles();
+    handles.cluster.is_some() && handles.data_folder.is_none() && handles.state().peers.iter().all(|of| of.is_transient)
+}

@@ -1,0 +1,105 @@
+//! A pool, as a program calls and watches it.
+
+use std::sync::Arc;
+
+use evenkeel_core::balance::hash::hash_bytes;
+use evenkeel_core::model::{IdError, NodeAddress, NodeId, RegionName};
+use evenkeel_core::telemetry::events::SkippedError;
+use evenkeel_core::view::{NodeView, ViewCell};
+use evenkeel_proxy::call::{CallError, CallTarget, Node, PoolService};
+use tokio::runtime;
+use tokio::sync::broadcast;
+use tokio_stream::wrappers::BroadcastStream;
+use tokio_stream::wrappers::errors::BroadcastStreamRecvError;
+use tokio_stream::{Stream, StreamExt};
+
+use crate::Peer;
+
+/// Number of lists of nodes that a stream keeps for a slow reader.
+const LISTS_MAX: usize = 16;
+
+/// A pool whose nodes a program calls. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Pool {
+    target: CallTarget,
+    view: ViewCell,
+    runtime: runtime::Handle,
+}
+
+/// A node of a pool, as a peer sees it.
+#[derive(Clone, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub struct NodeStatus {
+    /// Id of the node.
+    pub id: NodeId,
+    /// Address of the node. In another private region, it may lead elsewhere from here.
+    pub address: NodeAddress,
+    /// Region of the node; `None`: its settings name none.
+    pub region: Option<RegionName>,
+    /// True if the node passes its health checks, is ready, and is not drained.
+    pub is_usable: bool,
+}
+
+impl Peer {
+    /// Returns the pool with this name. It need not exist yet.
+    pub fn pool(&self, name: &str) -> Pool {
+        let pool = name.parse().map_err(|error: IdError| error.to_string());
+        let target = CallTarget { caller: Arc::clone(&self.caller), pool, session: None };
+        Pool { target, view: self.handles().view.clone(), runtime: self.peer().runtime().clone() }
+    }
+}
+
+impl Pool {
+    /// Picks a node by the strategy of the pool and the region of the peer. If there is none, waits for up to
+    /// `queue_timeout` of the pool, by default 5 s. A node that has failed is picked only after a second without a better
+    /// one, so a loop that tries again needs no pause.
+    pub async fn pick(&self) -> Result<Node, CallError> {
+        self.target.pick().await
+    }
+
+    /// Returns a service that sends each HTTP request to a node, in the version of HTTP that the pool has.
+    pub fn http(&self) -> PoolService {
+        self.target.service(false)
+    }
+
+    /// Returns a service that sends each request over HTTP/2, for gRPC clients such as those of tonic.
+    pub fn grpc(&self) -> PoolService {
+        self.target.service(true)
+    }
+
+    /// Returns the pool for one session: picks and requests with the same key go to the same node while it works.
+    #[must_use]
+    pub fn session(&self, key: impl AsRef<[u8]>) -> Self {
+        let mut pool = self.clone();
+        pool.target.session = Some(hash_bytes(key.as_ref()));
+        pool
+    }
+
+    /// Returns a stream with all nodes of the pool, sorted by id: now, and after each change. It ends with the peer.
+    pub fn nodes(&self) -> impl Stream<Item = Result<Vec<NodeStatus>, SkippedError>> + Send + Unpin + use<> {
+        let ((lists, receiver), view, name) =
+            (broadcast::channel(LISTS_MAX), self.view.clone(), self.target.pool.clone());
+        self.runtime.spawn(async move {
+            let (mut changes, mut last) = (view.changes(), None);
+            while lists.receiver_count() > 0 {
+                let pool = name.as_ref().ok().and_then(|name| view.read(|view| view.pool(name).cloned()));
+                let mut nodes: Vec<_> = pool.iter().flat_map(|pool| &pool.nodes).map(|node| describe(node)).collect();
+                nodes.sort_unstable_by(|a, b| a.id.cmp(&b.id));
+                if last.replace(nodes.clone()).as_ref() != Some(&nodes) {
+                    let _ = lists.send(nodes);
+                }
+                tokio::select! {
+                    _ = changes.changed() => {}
+                    () = lists.closed() => {}
+                }
+            }
+        });
+        let lists = BroadcastStream::new(receiver);
+        lists.map(|list| list.map_err(|BroadcastStreamRecvError::Lagged(count)| SkippedError(count)))
+    }
+}
+
+fn describe(of: &NodeView) -> NodeStatus {
+    let (id, address, region) = (of.node.id.clone(), of.node.address.clone(), of.node.region.clone());
+    NodeStatus { id, address, region, is_usable: of.is_usable() }
+}

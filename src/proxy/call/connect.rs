@@ -1,0 +1,117 @@
+//! Opens connections to nodes for a program. Unlike those of workers, they can move between threads.
+
+use std::fmt::Debug;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use evenkeel_core::model::ConnectionInfo;
+use evenkeel_core::peer_path::Carrier;
+use evenkeel_core::sys;
+use evenkeel_core::tls::{ClientHandshakeError, InnerProtocol};
+use evenkeel_core::view::{NodeView, PickedNode};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+
+use super::{CallError, Caller};
+use crate::connect::{ConnectError, opening_timeout};
+use crate::listener_counters::increment;
+
+/// The bytes of a connection, with or without TLS or a peer in between.
+pub(super) trait Io: AsyncRead + AsyncWrite + Debug + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Debug + Send + Unpin> Io for T {}
+
+/// A connection, with the peer that carries it.
+type Opened = (Box<dyn Io>, Option<Arc<Carrier>>);
+
+impl Caller {
+    /// Opens a connection within the `connect_timeout` of the pool. It begins with the PROXY header and with TLS, if
+    /// the pool has them.
+    pub(super) async fn connect(&self, picked: &PickedNode, protocol: InnerProtocol) -> Result<Opened, ConnectError> {
+        let (node, pool) = (picked.node(), &picked.pool().pool);
+        let tls = self.tls.load().of(&pool.transport(&node.node), protocol, &node.node.address.host)?;
+        increment(&node.live.counts.connections);
+        let opening = async {
+            let ((mut io, carrier), own) = open(picked).await?;
+            if let Some(version) = pool.proxy_protocol {
+                io.write_all(&version.header(own.as_ref())).await.map_err(ConnectError::Failed)?;
+            }
+            if let Some((config, name)) = tls {
+                let secured = TlsConnector::from(config).connect(name.clone(), io).await;
+                io = Box::new(secured.map_err(|error| ConnectError::Tls(ClientHandshakeError::new(error, name)))?);
+            }
+            Ok((io, carrier))
+        };
+        let within = pool.connect_timeout;
+        timeout(opening_timeout(node, within), opening).await.unwrap_or(Err(ConnectError::Timeout(within)))
+    }
+
+    /// Counts a failed connection and suspects its node, unless the cause is elsewhere. Returns the error for the
+    /// program.
+    pub(super) fn report_connect_failure(&self, node: &NodeView, error: ConnectError) -> CallError {
+        if !matches!(error, ConnectError::Own(_) | ConnectError::Unready(_) | ConnectError::Path(_)) {
+            increment(&node.live.counts.connect_failures);
+            self.report_failed_node(node);
+        }
+        CallError::Connect { node: node.node.id.clone(), error: Box::new(error) }
+    }
+}
+
+/// Connects through a peer, or to the first address of the node that accepts. Also returns the addresses of a direct
+/// connection.
+async fn open(picked: &PickedNode) -> Result<(Opened, Option<ConnectionInfo>), ConnectError> {
+    let (node, within) = (picked.node(), picked.pool().pool.connect_timeout);
+    if node.node.is_carried {
+        let convert = |error| ConnectError::from_carrier(error, within);
+        let (carrier, mut stream) = Carrier::open(node.live.best_path(), node.key, within).map_err(convert)?;
+        std::future::poll_fn(|cx| stream.poll_connected(cx)).await.map_err(convert)?;
+        return Ok(((Box::new(stream), Some(carrier)), None));
+    }
+    let mut last = ConnectError::NoAddress;
+    for &address in &node.addresses {
+        // An unreachable address must not use up the time of the addresses after it.
+        let share = within / u32::try_from(node.addresses.len()).unwrap_or(u32::MAX);
+        match timeout(share, sys::connect_to_node(&node.node.address.host, address)).await {
+            Ok(Ok(_)) if node.live.is_address_stale() => return Err(ConnectError::NoAddress),
+            Ok(Ok(stream)) => {
+                sys::tune_connection(&stream);
+                let own = stream.local_addr().ok().map(|local| ConnectionInfo::new(local, address));
+                return Ok(((Box::new(stream), None), own));
+            }
+            Ok(Err(error)) => last = ConnectError::from_socket(error, address),
+            Err(_) => last = ConnectError::Timeout(within),
+        }
+    }
+    Err(last)
+}
+
+/// A connection to a node.
+#[derive(Debug)]
+pub struct NodeStream {
+    pub(super) io: Box<dyn Io>,
+    /// Makes the connection count for its node.
+    pub(super) _permit: Arc<PickedNode>,
+}
+
+impl AsyncRead for NodeStream {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.io).poll_read(cx, buf)
+    }
+}
+
+impl AsyncWrite for NodeStream {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.io).poll_write(cx, buf)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.io).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.io).poll_shutdown(cx)
+    }
+}

@@ -1,0 +1,170 @@
+//! Picks a node for a program, and records the outcome that it reports.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use evenkeel_core::balance::hash::hash_bytes;
+use evenkeel_core::model::{NodeId, Pool, PoolName, RegionName, Sticky, Strategy};
+use evenkeel_core::sys;
+use evenkeel_core::tls::InnerProtocol;
+use evenkeel_core::view::{
+    Affinity, AttemptedNodes, NodeView, PickContext, PickRequest, PickedNode, PreferredNode, UnavailableError,
+};
+use tokio::time::sleep;
+
+use super::{CallError, Caller, NodeStream};
+use crate::attempts::is_healthy;
+use crate::http::exchange::count_response;
+use crate::listener_counters::increment;
+use crate::pick::{NoNodeError, PickSource, pick_next_now, pick_or_queue};
+
+/// Interval at which a call that has no node looks for one.
+const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+/// Time for which a call waits for a better node before it takes one that has just failed or is down. So a program
+/// that tries again at once does not flood a pool whose nodes have all failed.
+const LAST_RESORT_AFTER: Duration = Duration::from_secs(1);
+
+/// A pool as the target of calls.
+#[derive(Clone, Debug)]
+pub struct CallTarget {
+    /// The state of all calls through the peer.
+    pub caller: Arc<Caller>,
+    /// The name of the pool, or the reason why it is invalid.
+    pub pool: Result<PoolName, String>,
+    /// The hash of the key whose calls stay at one node.
+    pub session: Option<u64>,
+}
+
+impl CallTarget {
+    /// Picks a node for a connection of the program.
+    pub async fn pick(&self) -> Result<Node, CallError> {
+        let mut picked = self.pick_first(&self.request()?).await?;
+        picked.begin_relay();
+        picked.count_request();
+        Ok(Node { picked: Arc::new(picked), caller: Arc::clone(&self.caller) })
+    }
+
+    pub(super) fn request(&self) -> Result<PickRequest<'_>, CallError> {
+        let pool = self.pool.as_ref().map_err(|why| CallError::Name(why.clone()))?;
+        let mut ask = PickContext { hash: self.session, ..PickContext::of(self.caller.address, sys::now()) };
+        if let Some(hash) = self.session
+            && self.caller.current_pool(pool).is_some_and(|of| has_session_tables(&of.pool))
+        {
+            ask.stick = Affinity::Key(hash);
+        }
+        Ok(PickRequest::one_of(pool, ask))
+    }
+
+    /// Picks the node for the first attempt. Waits for up to `queue_timeout` if there is none, because the program or
+    /// the services that it calls may just have started.
+    pub(super) async fn pick_first(&self, request: &PickRequest<'_>) -> Result<PickedNode, CallError> {
+        let (caller, attempted, name) = (&*self.caller, AttemptedNodes::default(), || request.pool.clone());
+        let (mut waited, mut request) = (Duration::ZERO, *request);
+        let began = request.ask.now;
+        while !caller.is_stopped.load(Relaxed) {
+            match pick_or_queue(caller, &request, &attempted, || false).await {
+                Ok(picked) if waited >= LAST_RESORT_AFTER || !has_failed(picked.node(), &request.ask) => {
+                    return Ok(self.move_to_session_node(picked, &request, &attempted));
+                }
+                Ok(_) => {}
+                Err(NoNodeError::Unusable) => match caller.current_pool(request.pool) {
+                    Some(of) if waited >= of.pool.queue_timeout => return Err(CallError::NoNode(name())),
+                    None if waited >= Pool::new(name()).queue_timeout => return Err(CallError::NoPool(name())),
+                    _ => {}
+                },
+                Err(_) => return Err(CallError::Busy(name())),
+            }
+            sleep(LOOK_INTERVAL).await;
+            request.ask.now = sys::now();
+            waited = request.ask.now.saturating_duration_since(began);
+        }
+        Err(CallError::Stopped)
+    }
+
+    /// Picks the node for a further attempt.
+    pub(super) async fn pick_next(&self, request: &PickRequest<'_>, attempted: &AttemptedNodes) -> Option<PickedNode> {
+        let picked = match pick_next_now(&*self.caller, request, attempted) {
+            Err(UnavailableError::Full) => pick_or_queue(&*self.caller, request, attempted, || false).await.ok(),
+            picked => picked.ok(),
+        };
+        Some(self.move_to_session_node(picked?, request, attempted))
+    }
+
+    /// Keeps the session of a key at one node, in a pool whose settings do not: of the healthy nodes in the region of
+    /// the picked one, at that with the highest rendezvous hash.
+    fn move_to_session_node(
+        &self,
+        picked: PickedNode,
+        request: &PickRequest<'_>,
+        tried: &AttemptedNodes,
+    ) -> PickedNode {
+        let (pool, first) = (picked.pool(), &picked.node().node);
+        let has_hashes = || has_session_tables(&pool.pool) || pool.pool.strategy == Strategy::ConsistentHash;
+        let Some(session) = self.session.filter(|_| !has_hashes()) else { return picked };
+        let is_like_first = |of: &NodeView| (&of.node.region, of.node.backup) == (&first.region, first.backup);
+        let rank = |id: &&NodeId| hash_bytes(&(session ^ hash_bytes(id.as_str().as_bytes())).to_le_bytes());
+        let able = pool.nodes.iter().filter(|of| is_healthy(of) && is_like_first(of) && !tried.contains_node(of));
+        let Some(id) = able.map(|of| &of.node.id).max_by_key(rank).filter(|id| **id != first.id) else { return picked };
+        let preferred = PickRequest { node: Some(PreferredNode { id, strict: true }), ..*request };
+        pick_next_now(&*self.caller, &preferred, tried).unwrap_or(picked)
+    }
+}
+
+fn has_session_tables(pool: &Pool) -> bool {
+    matches!(pool.sticky_by(), Some(Sticky::Key(_))) || !pool.sticky_fallback().is_empty()
+}
+
+/// Returns whether a node was picked only as a last resort.
+fn has_failed(node: &NodeView, ask: &PickContext) -> bool {
+    !(node.is_usable() || ask.stays_at(node)) || node.is_out_of_reach() || node.live.must_move_sessions()
+}
+
+/// A node that was picked. It counts as one connection of the node, for strategies and drains, until it and its
+/// streams are dropped.
+#[derive(Debug)]
+pub struct Node {
+    picked: Arc<PickedNode>,
+    caller: Arc<Caller>,
+}
+
+impl Node {
+    /// Returns the id of the node.
+    pub fn id(&self) -> &NodeId {
+        &self.picked.node().node.id
+    }
+
+    /// Returns the region of the node; `None`: its settings name none.
+    pub fn region(&self) -> Option<&RegionName> {
+        self.picked.node().node.region.as_ref()
+    }
+
+    /// Returns the address for a client that connects by itself; `None`: the node is in another private region or on a
+    /// Unix socket, so that only [`Self::connect`] reaches it.
+    pub fn address(&self) -> Option<SocketAddr> {
+        let node = self.picked.node();
+        node.addresses.first().copied().filter(|_| !node.node.has_placeholder_address())
+    }
+
+    /// Opens a connection with the timeout and the TLS settings of the pool, through another peer if the node is in a
+    /// private region. A failure is reported for the node.
+    pub async fn connect(&self) -> Result<NodeStream, CallError> {
+        match self.caller.connect(&self.picked, InnerProtocol::Bytes).await {
+            Ok((io, _)) => Ok(NodeStream { io, _permit: Arc::clone(&self.picked) }),
+            Err(error) => Err(self.caller.report_connect_failure(self.picked.node(), error)),
+        }
+    }
+
+    /// Reports that the node has done its work.
+    pub fn succeeded(&self) {
+        count_response(200, &self.picked);
+    }
+
+    /// Reports that the node has failed. Picks avoid it until it passes a health check, which this peer and those that
+    /// observe the node run at once. A node that fails much more often than the others is excluded for longer.
+    pub fn failed(&self) {
+        increment(&self.picked.node().live.counts.exchange_failures);
+        self.caller.report_failed_node(self.picked.node());
+    }
+}

@@ -1,0 +1,137 @@
+//! The body of a request of a program. What an attempt has read is kept for the next one, up to a limit.
+
+use std::fmt;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use evenkeel_core::model::bounds::REPLAY_BYTES_MAX;
+use http_body_util::BodyExt;
+use hyper::body::{Body, Frame, SizeHint};
+use tower::BoxError;
+
+/// The body of a request, as one attempt reads it. Without an upload, it is empty.
+pub(super) struct RequestBody {
+    upload: Option<Arc<Mutex<Upload>>>,
+    /// The number of the attempt.
+    attempt: u32,
+    /// The number of frames that the attempt has read.
+    read: usize,
+}
+
+struct Upload {
+    source: Pin<Box<dyn Body<Data = Bytes, Error = BoxError> + Send>>,
+    size: SizeHint,
+    /// The frames that the source has given, while their size is at most [`REPLAY_BYTES_MAX`].
+    kept: Vec<Frame<Bytes>>,
+    /// The size of all frames so far. Each counts for its place in the list too.
+    bytes: usize,
+    has_ended: bool,
+    error: Option<BoxError>,
+    /// The number of the attempt that may read.
+    attempt: u32,
+    /// True if that attempt waits for the program.
+    is_waiting: bool,
+    /// True if it has read a frame since the last look.
+    has_moved: bool,
+}
+
+impl RequestBody {
+    pub(super) fn new(body: impl Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static) -> Self {
+        let upload = (!body.is_end_stream()).then(|| {
+            let (size, source) = (body.size_hint(), Box::pin(body.map_err(Into::into)));
+            let (kept, bytes, has_ended, error, attempt, is_waiting, has_moved) = Default::default();
+            Arc::new(Mutex::new(Upload { source, size, kept, bytes, has_ended, error, attempt, is_waiting, has_moved }))
+        });
+        Self { upload, attempt: 0, read: 0 }
+    }
+
+    /// Returns the body for the current attempt.
+    pub(super) fn for_attempt(&self) -> Self {
+        Self { upload: self.upload.clone(), attempt: self.lock().map_or(0, |upload| upload.attempt), read: 0 }
+    }
+
+    /// Lets the current attempt read nothing more.
+    pub(super) fn end_attempt(&self) {
+        if let Some(mut upload) = self.lock() {
+            (upload.attempt, upload.is_waiting) = (upload.attempt + 1, false);
+        }
+    }
+
+    /// Returns true if all that was read so far can be sent again.
+    pub(super) fn is_replayable(&self) -> bool {
+        self.lock().is_none_or(|upload| upload.bytes <= REPLAY_BYTES_MAX)
+    }
+
+    /// Returns true if the node has read a part of the body since the last call, or waits for one.
+    pub(super) fn take_progress(&self) -> bool {
+        self.lock().is_some_and(|mut upload| std::mem::take(&mut upload.has_moved) || upload.is_waiting)
+    }
+
+    /// Returns the error with which the body of the program has failed.
+    pub(super) fn take_error(&self) -> Option<BoxError> {
+        self.lock()?.error.take()
+    }
+
+    fn lock(&self) -> Option<MutexGuard<'_, Upload>> {
+        Some(self.upload.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+impl Upload {
+    fn poll_frame(&mut self, read: usize, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        if self.has_ended || read < self.kept.len() {
+            return Poll::Ready(self.kept.get(read).and_then(copy_frame).map(Ok));
+        }
+        self.is_waiting = true;
+        let frame = ready!(self.source.as_mut().poll_frame(cx));
+        (self.is_waiting, self.has_moved, self.has_ended) = (false, true, frame.is_none());
+        Poll::Ready(frame.map(|frame| {
+            let frame = frame.map_err(|error| self.error.insert(error).to_string())?;
+            self.bytes = self.bytes.saturating_add(frame.data_ref().map_or(0, Bytes::len).max(size_of_val(&frame)));
+            self.kept.extend(copy_frame(&frame));
+            if self.bytes > REPLAY_BYTES_MAX {
+                self.kept.clear();
+            }
+            Ok(frame)
+        }))
+    }
+}
+
+fn copy_frame(frame: &Frame<Bytes>) -> Option<Frame<Bytes>> {
+    frame.data_ref().cloned().map(Frame::data).or_else(|| frame.trailers_ref().cloned().map(Frame::trailers))
+}
+
+impl Body for RequestBody {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        let frame = ready!(match self.lock() {
+            None => Poll::Ready(None),
+            // An earlier attempt may have read on after the decision to repeat the request.
+            Some(upload) if upload.attempt != self.attempt || (self.read == 0 && upload.bytes > REPLAY_BYTES_MAX) => {
+                Poll::Ready(Some(Err("another attempt has read the body".into())))
+            }
+            Some(mut upload) => upload.poll_frame(self.read, cx),
+        });
+        self.read += 1;
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        let has_read_all = |of: &Upload| self.read > 0 && self.read >= of.kept.len() && of.attempt == self.attempt;
+        self.lock().is_none_or(|upload| has_read_all(&upload) && upload.source.is_end_stream())
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.lock().map_or(SizeHint::with_exact(0), |upload| upload.size)
+    }
+}
+
+impl fmt::Debug for RequestBody {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RequestBody").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,79 @@
+//! The body of a response to a program. The request counts for its node until the body has ended.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use evenkeel_core::model::GrpcStatus;
+use evenkeel_core::sys;
+use evenkeel_core::view::PickedNode;
+use http::HeaderMap;
+use hyper::body::{Body, Frame, Incoming, SizeHint};
+
+use super::http_connections::{HttpConnection, Sender};
+use super::{CallError, Caller};
+use crate::http::exchange::count_response;
+
+/// The body of a response from a node.
+#[derive(Debug)]
+pub struct ResponseBody {
+    pub(super) body: Incoming,
+    pub(super) caller: Arc<Caller>,
+    /// The node and the connection, until the body has ended.
+    pub(super) exchange: Option<(PickedNode, HttpConnection)>,
+    /// The status that counts for the node.
+    pub(super) status: u16,
+}
+
+/// Returns the HTTP status for a gRPC call that has failed at its server, which responds with 200 all the same.
+pub(super) fn grpc_failure(fields: &HeaderMap) -> Option<u16> {
+    GrpcStatus::parse(fields.get("grpc-status")?.as_bytes()).server_error()
+}
+
+impl ResponseBody {
+    /// Counts the response, and releases its node and its connection. hyper closes one whose body was not read.
+    pub(super) fn finish(&mut self) {
+        let Some((picked, connection)) = self.exchange.take() else { return };
+        count_response(self.status, &picked);
+        if matches!(connection.sender, Sender::Http1(_)) {
+            self.caller.connections.keep(&picked, HttpConnection { used_at: Some(sys::now()), ..connection });
+        }
+    }
+}
+
+impl Body for ResponseBody {
+    type Data = Bytes;
+    type Error = CallError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, CallError>>> {
+        let this = &mut *self;
+        let Some((picked, connection)) = &this.exchange else { return Poll::Ready(None) };
+        let frame = ready!(Pin::new(&mut this.body).poll_frame(cx)).transpose().map_err(|error| {
+            if connection.setup.carrier.as_ref().is_none_or(|carrier| carrier.error().is_none()) {
+                picked.node().live.counts.count_incomplete_response(this.status);
+            }
+            CallError::from_hyper(&picked.node().node.id, &error)
+        });
+        let trailers = frame.as_ref().ok().and_then(|frame| frame.as_ref()?.trailers_ref());
+        this.status = trailers.and_then(grpc_failure).unwrap_or(this.status);
+        if !matches!(frame, Ok(Some(_))) || this.body.is_end_stream() {
+            this.finish();
+        }
+        Poll::Ready(frame.transpose())
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+impl Drop for ResponseBody {
+    fn drop(&mut self) {
+        self.finish();
+    }
+}

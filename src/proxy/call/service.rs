@@ -1,0 +1,291 @@
+//! Sends the HTTP requests of a program to the nodes of a pool, each with the attempts that a worker would make.
+
+use std::error::Error;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use evenkeel_core::model::{HostHeaderSource, TrafficFailure, Transport};
+use evenkeel_core::peer_path::CarryError;
+use evenkeel_core::sys;
+use evenkeel_core::view::{PickRequest, PickedNode, View};
+use http::header::{HOST, HeaderValue};
+use http::request::Parts;
+use http::uri::{Authority, PathAndQuery, Scheme};
+use http::{Request, Response, Uri, Version};
+use hyper::body::{Body, Incoming};
+use tokio::time::{sleep, timeout};
+use tower::{BoxError, Service};
+
+use super::http_connections::{HttpConnection, Sender};
+use super::request_body::RequestBody;
+use super::response_body::{ResponseBody, grpc_failure};
+use super::{CallError, CallTarget};
+use crate::attempts::{Attempts, RetryDecision};
+use crate::connect::ConnectError;
+use crate::http::message::Method;
+use crate::http::retry::{AttemptError, LOST_PATHS_MAX, REFUSALS_MAX, RetryTarget, retry_pause};
+use crate::listener_counters::increment;
+use crate::pick::PickSource;
+
+/// Interval at which a request without a response looks at its upload and at the state of its node.
+const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A [`tower::Service`] that sends each request to a node of a pool. Cheap to clone; all clones share connections.
+#[derive(Clone, Debug)]
+pub struct PoolService {
+    target: CallTarget,
+    /// True if requests use HTTP/2 whatever the pool says.
+    is_grpc: bool,
+}
+
+impl CallTarget {
+    /// Returns the service for requests to the pool. With `is_grpc`, they always use HTTP/2.
+    pub fn service(&self, is_grpc: bool) -> PoolService {
+        PoolService { target: self.clone(), is_grpc }
+    }
+}
+
+impl PoolService {
+    /// Sends a request, and waits for the head of its response. Its URI needs only a path.
+    pub fn send<B>(
+        &self,
+        request: Request<B>,
+    ) -> impl Future<Output = Result<Response<ResponseBody>, CallError>> + Send + use<B>
+    where
+        B: Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+    {
+        let (service, (head, body)) = (self.clone(), request.into_parts());
+        let (method, body) = (Method::from_token(head.method.as_str().as_bytes()), RequestBody::new(body));
+        async move {
+            let (pick, attempts) = (service.target.request()?, Attempts::default());
+            Call { service: &service, head, method, body, pick, attempts }.run().await
+        }
+    }
+}
+
+impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static> Service<Request<B>> for PoolService {
+    type Response = Response<ResponseBody>;
+    type Error = CallError;
+    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, CallError>> + Send>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), CallError>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<B>) -> Self::Future {
+        Box::pin(self.send(request))
+    }
+}
+
+/// A request that has no response yet.
+struct Call<'s> {
+    service: &'s PoolService,
+    head: Parts,
+    method: Method,
+    body: RequestBody,
+    pick: PickRequest<'s>,
+    attempts: Attempts,
+}
+
+/// A failed attempt, with the error for the program if no other one follows.
+type Failure = (AttemptError, CallError);
+
+impl Call<'_> {
+    async fn run(&mut self) -> Result<Response<ResponseBody>, CallError> {
+        let (target, caller) = (&self.service.target, &self.service.target.caller);
+        let (mut picked, mut fresh_only, mut repeats) = (target.pick_first(&self.pick).await?, false, 0);
+        loop {
+            let (mut failure, error) = match self.try_node(&picked, fresh_only).await {
+                Ok((response, connection, status)) => {
+                    let better = self.pick_better_node(&picked, response.status().as_u16()).await;
+                    let (caller, exchange) = (Arc::clone(caller), Some((picked, connection)));
+                    let response = response.map(|body| ResponseBody { body, caller, exchange, status });
+                    let Some(better) = better else { return Ok(response) };
+                    drop(response);
+                    self.body.end_attempt();
+                    sleep(target.caller.with_rng(retry_pause)).await;
+                    (picked, fresh_only) = (better, false);
+                    continue;
+                }
+                Err(failed) => failed,
+            };
+            fresh_only = match failure.permitted_retry(&self.method, self.body.is_replayable()) {
+                _ if matches!(error, CallError::RequestBody(_)) => return Err(error),
+                RetryTarget::No => return Err(error),
+                RetryTarget::SameNode => {
+                    let has_path = !picked.node().node.is_carried || picked.node().live.best_path().is_some();
+                    let repeats_max = if failure == AttemptError::Path { LOST_PATHS_MAX } else { REFUSALS_MAX };
+                    // Otherwise it goes to another node, which needs no protection from this retry.
+                    (failure, repeats) = (AttemptError::Connect, repeats + 1);
+                    has_path && repeats <= u32::from(repeats_max) && caller.may_still_use(picked.node(), &self.pick.ask)
+                }
+                RetryTarget::OtherNode => false,
+            };
+            if !fresh_only {
+                picked = Box::pin(self.pick_after_failure(picked, failure)).await.ok_or(error)?;
+            }
+        }
+    }
+
+    /// Returns the node for another attempt, if the response says that this node cannot serve the request.
+    async fn pick_better_node(&mut self, picked: &PickedNode, status: u16) -> Option<PickedNode> {
+        let permitted = || AttemptError::Unavailable.permitted_retry(&self.method, self.body.is_replayable());
+        if !matches!(status, 502 | 503)
+            || permitted() == RetryTarget::No
+            || !self.attempts.has_retry_left(picked.pool())
+        {
+            return None;
+        }
+        self.attempts.add_node(picked);
+        self.attempts.count_retry();
+        let next = Box::pin(self.service.target.pick_next(&self.pick, self.attempts.nodes())).await;
+        next.filter(|_| self.attempts.take_retry_permit(picked.pool()))
+    }
+
+    async fn pick_after_failure(&mut self, picked: PickedNode, failure: AttemptError) -> Option<PickedNode> {
+        self.attempts.record_failure_and_check_retry(&picked, failure, &self.pick, sys::now()).then_some(())?;
+        drop(picked);
+        let next = self.service.target.pick_next(&self.pick, self.attempts.nodes()).await?;
+        match self.attempts.decide_and_count_retry(&next, failure, &self.pick, sys::now()) {
+            RetryDecision::No => return None,
+            RetryDecision::AtOnce => {}
+            RetryDecision::AfterPause => sleep(self.service.target.caller.with_rng(retry_pause)).await,
+        }
+        Some(next)
+    }
+
+    /// Sends the request to one node. Returns the head of the response, and the status that counts for the node.
+    async fn try_node(
+        &self,
+        picked: &PickedNode,
+        fresh_only: bool,
+    ) -> Result<(Response<Incoming>, HttpConnection, u16), Failure> {
+        let (caller, node) = (&self.service.target.caller, picked.node());
+        let is_http2 = self.service.is_grpc || picked.pool().pool.http2;
+        let mut connection = caller
+            .reuse_or_connect(picked, is_http2, fresh_only)
+            .await
+            .map_err(|error: ConnectError| (AttemptError::from(&error), caller.report_connect_failure(node, error)))?;
+        let request = Request::from_parts(self.head_for(picked, &connection), self.body.for_attempt());
+        picked.count_request();
+        let sent = sys::now();
+        let received = match &mut connection.sender {
+            Sender::Http1(sender) => self.wait(picked, sent, sender.try_send_request(request)).await,
+            Sender::Http2(sender) => self.wait(picked, sent, sender.try_send_request(request)).await,
+        };
+        let (failure, error) = match received {
+            Ok(Ok(response)) => {
+                let (now, status) =
+                    (sys::now(), grpc_failure(response.headers()).unwrap_or(response.status().as_u16()));
+                node.live.record_response_time(status, now - sent);
+                node.live.note_response(sent, now);
+                picked.pool().live.times.note(now - sent);
+                return Ok((response, connection, status));
+            }
+            Ok(Err(mut error)) => {
+                let (is_unsent, error) = (error.take_message().is_some(), error.into_error());
+                let failure = if is_unsent { AttemptError::Unprocessed } else { classify(&error, &connection) };
+                if let Some(error) = self.body.take_error() {
+                    return Err((failure, CallError::RequestBody(error)));
+                }
+                // The reset of one stream says nothing about the others.
+                if !h2_error(&error).is_some_and(h2::Error::is_reset) {
+                    caller.connections.discard(node, &connection.setup);
+                }
+                (failure, CallError::from_hyper(&node.node.id, &error))
+            }
+            Err(failure) => (failure, CallError::Timeout(node.node.id.clone())),
+        };
+        self.body.end_attempt();
+        let idle_time = connection.used_at.map(|at| sent.saturating_duration_since(at));
+        if failure.is_node_failure(&self.method, self.body.is_replayable(), idle_time) {
+            increment(&node.live.counts.exchange_failures);
+            // The request may be the cause, so a health check decides.
+            let _ = caller.suspects.try_send(TrafficFailure::Soft(node.key));
+        }
+        Err((failure, error))
+    }
+
+    /// Waits for the head of a response, for `response_timeout` after the upload has stopped moving. A request that may
+    /// be repeated leaves sooner if its node is down or gone.
+    async fn wait<T>(
+        &self,
+        picked: &PickedNode,
+        sent: Instant,
+        head: impl Future<Output = T>,
+    ) -> Result<T, AttemptError> {
+        let (caller, pool, live) = (&*self.service.target.caller, &picked.pool().pool, &picked.node().live);
+        let (mut head, mut deadline, mut now) = (pin!(head), sent + pool.response_timeout, sent);
+        loop {
+            if let Ok(head) = timeout(LOOK_INTERVAL.min(deadline - now), head.as_mut()).await {
+                return Ok(head);
+            }
+            now = sys::now();
+            if self.body.take_progress() {
+                deadline = now + pool.response_timeout;
+            }
+            let state =
+                |view: &View| view.node_by_key(picked.node().key).map(|(_, of)| (of.may_work(), of.drain_deadline()));
+            let (works, cut_at) = caller.with_view(state).unwrap_or_default();
+            if cut_at.is_some_and(|at| at <= now) {
+                increment(&live.counts.drains_cut);
+                return Err(AttemptError::Drained);
+            }
+            let may_leave = || {
+                pool.avoid_silent_nodes
+                    && AttemptError::Timeout.permitted_retry(&self.method, self.body.is_replayable()) != RetryTarget::No
+                    && self.attempts.has_retry_left(picked.pool())
+                    && self.attempts.can_switch_node(caller, picked, &self.pick)
+            };
+            if now >= deadline || (!works && may_leave()) {
+                increment(&live.counts.timeouts);
+                live.note_response_time(now - sent);
+                return Err(AttemptError::Timeout);
+            }
+        }
+    }
+
+    /// Returns the head of the request for a connection. Its host is that of the program, or else that of the node.
+    fn head_for(&self, picked: &PickedNode, connection: &HttpConnection) -> Parts {
+        let (mut head, pool) = (self.head.clone(), &picked.pool().pool);
+        let in_field = head.headers.remove(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
+        let mut uri = std::mem::take(&mut head.uri).into_parts();
+        let of_program = in_field.or(uri.authority.take()).filter(|_| pool.host_sent == HostHeaderSource::Client);
+        let host = of_program.unwrap_or_else(|| connection.setup.authority.clone());
+        uri.path_and_query.get_or_insert(PathAndQuery::from_static("/"));
+        if matches!(connection.sender, Sender::Http2(_)) {
+            let is_plain = pool.transport(&picked.node().node) == Transport::Plain;
+            let scheme = if is_plain { Scheme::HTTP } else { Scheme::HTTPS };
+            (uri.scheme, uri.authority, head.version) = (Some(scheme), Some(host), Version::HTTP_2);
+        } else {
+            head.headers.extend(HeaderValue::from_str(host.as_str()).map(|host| (HOST, host)));
+            (uri.scheme, head.version) = (None, Version::HTTP_11);
+        }
+        // It has a path, and either both a scheme and a host or neither.
+        head.uri = Uri::from_parts(uri).unwrap_or_default();
+        head
+    }
+}
+
+/// Returns the kind of failure of a request that was sent.
+fn classify(error: &hyper::Error, connection: &HttpConnection) -> AttemptError {
+    let is_refused = h2_error(error).filter(|error| error.is_remote()).is_some_and(|error| {
+        error.reason() == Some(if error.is_go_away() { h2::Reason::NO_ERROR } else { h2::Reason::REFUSED_STREAM })
+    });
+    match connection.setup.carrier.as_ref().and_then(|carrier| carrier.error()) {
+        _ if is_refused => AttemptError::Unprocessed,
+        Some(CarryError::Lost) => AttemptError::Path,
+        _ if error.is_parse() => AttemptError::Malformed,
+        _ if connection.used_at.is_some() && !h2_error(error).is_some_and(h2::Error::is_reset) => {
+            AttemptError::StaleConnection
+        }
+        _ => AttemptError::Broken,
+    }
+}
+
+fn h2_error(error: &hyper::Error) -> Option<&h2::Error> {
+    error.source()?.downcast_ref()
+}
