@@ -32,7 +32,6 @@ pub(crate) mod failover;
 pub(crate) mod health;
 pub(crate) mod history;
 pub(crate) mod instances;
-#[cfg(feature = "dashboard")]
 pub(crate) mod listeners;
 pub(crate) mod membership;
 pub(crate) mod metrics;

@@ -20,6 +20,7 @@ pub struct ContainerOwner {
 
 impl ContainerOwner {
     /// Returns the id of the cluster as a text, which is empty while the peer does not know it.
+    #[cfg_attr(not(feature = "docker"), expect(dead_code, reason = "only containers have labels"))]
     pub(crate) fn cluster_id(&self) -> String {
         (self.cluster)().map(|cluster| cluster.to_string()).unwrap_or_default()
     }

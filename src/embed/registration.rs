@@ -45,7 +45,7 @@ pub struct RegistrationBuilder<'p> {
     peer: &'p Peer,
     pool: String,
     address: SocketAddr,
-    
+
     is_http2: bool,
     is_ready: Option<Box<dyn FnMut() -> bool + Send>>,
 }
@@ -54,7 +54,7 @@ impl Peer {
     /// Offers a TCP port of this program as a node of a pool. The pool need not be in the catalog.
     pub fn register(&self, pool: impl Into<String>, port: u16) -> RegistrationBuilder<'_> {
         let address = SocketAddr::new(self.handles().ip(), port);
-        RegistrationBuilder { peer: self, pool: pool.into(), address,  is_http2: false, is_ready: None }
+        RegistrationBuilder { peer: self, pool: pool.into(), address, is_http2: false, is_ready: None }
     }
 }
 
@@ -91,7 +91,8 @@ impl RegistrationBuilder<'_> {
             return Err(RegisterError::Duplicate(id));
         }
         let (alive, is_alive) = sync_channel(0);
-        let state = LeaseState { discovery, asker: is_ready.is_some().then_some(alive), ready_at: None, is_draining: false };
+        let state =
+            LeaseState { discovery, asker: is_ready.is_some().then_some(alive), ready_at: None, is_draining: false };
         let (state, drain_time) = (Mutex::new(Some(state)), peer.peer().drain_time());
         let registration = Registration(Arc::new(Lease { id, service, drain_time, state }));
         registration.0.renew(|_| ()).map_err(|error| invalid(&error))?;
@@ -150,7 +151,7 @@ impl Registration {
     pub async fn drain(self) -> bool {
         let lease = &self.0;
         let Some(discovery) = lock(&lease.state).as_ref().map(|state| state.discovery.clone()) else { return true };
-let is_drained = async {
+        let is_drained = async {
             while lease.renew(|state| state.is_draining = true) == Ok(true)
                 && discovery.active_requests(&lease.id).await != Some(0)
             {
@@ -166,7 +167,7 @@ impl Drop for Registration {
         // The lock keeps a renewal from following the end.
         let mut state = lock(&self.0.state);
         if let Some(ended) = state.take() {
-ended.discovery.end_service(&self.0.id);
+            ended.discovery.end_service(&self.0.id);
         }
     }
 }
@@ -188,15 +189,15 @@ impl Registrations {
 struct Lease {
     id: NodeId,
     service: OwnService,
-drain_time: Duration,
+    drain_time: Duration,
     /// `None`: the lease has ended.
     state: Mutex<Option<LeaseState>>,
 }
 
 #[derive(Debug)]
 struct LeaseState {
-/// It keeps the socket of the peer open, so a lease that has ended has none.
-discovery: DiscoveryHandle,
+    /// It keeps the socket of the peer open, so a lease that has ended has none.
+    discovery: DiscoveryHandle,
     /// Keeps the thread alive that asks whether the program is ready; `None`: it always is.
     asker: Option<SyncSender<()>>,
     /// The time of the last answer, if the program was ready then.

@@ -308,11 +308,11 @@ fn a_peer_of_another_cluster_is_reported_once_and_ignored() {
 
 #[test]
 fn a_peer_that_cannot_keep_a_ballot_does_not_lead_even_as_the_only_elector() {
-for never_votes in [false, true] {
-let mut peer = TestPeer::new("a", Ballot::lost(MinElectionTimeout::default()));
-peer.machine.never_votes = never_votes;
-peer.handle_and_persist(0, Event::FirstElectors(Some(Electors::alone("a".parse().unwrap()))));
-(0..50).for_each(|_| _ = peer.handle_and_persist(100, Event::DeadlineReached));
-assert_eq!(peer.machine.leadership() == Leadership::Nobody, never_votes);
-}
+    for never_votes in [false, true] {
+        let mut peer = TestPeer::new("a", Ballot::lost(MinElectionTimeout::default()));
+        peer.machine.never_votes = never_votes;
+        peer.handle_and_persist(0, Event::FirstElectors(Some(Electors::alone("a".parse().unwrap()))));
+        (0..50).for_each(|_| _ = peer.handle_and_persist(100, Event::DeadlineReached));
+        assert_eq!(peer.machine.leadership() == Leadership::Nobody, never_votes);
+    }
 }

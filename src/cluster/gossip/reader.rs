@@ -297,26 +297,31 @@ mod tests {
         assert!(!reader.is_foreign_link(&link("b", 4)));
     }
 
-#[test]
-fn a_transient_peer_that_says_goodbye_is_forgotten_and_an_ordinary_one_is_not() {
-let mut states = BTreeMap::from([(incarnation("lb", 1, 2), state(None)), (incarnation("replica", 1, 3), state(None))]);
-states.values_mut().zip(["2 lan empty", "2 lan empty transient"]).for_each(|(of, text)| of.set(keys::LEVEL, text));
-let mut reader = GossipReader::default();
-assert_eq!(read(&mut reader, &states).len(), 2);
-states.values_mut().for_each(|state| state.set(keys::LEAVING, true));
-assert_eq!(read(&mut reader, &states), [("lb".to_owned(), ([192, 0, 2, 2], 7_940).into())]);
-assert_eq!(Vec::from_iter(reader.departed_addresses()), [([192, 0, 2, 3], 7_940).into()]);
-assert!(reader.has_departed(&"replica".parse().unwrap()) && reader.peers.len() == 1);
-}
+    #[test]
+    fn a_transient_peer_that_says_goodbye_is_forgotten_and_an_ordinary_one_is_not() {
+        let mut states =
+            BTreeMap::from([(incarnation("lb", 1, 2), state(None)), (incarnation("replica", 1, 3), state(None))]);
+        states
+            .values_mut()
+            .zip(["2 lan empty", "2 lan empty transient"])
+            .for_each(|(of, text)| of.set(keys::LEVEL, text));
+        let mut reader = GossipReader::default();
+        assert_eq!(read(&mut reader, &states).len(), 2);
+        states.values_mut().for_each(|state| state.set(keys::LEAVING, true));
+        assert_eq!(read(&mut reader, &states), [("lb".to_owned(), ([192, 0, 2, 2], 7_940).into())]);
+        assert_eq!(Vec::from_iter(reader.departed_addresses()), [([192, 0, 2, 3], 7_940).into()]);
+        assert!(reader.has_departed(&"replica".parse().unwrap()) && reader.peers.len() == 1);
+    }
 
-#[test]
-fn dead_peers_make_room_for_a_living_one() {
-let dead = (0..PEERS_MAX).map(|number| (incarnation(&format!("dead-{number}"), 1, 2), state(None)));
-let (mut states, mut reader, new) = (BTreeMap::from_iter(dead), GossipReader::default(), incarnation("new", 1, 3));
-read(&mut reader, &states);
-states.insert(new.clone(), state(None));
-let update = reader.read(&incarnation("own", 1, 1), &states, &[new].into(), sys::now());
-assert!(matches!(update.events[0], Event::Forgotten { .. }));
-assert_eq!((update.sightings[0].id.as_str(), reader.peers.len()), ("new", PEERS_MAX - 1));
-}
+    #[test]
+    fn dead_peers_make_room_for_a_living_one() {
+        let dead = (0..PEERS_MAX).map(|number| (incarnation(&format!("dead-{number}"), 1, 2), state(None)));
+        let (mut states, mut reader, new) =
+            (BTreeMap::from_iter(dead), GossipReader::default(), incarnation("new", 1, 3));
+        read(&mut reader, &states);
+        states.insert(new.clone(), state(None));
+        let update = reader.read(&incarnation("own", 1, 1), &states, &[new].into(), sys::now());
+        assert!(matches!(update.events[0], Event::Forgotten { .. }));
+        assert_eq!((update.sightings[0].id.as_str(), reader.peers.len()), ("new", PEERS_MAX - 1));
+    }
 }

@@ -203,9 +203,9 @@ impl AddressHandle {
 
     /// Removes the addresses that this peer still holds from their interfaces, after its part has stopped.
     pub async fn remove_held(&self) {
-if self.settings.is_empty() {
-return;
-}
+        if self.settings.is_empty() {
+            return;
+        }
         let (handle, held) = (self.clone(), self.held());
         // After a failure, the addresses expire.
         let _ = spawn_blocking(move || handle.lock_kernel().close(held.iter().map(|claim| claim.address))).await;

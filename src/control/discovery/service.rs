@@ -22,7 +22,7 @@ pub struct OwnService {
     pub pool: PoolName,
     /// The address at which the service gets requests.
     pub address: SocketAddr,
-    
+
     /// True if the service speaks HTTP/2.
     pub is_http2: bool,
 }
@@ -50,7 +50,6 @@ impl DiscoveryHandle {
         let region = &self.context.own.region;
         let is_private = self.context.state.load().applied.catalog.is_private(region);
         let place = Place {
-            
             is_local: self.own.is_local(of.address.ip()),
             is_draining: state != ServiceState::Ready,
             program: Some(Program { is_http2: of.is_http2, is_unready: state == ServiceState::Unready, is_private }),

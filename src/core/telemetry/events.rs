@@ -301,16 +301,16 @@ mod tests {
         assert_eq!(unwritten[0], event(5));
     }
 
-#[tokio::test]
-async fn the_stream_counts_the_events_that_it_skips_and_ends_after_the_last_one() {
-let events = EventLog::default();
-let mut subscription = events.subscribe();
-(0..EVENTS_KEPT_MAX + 3).for_each(|number| _ = events.keep(event(number)));
-events.close();
-assert_eq!(subscription.recv().await, Some(Err(SkippedError(3))));
-for number in 3..EVENTS_KEPT_MAX + 3 {
-assert_eq!(subscription.recv().await, Some(Ok(event(number))));
-}
-assert_eq!(subscription.recv().await, None);
-}
+    #[tokio::test]
+    async fn the_stream_counts_the_events_that_it_skips_and_ends_after_the_last_one() {
+        let events = EventLog::default();
+        let mut subscription = events.subscribe();
+        (0..EVENTS_KEPT_MAX + 3).for_each(|number| _ = events.keep(event(number)));
+        events.close();
+        assert_eq!(subscription.recv().await, Some(Err(SkippedError(3))));
+        for number in 3..EVENTS_KEPT_MAX + 3 {
+            assert_eq!(subscription.recv().await, Some(Ok(event(number))));
+        }
+        assert_eq!(subscription.recv().await, None);
+    }
 }

@@ -242,15 +242,15 @@ mod tests {
         }
     }
 
-#[test]
-fn transient_peers_observe_only_in_a_region_without_an_ordinary_peer() {
-let texts = ["a@eu", "lb@eu", "b@us", "c@us"].map(str::to_owned);
-let members = members(&texts).with_transient(["a", "b", "c"].map(|id| id.parse().unwrap()).into());
-assert_eq!(ids(&members, &node("web-1", Some("eu"))), ["lb"]);
-assert_eq!(ids(&members, &node("web-1", Some("us"))), ["b", "c"]);
-assert_eq!(ids(&members, &node("web-1", Some("ap"))), ["b", "c", "lb"]);
-assert_eq!((members.first().id.as_str(), members.default_node_region().as_str()), ("lb", "eu"));
-let own = ObservedNode { scope: NodeScope::Peer("a".parse().unwrap()), ..node("web-1", Some("eu")) };
-assert_eq!(ids(&members, &own), ["a"]);
-}
+    #[test]
+    fn transient_peers_observe_only_in_a_region_without_an_ordinary_peer() {
+        let texts = ["a@eu", "lb@eu", "b@us", "c@us"].map(str::to_owned);
+        let members = members(&texts).with_transient(["a", "b", "c"].map(|id| id.parse().unwrap()).into());
+        assert_eq!(ids(&members, &node("web-1", Some("eu"))), ["lb"]);
+        assert_eq!(ids(&members, &node("web-1", Some("us"))), ["b", "c"]);
+        assert_eq!(ids(&members, &node("web-1", Some("ap"))), ["b", "c", "lb"]);
+        assert_eq!((members.first().id.as_str(), members.default_node_region().as_str()), ("lb", "eu"));
+        let own = ObservedNode { scope: NodeScope::Peer("a".parse().unwrap()), ..node("web-1", Some("eu")) };
+        assert_eq!(ids(&members, &own), ["a"]);
+    }
 }

@@ -95,9 +95,7 @@ async fn a_declared_pool_keeps_its_settings_and_the_api_creates_none() {
 
     assert!(matches!(peer.register("new", port).await, Err(RegisterError::Duplicate(_))));
     let link_local = peer.register("new", 80).address([169, 254, 0, 1]);
-    for invalid in
-        [peer.register("No pool", 80), peer.register("new", 0),  link_local]
-    {
+    for invalid in [peer.register("No pool", 80), peer.register("new", 0), link_local] {
         assert!(matches!(invalid.await, Err(RegisterError::Invalid(_))));
     }
 }
