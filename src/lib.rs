@@ -85,7 +85,9 @@ pub use evenkeel_core::telemetry::events::{EventSubscription, SkippedError};
 pub use evenkeel_core::{sys, view};
 pub use evenkeel_proxy::call::{CallError, Node, NodeStream, PoolService, ResponseBody};
 
-pub use embed::{NoUsersError, NodeStatus, PeerBuilder, Pool, RegisterError, Registration, RegistrationBuilder};
+pub use embed::{
+    JoinError, NoUsersError, NodeStatus, PeerBuilder, Pool, RegisterError, Registration, RegistrationBuilder,
+};
 pub use start::{Peer, StartError, start};
 
 /// Earlier names, for programs that embed a peer.

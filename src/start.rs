@@ -13,7 +13,7 @@ use evenkeel_proxy::call::Caller;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::api::{self, BoundApi, ListenAddress};
-use crate::config::{Settings, SettingsError, Warning, find_catalog_warnings};
+use crate::config::{Settings, Warning, find_catalog_warnings};
 use crate::embed::Registrations;
 use crate::peer::supervise::AddChildError;
 use crate::peer::{self, Handles, PeerSockets, ReleasedPeer};
@@ -40,17 +40,6 @@ pub enum StartError {
     /// The peer did not start.
     #[error(transparent)]
     Peer(#[from] peer::PeerStartError),
-    /// The settings of the builder are invalid.
-    #[error("{0}")]
-    Settings(#[from] SettingsError),
-    /// The peer at a seed has refused this one, or was refused by it.
-    #[error("cannot join the cluster at {address}: {reason}")]
-    Refused {
-        /// Address of the other peer.
-        address: SocketAddr,
-        /// The cause, and what to do about it.
-        reason: &'static str,
-    },
     /// The API did not start.
     #[error(transparent)]
     Child(#[from] AddChildError),

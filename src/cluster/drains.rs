@@ -84,7 +84,9 @@ impl PeerContext {
     /// Returns the state of a node's drain at this peer; `None`: the peer has not applied the drain, or it does not
     /// accept connections yet. Until it does, the process that it replaces may still send new requests to the node.
     pub fn local_drain_status(&self, node: &NodeId) -> Option<DrainStatus> {
-        if self.readiness.check() == Err(NotReadyError::Starting) {
+        // A transient peer replaces no process.
+        let is_ordinary = || self.state.load().members.ordinary().any(|member| *member == self.own);
+        if self.readiness.check() == Err(NotReadyError::Starting) && is_ordinary() {
             return None;
         }
         self.view.load().node(node).and_then(|(_, node)| node.drain_seen(sys::now()))

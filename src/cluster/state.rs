@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
+use evenkeel_core::model::PoolName;
 use evenkeel_core::model::{Catalog, Electors, Member, Members, Node, NodeKey, NodeSpeed, PeerId};
 use evenkeel_core::sys;
 use tokio::sync::watch;
@@ -85,6 +86,11 @@ impl State {
             self.apply_catalog(AppliedCatalog { catalog: Arc::clone(&self.agreed), ..(*self.applied).clone() });
         }
         has_changed
+    }
+
+    /// Returns whether a pool exists only because programs have registered in it.
+    pub fn is_made_by_programs(&self, pool: &PoolName) -> bool {
+        self.agreed.pool(pool).is_none() && self.discovered.routes.iter().all(|of| of.then.pools().all(|of| of != pool))
     }
 
     /// Returns the leader, if one is known.

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::future::ready;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use evenkeel_core::sys::{self, SharedSockets};
 use tokio::time::{sleep, timeout};
 
 use crate::api::server::router::router_for_program;
-use crate::config::{self, BuilderValue, LoadedSettings, ValueOrigin, Warning};
+use crate::config::{self, BuilderValue, LoadedSettings, SettingsError, ValueOrigin, Warning};
 use crate::peer::ClusterHandles;
 use crate::start::{BoundSockets, start_on};
 use crate::{Peer, StartError};
@@ -33,6 +34,26 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 pub struct PeerBuilder {
     values: Vec<BuilderValue>,
     text: String,
+}
+
+/// The reason why [`PeerBuilder::start`] has failed. No part of the peer is running then.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum JoinError {
+    /// The settings of the builder are invalid.
+    #[error("{0}")]
+    Settings(#[from] SettingsError),
+    /// The peer at a seed has refused this one, or was refused by it.
+    #[error("cannot join the cluster at {address}: {reason}")]
+    Refused {
+        /// Address of the other peer.
+        address: SocketAddr,
+        /// The cause, and what to do about it.
+        reason: &'static str,
+    },
+    /// An address is in use, or the system lacks something else that the peer needs.
+    #[error(transparent)]
+    Start(#[from] StartError),
 }
 
 /// The error if the API would be open to everybody who reaches the program.
@@ -54,7 +75,8 @@ impl Peer {
     }
 
     /// Returns the API as a router for the program to serve, as with `app.nest_service("/evenkeel", router)`. Its
-    /// clients log in as the `[[api.user]]` of the settings, so serve it over TLS.
+    /// clients log in as the `[[api.user]]` of the settings, so serve it over TLS. Failed logins count for each client if
+    /// the server provides `ConnectInfo<SocketAddr>`, and else for all together.
     pub fn api_router(&self) -> Result<Router, NoUsersError> {
         if self.api().is_open() { Err(NoUsersError) } else { Ok(router_for_program(self.handles(), self.api())) }
     }
@@ -101,7 +123,7 @@ impl PeerBuilder {
 
     /// Starts the peer on threads of its own, and waits until it knows its cluster. If no seed responds within five
     /// seconds, or no peer has a data folder, it goes on with a [warning](Peer::warnings).
-    pub async fn start(self) -> Result<Peer, StartError> {
+    pub async fn start(self) -> Result<Peer, JoinError> {
         let mut loaded = config::load_for_builder(&self.text, &self.values)?;
         let (mut peer, mut warning) = start_and_join(&loaded).await?;
         // Peers with different timers take each other for dead.
@@ -135,7 +157,7 @@ impl std::fmt::Debug for PeerBuilder {
 }
 
 const NO_RESPONSE: &str = "no seed has responded, so this peer knows no other one yet; it keeps trying. Check that the \
-    seeds run, and that UDP reaches them";
+    seeds run, and that UDP reaches them. If they have another `cluster.preset`, set it here too";
 const NO_ORDINARY_PEER: &str = "no seed has a data folder, so there will be no leader and no catalog, although \
     programs can register and call each other; for both, add a peer with a data folder";
 
@@ -144,7 +166,7 @@ fn is_set(loaded: &LoadedSettings, key: &str) -> bool {
 }
 
 /// Starts a peer, and waits until it has met another one. Also returns a warning if it has not.
-async fn start_and_join(loaded: &LoadedSettings) -> Result<(Peer, Option<&'static str>), StartError> {
+async fn start_and_join(loaded: &LoadedSettings) -> Result<(Peer, Option<&'static str>), JoinError> {
     let mut settings = loaded.settings.clone();
     let has_api = is_set(loaded, "api.listen");
     if settings.peer.proxy.listeners.is_empty() && !has_api {
@@ -169,7 +191,7 @@ async fn start_and_join(loaded: &LoadedSettings) -> Result<(Peer, Option<&'stati
         match links.refusals.first().filter(|_| is_final && !is_linked) {
             Some(refusal) => {
                 peer.stop().await;
-                return Err(StartError::Refused { address: refusal.address, reason: refusal.reason.hint() });
+                return Err(JoinError::Refused { address: refusal.address, reason: refusal.reason.hint() });
             }
             None if sys::now() >= deadline => return Ok((peer, Some(NO_RESPONSE))),
             None => sleep(LOOK_INTERVAL).await,

@@ -5,7 +5,7 @@ mod builder;
 mod pool;
 mod registration;
 
-pub use builder::{NoUsersError, PeerBuilder};
+pub use builder::{JoinError, NoUsersError, PeerBuilder};
 pub use pool::{NodeStatus, Pool};
 pub(crate) use registration::Registrations;
 pub use registration::{RegisterError, Registration, RegistrationBuilder};

@@ -9,7 +9,7 @@ use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use evenkeel_control::discovery::{DiscoveryHandle, OwnService, RegistrationError, ServiceState};
+use evenkeel_control::discovery::{DiscoveryHandle, OwnService, RegistrationError};
 use evenkeel_core::model::NodeId;
 use evenkeel_core::sys;
 use tokio::task::JoinSet;
@@ -19,8 +19,8 @@ use crate::Peer;
 
 /// Interval at which a registration is renewed, and its program is asked whether it is ready.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// Time for which the answer that a program is ready counts. It includes the time of the next answer.
-const READY_FOR: Duration = Duration::from_millis(2_500);
+/// Time within which a program has to say that it is ready.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
 /// Interval at which a drain asks the peers for their active requests.
 const DRAIN_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -83,7 +83,10 @@ impl RegistrationBuilder<'_> {
         if address.port() == 0 {
             return Err(invalid(&"its port is 0; bind the socket first, and pass the port of its `local_addr`"));
         }
-        let (service, discovery) = (OwnService { pool, address, is_http2 }, peer.handles().discovery.clone());
+        let (service, discovery) = (
+            OwnService { pool, address, is_http2, is_ready: is_ready.is_none(), is_draining: false },
+            peer.handles().discovery.clone(),
+        );
         let id = discovery.service_id(&service).map_err(|error| invalid(&error))?;
         let mut all = lock(&peer.registrations.0);
         all.retain(|lease| lease.upgrade().is_some_and(|lease| lock(&lease.state).is_some()));
@@ -91,18 +94,21 @@ impl RegistrationBuilder<'_> {
             return Err(RegisterError::Duplicate(id));
         }
         let (alive, is_alive) = sync_channel(0);
-        let state =
-            LeaseState { discovery, asker: is_ready.is_some().then_some(alive), ready_at: None, is_draining: false };
+        let state = LeaseState { discovery, service, ready_until: None, _alive: alive };
         let (state, drain_time) = (Mutex::new(Some(state)), peer.peer().drain_time());
-        let registration = Registration(Arc::new(Lease { id, service, drain_time, state }));
+        let registration = Registration(Arc::new(Lease { id, drain_time, state }));
         registration.0.renew(|_| ()).map_err(|error| invalid(&error))?;
         all.push(Arc::downgrade(&registration.0));
         if let Some(mut is_ready) = is_ready {
             let lease = Arc::downgrade(&registration.0);
             sys::spawn_thread("readiness", move || {
                 loop {
-                    let ready_at = catch_unwind(AssertUnwindSafe(&mut is_ready)).unwrap_or(false).then(sys::now);
-                    let _ = lease.upgrade().map(|lease| lease.renew(|state| state.ready_at = ready_at));
+                    let asked = sys::now();
+                    let is_ready = catch_unwind(AssertUnwindSafe(&mut is_ready)).unwrap_or(false)
+                        && asked.elapsed() <= ANSWER_TIME_MAX;
+                    let answer = (is_ready, Some(sys::now() + INTERVAL + ANSWER_TIME_MAX));
+                    let _ =
+                        lease.upgrade().map(|lease| lease.renew(|of| (of.service.is_ready, of.ready_until) = answer));
                     if is_alive.recv_timeout(INTERVAL) != Err(RecvTimeoutError::Timeout) {
                         return;
                     }
@@ -152,7 +158,7 @@ impl Registration {
         let lease = &self.0;
         let Some(discovery) = lock(&lease.state).as_ref().map(|state| state.discovery.clone()) else { return true };
         let is_drained = async {
-            while lease.renew(|state| state.is_draining = true) == Ok(true)
+            while lease.renew(|state| state.service.is_draining = true) == Ok(true)
                 && discovery.active_requests(&lease.id).await != Some(0)
             {
                 sleep(DRAIN_INTERVAL).await;
@@ -188,7 +194,6 @@ impl Registrations {
 #[derive(Debug)]
 struct Lease {
     id: NodeId,
-    service: OwnService,
     drain_time: Duration,
     /// `None`: the lease has ended.
     state: Mutex<Option<LeaseState>>,
@@ -198,11 +203,11 @@ struct Lease {
 struct LeaseState {
     /// It keeps the socket of the peer open, so a lease that has ended has none.
     discovery: DiscoveryHandle,
-    /// Keeps the thread alive that asks whether the program is ready; `None`: it always is.
-    asker: Option<SyncSender<()>>,
-    /// The time of the last answer, if the program was ready then.
-    ready_at: Option<Instant>,
-    is_draining: bool,
+    service: OwnService,
+    /// The time at which the last answer of the program expires; `None`: it has given none.
+    ready_until: Option<Instant>,
+    /// Keeps the thread alive that asks the program.
+    _alive: SyncSender<()>,
 }
 
 impl Lease {
@@ -211,13 +216,8 @@ impl Lease {
         let mut state = lock(&self.state);
         let Some(state) = &mut *state else { return Ok(false) };
         change(state);
-        let is_ready = state.asker.is_none() || state.ready_at.is_some_and(|at| sys::now() < at + READY_FOR);
-        let wanted = match (state.is_draining, is_ready) {
-            (true, _) => ServiceState::Draining,
-            (false, true) => ServiceState::Ready,
-            (false, false) => ServiceState::Unready,
-        };
-        state.discovery.renew_service(&self.id, &self.service, wanted).map(|()| true)
+        state.service.is_ready &= state.ready_until.is_none_or(|until| sys::now() < until);
+        state.discovery.renew_service(&self.id, &state.service).map(|()| true)
     }
 }
 

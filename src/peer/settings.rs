@@ -34,8 +34,8 @@ pub struct PeerSettings {
     pub id: PeerId,
     /// Region of the peer.
     pub region: RegionName,
-    /// Folder for persistent data. It is created if it is missing. No other peer may use the same folder. Empty: the peer
-    /// is transient.
+    /// Folder for persistent data. It is created if it is missing. No other peer may use the same folder. Empty:
+    /// the peer is transient.
     pub data_dir: PathBuf,
     /// Settings of the data plane.
     pub proxy: ProxySettings,

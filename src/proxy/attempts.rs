@@ -13,7 +13,7 @@ use evenkeel_core::view::{AttemptedNodes, LocalStatus, NodeView, PickRequest, Pi
 use super::http::retry::AttemptError;
 use super::listener_counters::increment;
 use super::pick::pick_next_now;
-use crate::pick::PickSource;
+use crate::pick_source::PickSource;
 
 /// Time after the first failed connection from which on further attempts count as retries. Each node that does not
 /// respond takes `connect_timeout`, and no client waits for all nodes of a large pool.

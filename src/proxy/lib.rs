@@ -36,6 +36,7 @@ mod listener_counters;
 mod log_limit;
 mod mqtt;
 mod pick;
+mod pick_source;
 mod postgres;
 mod relay;
 pub mod request_limits;

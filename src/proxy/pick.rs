@@ -1,24 +1,25 @@
 //! Picks a node for a request or connection, and queues it if every node is full.
 
 use std::ptr;
-use std::rc::Rc;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicU64, fence};
 use std::time::Duration;
 
 use evenkeel_core::balance::{PoolActivity, QueueFullError};
-use evenkeel_core::model::{AdminState, PoolName};
+
 use evenkeel_core::sys;
-use evenkeel_core::sys::Rng;
+
 use evenkeel_core::view::{AttemptedNodes, PickRequest, PickedNode, PoolView, UnavailableError, View};
-use evenkeel_core::view::{NodeView, PickContext};
+
 use tokio::time::{sleep_until, timeout, timeout_at};
 
 use super::listen::OpenListener;
 use super::listener_counters::increment;
 use super::worker::Worker;
 use crate::attempts::is_healthy;
+use crate::pick_source::PickSource;
 
 /// Interval at which a queued request checks whether it still has to wait, if regions have a maximum rate, or if its
 /// session stays at a full node. The capacity of regions becomes available with time, and sessions leave a node after a
@@ -40,38 +41,6 @@ pub(crate) enum NoNodeError {
     NoPrimary,
     /// The first node of the pool is starting, and the client gets a page that says so.
     Waking,
-}
-
-/// The source of views and random numbers for picks: a worker, or the caller of a program.
-pub(crate) trait PickSource {
-    /// Calls the function `ask` with the current view of the nodes.
-    fn with_view<T>(&self, ask: impl FnOnce(&View) -> T) -> T;
-
-    fn with_rng<T>(&self, draw: impl FnOnce(&mut Rng) -> T) -> T;
-
-    /// Returns the current state of the pool with this name.
-    fn current_pool(&self, name: &PoolName) -> Option<Arc<PoolView>> {
-        self.with_view(|view| view.pool(name).map(Arc::clone))
-    }
-
-    /// Returns true if a picked node may still get traffic: it is in the view, and it is not drained, or the session of
-    /// this client may stay there.
-    fn may_still_use(&self, node: &NodeView, ask: &PickContext) -> bool {
-        let serves = |current: &NodeView| current.state.admin == AdminState::Enabled || ask.stays_at(current);
-        self.with_view(|view| {
-            view.node_by_key(node.key).is_some_and(|(_, of)| Arc::ptr_eq(&of.live, &node.live) && serves(of))
-        })
-    }
-}
-
-impl<S: PickSource> PickSource for Rc<S> {
-    fn with_view<T>(&self, ask: impl FnOnce(&View) -> T) -> T {
-        S::with_view(self, ask)
-    }
-
-    fn with_rng<T>(&self, draw: impl FnOnce(&mut Rng) -> T) -> T {
-        S::with_rng(self, draw)
-    }
 }
 
 /// Picks a node like [`pick_or_queue`], and counts a failure for the listener.

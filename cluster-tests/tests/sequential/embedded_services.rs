@@ -163,7 +163,7 @@ fn come_and_go(ids: std::ops::Range<u32>, cluster: &Loopback) {
     let (settings, listener) = (cluster.settings_of_transient_peer(), cluster_tests::node::TestNode::start("replica"));
     let run = async |id: u32, settings: String, port: u16| {
         let peer = evenkeel::Peer::builder(format!("replica-{id}")).settings(settings).start().await.expect("a peer");
-        assert_eq!(peer.warnings(), []);
+        assert!(peer.warnings().iter().all(|warning| warning.key != "cluster.seeds"), "{:?}", peer.warnings());
         let _registration = peer.register("web", port).await.expect("a registration");
         peer.pool("web").pick().await.expect("a node").connect().await.expect("a connection");
         assert!(peer.stop().await);

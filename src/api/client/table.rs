@@ -2,11 +2,9 @@
 //! on a terminal, and leave out optional columns if it is too narrow.
 
 use comfy_table::{Attribute, Cell, CellAlignment, Color, ColumnConstraint, ContentArrangement, presets};
-use serde::de::DeserializeOwned;
 
 use super::format::missing_peers_text;
 use super::terminal;
-use super::{Callable, CliError, RequestArgs, report_progress};
 use crate::api::operation::list::ListResponse;
 
 /// A column of a table: its title, and the function that formats a cell. `>` before the title aligns the column to the
@@ -115,25 +113,6 @@ impl OutputTable {
         text.push('\n');
         text
     }
-}
-
-/// Prints a list from the history. If it is empty, the text `no_match` on standard error replaces the table.
-pub(crate) async fn show_matches<T: DeserializeOwned>(
-    request: &RequestArgs,
-    operation: &impl Callable<Response = ListResponse<T>>,
-    columns: &[Column<T>],
-    no_match: &str,
-    color: bool,
-) -> Result<(), CliError> {
-    let text = |list: ListResponse<T>| {
-        let missing = missing_peers_text(&list.missing_peers);
-        if !list.items.is_empty() {
-            return format_table(columns, &list.items, color) + &missing;
-        }
-        report_progress(no_match);
-        missing.trim_start().to_owned()
-    };
-    request.show(operation, text).await
 }
 
 #[cfg(test)]

@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use clap::Args;
+use serde::de::DeserializeOwned;
 use tokio::time::sleep;
 
 use super::response::EventResponse;
 use super::{FollowEvents, LAST_EVENT_ID, ListEvents, STREAM};
-use crate::api::client::table::show_matches;
 use crate::api::client::transport::ApiRequest;
 use crate::api::client::{ApiCallError, CliError, Column, OperationArgs, Reply, RequestArgs};
+use crate::api::client::{Callable, format_table, missing_peers_text, report_progress};
+use crate::api::operation::ListResponse;
 use crate::api::operation::{ErrorResponse, Operation, SERVER_ERROR_CODES, join_values};
 
 #[derive(Clone, Debug, Args)]
@@ -79,6 +81,25 @@ fn is_temporary(error: &ApiCallError) -> bool {
         return matches!(error, ApiCallError::NoResponse(_));
     };
     code == "too_many_attempts" || SERVER_ERROR_CODES.iter().any(|(name, _)| *name == code)
+}
+
+/// Prints a list from the history. If it is empty, the text `no_match` on standard error replaces the table.
+pub(crate) async fn show_matches<T: DeserializeOwned>(
+    request: &RequestArgs,
+    operation: &impl Callable<Response = ListResponse<T>>,
+    columns: &[Column<T>],
+    no_match: &str,
+    color: bool,
+) -> Result<(), CliError> {
+    let text = |list: ListResponse<T>| {
+        let missing = missing_peers_text(&list.missing_peers);
+        if !list.items.is_empty() {
+            return format_table(columns, &list.items, color) + &missing;
+        }
+        report_progress(no_match);
+        missing.trim_start().to_owned()
+    };
+    request.show(operation, text).await
 }
 
 #[cfg(test)]

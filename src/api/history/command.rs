@@ -5,9 +5,9 @@ use std::time::Duration;
 use clap::Subcommand;
 
 use super::{ListSamples, SampleResponse};
-use crate::api::client::table::show_matches;
+
 use crate::api::client::{CliError, Column, OperationArgs, format_duration, format_number, or_dash};
-use crate::api::events::command::{EventsArgs, events};
+use crate::api::events::command::{EventsArgs, events, show_matches};
 use crate::api::speed_tests::ListPastSpeedTests;
 use crate::api::speed_tests::command::RESULT_COLUMNS;
 

@@ -27,6 +27,8 @@ use super::peer_info::ElectionReport;
 
 /// Time for which a dead peer stays in the list.
 const SHOWN_AFTER_DEATH: Duration = Duration::from_secs(600);
+/// The same for a transient peer, which rarely returns. Drains wait for it meanwhile.
+const TRANSIENT_SHOWN_AFTER_DEATH: Duration = Duration::from_secs(60);
 /// Part of the detection time within which a link must have received data to count as active: slightly more than the
 /// time between two keep-alives of an idle link.
 const LINK_ACTIVE_DETECTION: f64 = 0.5;
@@ -275,7 +277,8 @@ impl OtherPeerStates {
             }
         }
         self.changed |= !changes.is_empty();
-        self.peers.retain(|_, peer| peer.dead_since.is_none_or(|since| now < since + SHOWN_AFTER_DEATH));
+        let shown = |of: &Sighting| if of.is_transient { TRANSIENT_SHOWN_AFTER_DEATH } else { SHOWN_AFTER_DEATH };
+        self.peers.retain(|_, peer| peer.dead_since.is_none_or(|since| now < since + shown(&peer.sighting)));
         changes
     }
 }

@@ -158,7 +158,9 @@ impl DiscoveryHandle {
                 table.remove_if(|of| matches!(&of.source, Source::Registered(of) if *of == id))
             }
             DiscoveryRequest::Orphans(peer, listings) => {
-                if !self.context.state.load().members.contains(&peer) {
+                // An earlier release passes on the services of programs too, as plain registrations.
+                let state = self.context.state.load();
+                if !state.members.contains(&peer) && !state.peers.iter().any(|row| row.id == peer && row.is_transient) {
                     table.adopt(peer, listings, sys::now());
                 }
                 true

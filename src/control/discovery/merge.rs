@@ -1,17 +1,21 @@
 //! Turns the listings of all peers into parts of the catalog. All peers decide alike between two claims to a host.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 use std::time::Instant;
 
 use evenkeel_cluster::catalog::Discovered;
 use evenkeel_core::model::{
     AdminState, Node, NodeAddress, NodeId, NodeOrigin, NodeScope, PeerId, PoolName, Revision, Weight,
 };
+use evenkeel_core::model::{Check, PanicMode, Pool};
 use serde_json::json;
 
 use super::instance::{ListedInstance, Place, Site, Source, read_parts};
 use super::lease::Lease;
-use super::service::undeclared_pool;
+
+/// Interval of the health check in a pool that nobody has declared.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An instance, as this peer sees it.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -151,6 +155,13 @@ fn to_node(InstanceStatus { id, peer, is_local, .. }: &InstanceStatus, place: &P
         },
         ..Node::new(id.clone(), place.address.clone()?)
     })
+}
+
+/// Returns the pool for services, if the catalog has none with this name. A service gets no request before its first
+/// good check.
+pub(super) fn undeclared_pool(name: PoolName, http2: bool) -> Pool {
+    let checks = Check { interval: CHECK_INTERVAL, ..Check::default() }.into();
+    Pool { http2, checks, panic: PanicMode::Closed, ..Pool::new(name) }
 }
 
 #[cfg(test)]

@@ -32,5 +32,5 @@ pub use handle::{DISCOVERED, DiscoveryHandle, DiscoveryRequest};
 pub use instance::{Listing, Reports, Source, is_route_of_label};
 pub use merge::InstanceStatus;
 pub use registered::{Registration, RegistrationError};
-pub use service::{OwnService, ServiceState};
+pub use service::OwnService;
 pub use settings::SourceSettings;

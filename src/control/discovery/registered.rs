@@ -3,7 +3,9 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use evenkeel_cluster::gossip::PeerRow;
 use evenkeel_cluster::secrets::{DEREGISTERED_PREFIX, Delivery};
+use evenkeel_core::model::PeerState;
 use evenkeel_core::model::{NodeId, PoolName, RegionName, Weight};
 use evenkeel_core::sys;
 
@@ -89,8 +91,14 @@ impl DiscoveryHandle {
     /// Returns the number of requests that all peers still have at a draining node; `None`: one may send new ones.
     pub async fn active_requests(&self, id: &NodeId) -> Option<u64> {
         let state = self.context.state.load();
-        let is_local = self.context.view.load().node(id).is_some_and(|(_, node)| node.node.is_local());
-        let counts = |peer: &_| if is_local { *peer == self.own.peer } else { state.members.contains(peer) };
+        let view = self.context.view.load();
+        let is_local = view.node(id).is_some_and(|(_, node)| node.node.is_local());
+        // A peer that shuts down still has requests. One of an earlier release has no pool that only programs have made.
+        let is_declared = view.node(id).is_none_or(|(pool, _)| !state.is_made_by_programs(&pool.pool.name));
+        let may_call = |row: &PeerRow| row.state != PeerState::Dead && (is_declared || row.setup.is_some());
+        let counts = |peer: &_| {
+            *peer == self.own.peer || (!is_local && state.peers.iter().any(|row| row.id == *peer && may_call(row)))
+        };
         let drains = self.context.drain_left(id).await.into_iter().filter(|(peer, _)| counts(peer));
         drains.map(|(_, left)| left.map(|left| u64::from(left.in_flight))).sum()
     }

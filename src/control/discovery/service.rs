@@ -2,9 +2,8 @@
 //! pool in the catalog.
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
-use evenkeel_core::model::{Check, NodeId, PanicMode, PeerId, Pool, PoolName};
+use evenkeel_core::model::{NodeId, PeerId, PoolName};
 
 use super::handle::DiscoveryHandle;
 use super::instance::{ListedInstance, Listing, Place, Program, Source, to_name};
@@ -12,8 +11,6 @@ use super::registered::{RegistrationError, is_of_machine};
 
 /// Time after which a service ends without a renewal, in milliseconds.
 const TTL_MS: u64 = 10_000;
-/// Interval of the health check in a pool that nobody has declared.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A service of the program that embeds this peer.
 #[derive(Clone, Debug)]
@@ -25,17 +22,10 @@ pub struct OwnService {
 
     /// True if the service speaks HTTP/2.
     pub is_http2: bool,
-}
-
-/// The traffic that a service wants.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum ServiceState {
-    /// The service wants requests.
-    Ready,
-    /// The service cannot handle requests at present.
-    Unready,
-    /// The service finishes its requests, and then ends.
-    Draining,
+    /// False while the service cannot handle requests.
+    pub is_ready: bool,
+    /// True if the service finishes its requests, and then ends.
+    pub is_draining: bool,
 }
 
 impl DiscoveryHandle {
@@ -46,13 +36,13 @@ impl DiscoveryHandle {
     }
 
     /// Begins or renews the lease of a service.
-    pub fn renew_service(&self, id: &NodeId, of: &OwnService, state: ServiceState) -> Result<(), RegistrationError> {
+    pub fn renew_service(&self, id: &NodeId, of: &OwnService) -> Result<(), RegistrationError> {
         let region = &self.context.own.region;
         let is_private = self.context.state.load().applied.catalog.is_private(region);
         let place = Place {
             is_local: self.own.is_local(of.address.ip()),
-            is_draining: state != ServiceState::Ready,
-            program: Some(Program { is_http2: of.is_http2, is_unready: state == ServiceState::Unready, is_private }),
+            is_draining: of.is_draining || !of.is_ready,
+            program: Some(Program { is_http2: of.is_http2, is_unready: !of.is_draining && !of.is_ready, is_private }),
             ..Place::new(of.pool.clone(), Some(of.address.into()), Some(region.clone()))
         };
         let instances = vec![ListedInstance { id: id.clone(), place: Ok(place) }];
@@ -72,11 +62,4 @@ impl DiscoveryHandle {
         let is_usable = || self.context.view.read(|view| view.node(id).is_some_and(|(_, node)| node.is_usable()));
         !(state.members.contains(peer) || (state.members.is_alone() && is_usable()))
     }
-}
-
-/// Returns the pool for services, if the catalog has none with this name. A service gets no request before its first
-/// good check.
-pub(super) fn undeclared_pool(name: PoolName, http2: bool) -> Pool {
-    let checks = Check { interval: CHECK_INTERVAL, ..Check::default() }.into();
-    Pool { http2, checks, panic: PanicMode::Closed, ..Pool::new(name) }
 }

@@ -30,7 +30,7 @@ pub use self::pick::{CallTarget, Node};
 pub use self::response_body::ResponseBody;
 pub use self::service::PoolService;
 use crate::ConnectionPoolSettings;
-use crate::pick::PickSource;
+use crate::pick_source::PickSource;
 
 /// The state that all calls through one peer share.
 #[derive(Debug)]

@@ -18,7 +18,8 @@ use super::{CallError, Caller, NodeStream};
 use crate::attempts::is_healthy;
 use crate::http::exchange::count_response;
 use crate::listener_counters::increment;
-use crate::pick::{NoNodeError, PickSource, pick_next_now, pick_or_queue};
+use crate::pick::{NoNodeError, pick_next_now, pick_or_queue};
+use crate::pick_source::PickSource;
 
 /// Interval at which a call that has no node looks for one.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);

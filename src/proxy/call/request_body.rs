@@ -1,6 +1,5 @@
 //! The body of a request of a program. What an attempt has read is kept for the next one, up to a limit.
 
-use std::fmt;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
@@ -127,11 +126,5 @@ impl Body for RequestBody {
 
     fn size_hint(&self) -> SizeHint {
         self.lock().map_or(SizeHint::with_exact(0), |upload| upload.size)
-    }
-}
-
-impl fmt::Debug for RequestBody {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RequestBody").finish_non_exhaustive()
     }
 }

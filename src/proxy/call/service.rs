@@ -28,7 +28,7 @@ use crate::connect::ConnectError;
 use crate::http::message::Method;
 use crate::http::retry::{AttemptError, LOST_PATHS_MAX, REFUSALS_MAX, RetryTarget, retry_pause};
 use crate::listener_counters::increment;
-use crate::pick::PickSource;
+use crate::pick_source::PickSource;
 
 /// Interval at which a request without a response looks at its upload and at the state of its node.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
@@ -142,7 +142,8 @@ impl Call<'_> {
         self.attempts.add_node(picked);
         self.attempts.count_retry();
         let next = Box::pin(self.service.target.pick_next(&self.pick, self.attempts.nodes())).await;
-        next.filter(|_| self.attempts.take_retry_permit(picked.pool()))
+        // The upload has gone on if that took a while.
+        next.filter(|_| self.body.is_replayable() && self.attempts.take_retry_permit(picked.pool()))
     }
 
     async fn pick_after_failure(&mut self, picked: PickedNode, failure: AttemptError) -> Option<PickedNode> {
@@ -197,7 +198,11 @@ impl Call<'_> {
                 }
                 (failure, CallError::from_hyper(&node.node.id, &error))
             }
-            Err(failure) => (failure, CallError::Timeout(node.node.id.clone())),
+            Err(failure) => {
+                // A firewall may have dropped the connection, while health checks pass on new ones.
+                caller.connections.discard(node, &connection.setup);
+                (failure, CallError::Timeout(node.node.id.clone()))
+            }
         };
         self.body.end_attempt();
         let idle_time = connection.used_at.map(|at| sent.saturating_duration_since(at));

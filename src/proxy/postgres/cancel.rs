@@ -14,7 +14,7 @@ use crate::access_log::ExchangeEnd;
 use crate::connect::{ConnectError, UpstreamTls, begin_connection, confirm};
 use crate::listen::OpenListener;
 use crate::listener_counters::increment;
-use crate::pick::PickSource as _;
+use crate::pick_source::PickSource as _;
 use crate::tls_stream::ScratchBuffer;
 use crate::worker::Worker;
 

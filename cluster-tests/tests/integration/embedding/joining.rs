@@ -6,7 +6,7 @@ use cluster_tests::peer::evenkeel;
 use cluster_tests::ports;
 use cluster_tests::wait::WAIT_TIMEOUT;
 use evenkeel::model::{EventKind, Preset};
-use evenkeel::{CallError, NoUsersError, Peer, StartError};
+use evenkeel::{CallError, JoinError, NoUsersError, Peer};
 use evenkeel_core::keys::ClusterKey;
 use serde_json::json;
 use tokio::task::block_in_place;
@@ -90,7 +90,7 @@ async fn errors_of_the_start_say_what_to_do() {
     for (at, (builder, advice)) in cases.into_iter().enumerate() {
         let error = builder.start().await.unwrap_err();
         let has_type =
-            if at < 2 { matches!(error, StartError::Refused { .. }) } else { matches!(error, StartError::Settings(_)) };
+            if at < 2 { matches!(error, JoinError::Refused { .. }) } else { matches!(error, JoinError::Settings(_)) };
         assert!(has_type && error.to_string().contains(advice), "{error}");
     }
     let alone = builder("other", &[]).seeds([ports::free()]).start().await.unwrap();

@@ -30,19 +30,25 @@ async fn a_closure_that_panics_or_hangs_makes_only_its_service_unready() {
         while read.load(SeqCst) == 3 {
             pause(Duration::from_millis(20));
         }
+        if read.load(SeqCst) == 4 {
+            pause(Duration::from_millis(2_100));
+            return true;
+        }
         assert_ne!(read.load(SeqCst), 2, "the closure panics on purpose");
         read.load(SeqCst) == 0
     };
     let port = serve(Router::new().fallback(async || "asked")).await.port();
     let _registrations =
         [peer.register("stock", port).ready_when(is_ready).await.unwrap(), offer(&peer, "stock", "other").await];
-    for unready in 1..=3 {
+    // It says no, panics, is slow, and hangs.
+    for unready in [1, 2, 4, 3] {
         mode.store(0, SeqCst);
         wait_for_nodes(&pool, 2, 0).await;
         mode.store(unready, SeqCst);
         wait_for_nodes(&pool, 1, 1).await;
-        for _ in 0..20 {
+        for _ in 0..if unready == 4 { 150 } else { 20 } {
             assert_eq!(get(&pool.http(), "/").await, "other");
+            tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
     assert!(peer.stop().await, "the closure still hangs");

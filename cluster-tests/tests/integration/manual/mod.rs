@@ -32,7 +32,10 @@ fn pages() -> Vec<(PathBuf, String)> {
 }
 
 fn toml_blocks(page: &str) -> impl Iterator<Item = &str> {
-    page.split("```toml\n").skip(1).filter_map(|rest| Some(rest.split_once("```")?.0))
+    page.split("```toml\n")
+        .skip(1)
+        .filter_map(|rest| Some(rest.split_once("```")?.0))
+        .filter(|block| !block.starts_with("# Cargo.toml"))
 }
 
 #[test]

@@ -23,8 +23,8 @@ use crate::http::retry::{AttemptError, RetryTarget};
 use crate::http::retry::{LOST_PATHS_MAX, REFUSALS_MAX, retry_pause};
 use crate::http::status_reply::StatusReply;
 use crate::listener_counters::increment;
-use crate::pick::PickSource as _;
 use crate::pick::{NoNodeError, pick_next_now, pick_now, pick_or_wait};
+use crate::pick_source::PickSource as _;
 use crate::upstream_target::UpstreamTarget;
 
 /// A request to which the client has no response yet.
