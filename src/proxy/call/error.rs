@@ -1,10 +1,12 @@
 //! The errors of calls.
 
+use std::fmt;
+
 use evenkeel_core::model::{NodeId, PoolName};
 use tower::BoxError;
 
 /// The reason why a program got no node, no connection or no response. Each text includes its cause.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum CallError {
     /// No pool can have this name.
@@ -46,6 +48,13 @@ pub enum CallError {
     /// The peer has stopped, or was dropped.
     #[error("the peer has stopped; keep it for as long as the program makes calls")]
     Stopped,
+}
+
+/// Writes the text for people, because `main` and `unwrap` print this form.
+impl fmt::Debug for CallError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
 }
 
 impl CallError {

@@ -75,6 +75,13 @@ impl Caller {
             let _ = self.suspects.try_send(TrafficFailure::Hard(node.key));
         }
     }
+
+    /// Reports a node that does not respond: it is skipped while others are available, and checked immediately.
+    fn report_silent_node(&self, node: &NodeView) {
+        if node.live.suspect_silent() {
+            let _ = self.suspects.try_send(TrafficFailure::Silent(node.key));
+        }
+    }
 }
 
 impl PickSource for Caller {

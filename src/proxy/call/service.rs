@@ -7,6 +7,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use evenkeel_core::balance::SUSPECTED_MIN;
 use evenkeel_core::model::{HostHeaderSource, TrafficFailure, Transport};
 use evenkeel_core::peer_path::CarryError;
 use evenkeel_core::sys;
@@ -16,7 +17,7 @@ use http::request::Parts;
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{Request, Response, Uri, Version};
 use hyper::body::{Body, Incoming};
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, timeout_at};
 use tower::{BoxError, Service};
 
 use super::http_connections::{HttpConnection, Sender};
@@ -27,11 +28,12 @@ use crate::attempts::{Attempts, RetryDecision};
 use crate::connect::ConnectError;
 use crate::http::message::Method;
 use crate::http::retry::{AttemptError, LOST_PATHS_MAX, REFUSALS_MAX, RetryTarget, retry_pause};
+use crate::http::silent_nodes::{SilenceAction, SilenceMonitor};
 use crate::listener_counters::increment;
 use crate::pick_source::PickSource;
 
-/// Interval at which a request without a response looks at its upload and at the state of its node.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+/// Maximum interval at which a request without a response looks at its upload and at the state of its node.
+const LOOK_INTERVAL: Duration = SUSPECTED_MIN;
 
 /// A [`tower::Service`] that sends each request to a node of a pool. Cheap to clone; all clones share connections.
 #[derive(Clone, Debug)]
@@ -215,25 +217,35 @@ impl Call<'_> {
     }
 
     /// Waits for the head of a response, for `response_timeout` after the upload has stopped moving. A request that may
-    /// be repeated leaves sooner if its node is down or gone.
+    /// be repeated leaves sooner if its node is silent, down or gone.
     async fn wait<T>(
         &self,
         picked: &PickedNode,
         sent: Instant,
         head: impl Future<Output = T>,
     ) -> Result<T, AttemptError> {
-        let (caller, pool, live) = (&*self.service.target.caller, &picked.pool().pool, &picked.node().live);
-        let (mut head, mut deadline, mut now) = (pin!(head), sent + pool.response_timeout, sent);
+        let (caller, pool, node) = (&*self.service.target.caller, &picked.pool().pool, picked.node());
+        let (mut head, mut deadline, live) = (pin!(head), sent + pool.response_timeout, &node.live);
+        let (mut silence, mut look_at) = (SilenceMonitor::for_call(sent, live), sent + LOOK_INTERVAL);
         loop {
-            if let Ok(head) = timeout(LOOK_INTERVAL.min(deadline - now), head.as_mut()).await {
+            if let Ok(head) = timeout_at(look_at.min(deadline).into(), head.as_mut()).await {
                 return Ok(head);
             }
-            now = sys::now();
+            let now = sys::now();
             if self.body.take_progress() {
-                deadline = now + pool.response_timeout;
+                (deadline, silence) = (now + pool.response_timeout, SilenceMonitor::for_call(now, live));
             }
-            let state =
-                |view: &View| view.node_by_key(picked.node().key).map(|(_, of)| (of.may_work(), of.drain_deadline()));
+            look_at = now + LOOK_INTERVAL;
+            let mut is_silent = false;
+            if pool.avoid_silent_nodes && caller.with_view(|view| view.is_still_checked(node)) {
+                match silence.check_node(now, live, node.connect_time(), &picked.pool().live.times) {
+                    SilenceAction::Wait => {}
+                    SilenceAction::Suspect => caller.report_silent_node(node),
+                    SilenceAction::Repeat => is_silent = true,
+                }
+                look_at = look_at.min(silence.next_check());
+            }
+            let state = |view: &View| view.node_by_key(node.key).map(|(_, of)| (of.may_work(), of.drain_deadline()));
             let (works, cut_at) = caller.with_view(state).unwrap_or_default();
             if cut_at.is_some_and(|at| at <= now) {
                 increment(&live.counts.drains_cut);
@@ -244,8 +256,12 @@ impl Call<'_> {
                     && AttemptError::Timeout.permitted_retry(&self.method, self.body.is_replayable()) != RetryTarget::No
                     && self.attempts.has_retry_left(picked.pool())
                     && self.attempts.can_switch_node(caller, picked, &self.pick)
+                    && picked.pool().live.try_acquire_retry_uncounted().is_some()
             };
-            if now >= deadline || (!works && may_leave()) {
+            if now >= deadline || ((is_silent || !works) && may_leave()) {
+                if is_silent && now < deadline {
+                    silence.record_retry(now, live);
+                }
                 increment(&live.counts.timeouts);
                 live.note_response_time(now - sent);
                 return Err(AttemptError::Timeout);

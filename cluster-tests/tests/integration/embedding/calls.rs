@@ -16,6 +16,7 @@ use axum::routing::any;
 use cluster_tests::ports;
 use evenkeel::{CallError, Peer, sys};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::task::JoinHandle;
 use tokio::time::sleep;
 use tokio_stream::StreamExt;
 use tonic_health::ServingStatus;
@@ -216,4 +217,37 @@ async fn a_picked_node_counts_until_its_stream_ends_and_a_loop_over_failed_nodes
     assert!(attempts <= 5, "{attempts}");
     assert!(matches!(peer.pool("No pool").pick().await, Err(CallError::Name(_))));
     assert!(matches!(peer.pool("unknown").pick().await, Err(CallError::NoPool(_))));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_avoid_a_frozen_service_and_those_that_may_be_repeated_leave_it() {
+    for (method, is_grpc) in [("GET", false), ("POST", true)] {
+        let seed = super::builder("seed", &[]).start().await.unwrap();
+        // The system accepts its connections, and nobody reads them.
+        let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let frozen = seed.register("web", socket.local_addr().unwrap().port()).await.unwrap();
+        let _working = offer(&seed, "web", "working").await;
+        let client = super::builder("client", &[&seed]).start().await.unwrap();
+        let pool = client.pool("web");
+        wait_for_nodes(&pool, 2, 0).await;
+        let service = if is_grpc { pool.grpc() } else { pool.http() };
+        let live = Arc::clone(&client.handles().view.load().node(frozen.id()).unwrap().1.live);
+        let mut waiting = Vec::new();
+        while live.in_flight() == 0 {
+            waiting.push(tokio::spawn(service.send(request(method, "/", Body::empty()))));
+            sleep(Duration::from_millis(20)).await;
+        }
+        wait_until("the suspicion", || live.is_silent()).await;
+        for _ in 0..20 {
+            assert_eq!(send(&service, request(method, "/", Body::empty())).await.unwrap().1, "working");
+        }
+        if method == "POST" {
+            assert!(waiting.iter().any(|call| !call.is_finished()));
+            continue;
+        }
+        wait_until("the other responses", || waiting.iter().all(JoinHandle::is_finished)).await;
+        for call in waiting {
+            assert_eq!(call.await.unwrap().unwrap().status(), 200);
+        }
+    }
 }

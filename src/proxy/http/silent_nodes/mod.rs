@@ -43,7 +43,7 @@ const HANG_CHECK_PART: u32 = 8;
 
 /// Monitors a node while one request waits for its response.
 #[derive(Debug)]
-pub(super) struct SilenceMonitor {
+pub(crate) struct SilenceMonitor {
     /// Time since which the request waits.
     since: Instant,
     patience: Duration,
@@ -60,7 +60,7 @@ pub(super) struct SilenceMonitor {
 
 /// The action that follows a look at a node that may be silent.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum SilenceAction {
+pub(crate) enum SilenceAction {
     Wait,
     /// The node becomes suspected.
     Suspect,
@@ -90,6 +90,12 @@ impl SilenceMonitor {
         Self::new(since, patience, Some(since + SUSPECTED_MIN.mul_f64(HANG_TIMES)))
     }
 
+    /// Starts to monitor a node for the call of a program. It believes a health check that passes, because a program
+    /// sends no copies of requests that would show when a hanging node works again.
+    pub(crate) fn for_call(since: Instant, node: &NodeActivity) -> Self {
+        Self::new(since, silence_timeout(node.response_time()), None)
+    }
+
     /// Keeps the request at this node until the node is known to hang, if `is_in_session` is true. Another node may not
     /// know the session, so it would respond soon, but with an error or a login page.
     pub(super) fn for_session(self, is_in_session: bool) -> Self {
@@ -111,13 +117,13 @@ impl SilenceMonitor {
     }
 
     /// Returns the time of the next look at the node.
-    pub(super) fn next_check(&self) -> Instant {
+    pub(crate) fn next_check(&self) -> Instant {
         self.hang_check.map_or(self.due, |at| at.min(self.due))
     }
 
     /// Checks whether the node has responded to any request lately. `latency`: the time for connecting to it. `times`:
     /// the response times of its pool.
-    pub(super) fn check_node(
+    pub(crate) fn check_node(
         &mut self,
         now: Instant,
         node: &NodeActivity,
@@ -130,7 +136,7 @@ impl SilenceMonitor {
     }
 
     /// Counts that the request was sent to another node, as the last check permitted.
-    pub(super) fn record_retry(&self, now: Instant, node: &NodeActivity) {
+    pub(crate) fn record_retry(&self, now: Instant, node: &NodeActivity) {
         let mut history = node.silences();
         if !self.is_leaving_hanging_node {
             history.count_retry();
