@@ -14,7 +14,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::api::{self, BoundApi, ListenAddress};
 use crate::config::{Settings, Warning, find_catalog_warnings};
-use crate::embed::Registrations;
+use crate::embed::{Goodbye, Registrations};
 use crate::peer::supervise::AddChildError;
 use crate::peer::{self, Handles, PeerSockets, ReleasedPeer};
 
@@ -49,6 +49,8 @@ pub enum StartError {
 /// [`Peer::stop`] drains first.
 #[derive(Debug)]
 pub struct Peer {
+    /// It is dropped first, while the peer still runs.
+    _goodbye: Option<Goodbye>,
     peer: peer::Peer,
     api: BoundApi,
     service: ServiceRuntime,
@@ -145,8 +147,16 @@ pub(crate) async fn start_on(
         peer.add(api::child(peer.handles().clone(), bound.clone(), handle)).await?;
     }
     peer.open(allowed);
-    let caller = peer.start_caller();
-    Ok(Peer { peer, api: bound, service, caller, registrations: Registrations::default(), warnings: Vec::new() })
+    let (caller, _goodbye) = (peer.start_caller(), Goodbye::of(&peer));
+    Ok(Peer {
+        _goodbye,
+        peer,
+        api: bound,
+        service,
+        caller,
+        registrations: Registrations::default(),
+        warnings: Vec::new(),
+    })
 }
 
 impl Peer {

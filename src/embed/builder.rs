@@ -1,14 +1,14 @@
 //! Starts a peer from the values that a program gives it, and waits until it has joined its cluster.
 
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::future::ready;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use evenkeel_cluster::gossip::Seed;
+use evenkeel_cluster::gossip::{PeerRow, Seed};
 use evenkeel_cluster::link::LinkState;
 use evenkeel_core::model::{PeerState, Preset};
 use evenkeel_core::sys::{self, SharedSockets};
@@ -37,7 +37,7 @@ pub struct PeerBuilder {
 }
 
 /// The reason why [`PeerBuilder::start`] has failed. No part of the peer is running then.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum JoinError {
     /// The settings of the builder are invalid.
@@ -54,6 +54,13 @@ pub enum JoinError {
     /// An address is in use, or the system lacks something else that the peer needs.
     #[error(transparent)]
     Start(#[from] StartError),
+}
+
+/// Writes the text for people, because `main` and `unwrap` print this form.
+impl fmt::Debug for JoinError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        Display::fmt(self, f)
+    }
 }
 
 /// The error if the API would be open to everybody who reaches the program.
@@ -75,8 +82,8 @@ impl Peer {
     }
 
     /// Returns the API as a router for the program to serve, as with `app.nest_service("/evenkeel", router)`. Its
-    /// clients log in as the `[[api.user]]` of the settings, so serve it over TLS. Failed logins count for each client if
-    /// the server provides `ConnectInfo<SocketAddr>`, and else for all together.
+    /// clients log in as the `[[api.user]]` of the settings, so serve it over TLS. Failed logins count for each client
+    /// if the server provides `ConnectInfo<SocketAddr>`, and else for all together.
     pub fn api_router(&self) -> Result<Router, NoUsersError> {
         if self.api().is_open() { Err(NoUsersError) } else { Ok(router_for_program(self.handles(), self.api())) }
     }
@@ -124,7 +131,7 @@ impl PeerBuilder {
     /// Starts the peer on threads of its own, and waits until it knows its cluster. If no seed responds within five
     /// seconds, or no peer has a data folder, it goes on with a [warning](Peer::warnings).
     pub async fn start(self) -> Result<Peer, JoinError> {
-        let mut loaded = config::load_for_builder(&self.text, &self.values)?;
+        let mut loaded = self.load()?;
         let (mut peer, mut warning) = start_and_join(&loaded).await?;
         // Peers with different timers take each other for dead.
         let own = peer.handles().cluster.as_ref().map(|cluster| cluster.preset);
@@ -143,15 +150,27 @@ impl PeerBuilder {
         Ok(peer)
     }
 
+    fn load(self) -> Result<LoadedSettings, SettingsError> {
+        let loaded = config::load_for_builder(&self.text, &self.values)?;
+        // The settings derive the address for other peers only from a known port.
+        let listen = loaded.settings.peer.cluster.as_ref().map(|cluster| cluster.listen);
+        let open = listen.filter(|listen| listen.ip().is_unspecified() && listen.port() == 0);
+        match open.and_then(|open| UdpSocket::bind(open).ok()?.local_addr().ok()) {
+            Some(free) => self.listen(free).load(),
+            None => Ok(loaded),
+        }
+    }
+
     fn set(mut self, section: &'static str, key: &'static str, value: impl Into<String>) -> Self {
+        self.values.retain(|value| (value.0, value.1) != (section, key));
         self.values.push((section, key, value.into()));
         self
     }
 }
 
 /// Leaves out the text, which may have passwords.
-impl std::fmt::Debug for PeerBuilder {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+impl fmt::Debug for PeerBuilder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PeerBuilder").field("values", &self.values).finish_non_exhaustive()
     }
 }
@@ -183,12 +202,18 @@ async fn start_and_join(loaded: &LoadedSettings) -> Result<(Peer, Option<&'stati
     let has_others = |of: &&ClusterHandles| seeds.iter().any(|seed| *seed != Seed::Address(of.advertise));
     let Some(cluster) = peer.handles().cluster.as_ref().filter(has_others) else { return Ok((peer, None)) };
     let (link, deadline) = (Arc::clone(&cluster.link), sys::now() + JOIN_TIMEOUT);
-    while peer.handles().state().members.is_alone() {
-        let links = link.known();
-        let is_linked = links.peers.iter().any(|link| link.state == LinkState::Up);
+    loop {
+        let (state, links) = (peer.handles().state(), link.known());
+        let linked = || links.peers.iter().filter(|link| link.state == LinkState::Up);
+        // The first gossip may be that of another replica, which says nothing about the seeds.
+        let is_ordinary = |row: &PeerRow| row.setup.is_some() && !row.is_transient && row.state != PeerState::Dead;
+        let knows_enough = state.peers.iter().any(is_ordinary) || linked().all(|link| state.members.contains(&link.id));
+        if !state.members.is_alone() && (knows_enough || sys::now() >= deadline) {
+            return Ok((peer, None));
+        }
         // One wrong seed among several does no harm.
         let is_final = sys::now() >= deadline || links.refusals.len() >= seeds.len();
-        match links.refusals.first().filter(|_| is_final && !is_linked) {
+        match links.refusals.first().filter(|_| is_final && linked().next().is_none()) {
             Some(refusal) => {
                 peer.stop().await;
                 return Err(JoinError::Refused { address: refusal.address, reason: refusal.reason.hint() });
@@ -197,7 +222,6 @@ async fn start_and_join(loaded: &LoadedSettings) -> Result<(Peer, Option<&'stati
             None => sleep(LOOK_INTERVAL).await,
         }
     }
-    Ok((peer, None))
 }
 
 /// Returns the preset of another living peer, and of an ordinary one if there is any.

@@ -42,7 +42,7 @@ pub(super) fn missing_pools_child(listeners: BoundListeners, view: ViewCell) -> 
                         listener = %name,
                         %pool,
                         "The pool of this listener is not in the catalog, so requests that no route handles are \
-                            rejected. Add it with `evenkeel apply`."
+                            rejected. Add it with `evenkeel apply`, or start a program that registers in it."
                     ),
                     (true, false) => {
                         tracing::info!(listener = %name, %pool, "The catalog has the pool of this listener now");

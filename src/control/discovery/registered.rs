@@ -93,7 +93,7 @@ impl DiscoveryHandle {
         let state = self.context.state.load();
         let view = self.context.view.load();
         let is_local = view.node(id).is_some_and(|(_, node)| node.node.is_local());
-        // A peer that shuts down still has requests. One of an earlier release has no pool that only programs have made.
+        // A peer that shuts down still has requests. One of an earlier release has only declared pools.
         let is_declared = view.node(id).is_none_or(|(pool, _)| !state.is_made_by_programs(&pool.pool.name));
         let may_call = |row: &PeerRow| row.state != PeerState::Dead && (is_declared || row.setup.is_some());
         let counts = |peer: &_| {

@@ -158,3 +158,21 @@ async fn a_peer_without_listeners_is_sent_no_secrets() {
     wait_until("the entries", || !saved("serving").is_empty() && !saved("calling").is_empty()).await;
     assert_eq!(["serving", "calling"].map(|id| saved(id).contains("$apr1$")), [true, false]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transient_peer_that_is_dropped_is_not_missed() {
+    let folder = tempfile::tempdir().unwrap();
+    let seed = builder("seed", &[]).data_dir(folder.path()).api("127.0.0.1:0").start().await.unwrap();
+    let replica = builder("replica", &[&seed]).start().await.unwrap();
+    let shown = || call_api(&seed, &Request::get("/api/v1/peers/replica")).json;
+    wait_until("the replica", || shown()["transient"] == true).await;
+    drop(replica);
+    wait_until("its end", || shown()["state"] == "dead").await;
+    assert_eq!(shown()["leaving"], true);
+}
+
+#[tokio::test]
+async fn an_error_that_ends_main_is_printed_as_its_text() {
+    let error = Peer::builder("Upper").start().await.unwrap_err();
+    assert!(format!("{error:?}").contains("peer.id") && format!("{error:?}") == error.to_string(), "{error:?}");
+}

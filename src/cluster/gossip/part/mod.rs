@@ -32,6 +32,7 @@ use super::{keys, public_addresses};
 use crate::context::PeerContext;
 use crate::link::{Link, LinkEvent, LinkEvents, LinkState, PeerLink, ReceivedMessage};
 use crate::part::{Inbox, Part, Step};
+use crate::state::State;
 use crate::supervise::ChildSpec;
 use crate::wire::RejectReason;
 
@@ -192,6 +193,7 @@ impl Part for Gossip {
         }
         if self.tick_at <= now {
             self.tick(&step.state.peers, now);
+            self.contact_all_if_transient(&step.state);
         }
         let announced = self.announcer.announce(&step.state, &self.context.view, &mut self.publisher, now);
         self.must_sync |= announced.has_changes;
@@ -263,6 +265,19 @@ impl Gossip {
         for address in self.seeds.take_due_addresses(now, is_met) {
             // If the loop has ended, the event `Ended` follows.
             let _ = self.chitchat.gossip(address);
+        }
+    }
+
+    /// Lets a transient peer gossip with each living peer that has no link to it, and with all of them while it leaves.
+    /// Partners that are chosen at random may all be replicas that leave too, and the others would then miss this one.
+    fn contact_all_if_transient(&self, state: &State) {
+        if !self.setup.settings.setup.is_transient {
+            return;
+        }
+        let links = self.setup.link.known().peers;
+        let is_due = |row: &&PeerRow| state.report.is_leaving || links.iter().all(|link| link.id != row.id);
+        for row in state.peers.iter().filter(|row| row.state != PeerState::Dead).filter(is_due) {
+            let _ = self.chitchat.gossip(row.address);
         }
     }
 }
