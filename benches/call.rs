@@ -137,6 +137,8 @@ fn resources() -> Result<String, Box<dyn Error>> {
     let number = |name: &str| status.lines().find_map(|of| of.strip_prefix(name)?.split_whitespace().next());
     let files = std::fs::read_dir("/proc/self/fd")?.filter_map(|file| file.ok()?.path().read_link().ok());
     let sockets = files.filter(|target| target.to_string_lossy().starts_with("socket:")).count();
-    let (threads, kib) = number("Threads:").zip(number("VmRSS:")).ok_or("no status")?;
-    Ok(format!("{threads} threads, {sockets} sockets, {:.1} MiB", kib.parse::<f64>()? / 1_024.0))
+    let threads = number("Threads:").ok_or("no status")?;
+    let mib = |name| Some(number(name)?.parse::<f64>().ok()? / 1_024.0);
+    let (own, of_files) = mib("RssAnon:").zip(mib("RssFile:")).ok_or("no status")?;
+    Ok(format!("{threads} threads, {sockets} sockets, {own:.1} MiB of its own and {of_files:.1} MiB of program files"))
 }
