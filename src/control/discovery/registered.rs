@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use evenkeel_cluster::gossip::PeerRow;
+use evenkeel_cluster::link::LinkState;
 use evenkeel_cluster::secrets::{DEREGISTERED_PREFIX, Delivery};
 use evenkeel_core::model::PeerState;
 use evenkeel_core::model::{NodeId, PoolName, RegionName, Weight};
@@ -93,6 +94,12 @@ impl DiscoveryHandle {
         let state = self.context.state.load();
         let view = self.context.view.load();
         let is_local = view.node(id).is_some_and(|(_, node)| node.node.is_local());
+        // A peer that has just started may call the node before gossip counts it as alive.
+        let links = self.context.link.iter().flat_map(|link| link.known().peers);
+        let mut linked = links.filter(|link| link.state == LinkState::Up);
+        if !is_local && linked.any(|link| state.peers.iter().all(|row| row.id != link.id)) {
+            return None;
+        }
         // A peer that shuts down still has requests. One of an earlier release has only declared pools.
         let is_declared = view.node(id).is_none_or(|(pool, _)| !state.is_made_by_programs(&pool.pool.name));
         let may_call = |row: &PeerRow| row.state != PeerState::Dead && (is_declared || row.setup.is_some());
