@@ -141,8 +141,8 @@ fn a_rolling_restart_of_all_services_fails_no_call() {
 #[test]
 #[ignore = "system: needs root and network namespaces"]
 fn the_first_example_joins_a_cluster_and_connects_to_a_service() {
-    let example = binary::build_example("first_service");
     run_beside_others(|| {
+        let example = binary::build_example("first_service");
         let mut regions = Regions::new(0.0);
         regions.start(&["eu-1"], |_| String::new());
         let _stock = regions.start_service("eu-1", "stock-1", "stock");

@@ -62,7 +62,7 @@ enum Step {
 /// Returns the steps in a section of a page.
 fn steps(section: &str) -> Vec<Step> {
     let steps_of_block = |block: &str| match block.split_once('\n') {
-        Some(("toml", example)) => vec![Step::Add(example.to_owned())],
+        Some(("toml", example)) if !example.starts_with("# Cargo.toml") => vec![Step::Add(example.to_owned())],
         Some(("console", lines)) => lines.replace("\\\n", "").lines().filter_map(command).map(Step::Run).collect(),
         _ => Vec::new(),
     };
