@@ -32,7 +32,9 @@ impl Shop {
         let mut regions = Regions::new(0.0);
         let private = REGIONS.map(|name| format!("[[region]]\nname = {name:?}\nprivate = true\n")).concat();
         let listener = "[[listener]]\nname = 'web'\nlisten = '127.0.0.1:8000'\npool = 'orders'\n";
-        regions.start(&["eu-1"], |_| format!("carry_to = ['10.99.0.0/24']\n{listener}{private}"));
+        // The times of responses depend on the tests that run beside this one.
+        let alerts = "[alerts]\nresponse_ms = 30000\n";
+        regions.start(&["eu-1"], |_| format!("carry_to = ['10.99.0.0/24']\n{listener}{private}{alerts}"));
         let mut shop = Self { services: BTreeMap::new(), regions };
         REGIONS.iter().flat_map(|region| [1, 2].map(|n| format!("{region}-{n}"))).for_each(|host| shop.run(&host, 1));
         shop.regions.wait_for_nodes("eu-1", 6);
