@@ -83,7 +83,7 @@ pub use evenkeel_core::model;
 pub use evenkeel_core::telemetry::events::{EventSubscription, SkippedError};
 #[doc(hidden)]
 pub use evenkeel_core::{sys, view};
-pub use evenkeel_proxy::call::{CallError, Node, NodeStream, PoolService, ResponseBody};
+pub use evenkeel_proxy::call::{CallError, Node, NodeStream, PoolResponseBody, PoolService};
 
 pub use embed::{
     JoinError, NoUsersError, NodeStatus, PeerBuilder, Pool, RegisterError, Registration, RegistrationBuilder,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use evenkeel_core::sys::{SharedSockets, spawn_blocking};
 use evenkeel_core::telemetry::events::EventSubscription;
-use evenkeel_proxy::call::Caller;
+use evenkeel_proxy::call::ProgramCaller;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::api::{self, BoundApi, ListenAddress};
@@ -54,7 +54,7 @@ pub struct Peer {
     peer: peer::Peer,
     api: BoundApi,
     service: ServiceRuntime,
-    pub(crate) caller: Arc<Caller>,
+    pub(crate) caller: Arc<ProgramCaller>,
     pub(crate) registrations: Registrations,
     pub(crate) warnings: Vec<Warning>,
 }

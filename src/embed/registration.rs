@@ -96,7 +96,7 @@ impl RegistrationBuilder<'_> {
         let (alive, is_alive) = sync_channel(0);
         let state = LeaseState { discovery, service, ready_until: None, _alive: alive };
         let (state, drain_time) = (Mutex::new(Some(state)), peer.peer().drain_time());
-        let registration = Registration(Arc::new(Lease { id, drain_time, state }));
+        let registration = Registration(Arc::new(ServiceLease { id, drain_time, state }));
         registration.0.renew(|_| ()).map_err(|error| invalid(&error))?;
         all.push(Arc::downgrade(&registration.0));
         if let Some(mut is_ready) = is_ready {
@@ -144,7 +144,7 @@ impl fmt::Debug for RegistrationBuilder<'_> {
 /// A registered service. It gets traffic until it is drained or dropped, or its peer ends.
 #[derive(Debug)]
 #[must_use = "the service is registered only until this is dropped"]
-pub struct Registration(Arc<Lease>);
+pub struct Registration(Arc<ServiceLease>);
 
 impl Registration {
     /// Returns the id of the node: `<pool>-<peer>-<port>`.
@@ -180,7 +180,7 @@ impl Drop for Registration {
 
 /// The registrations of a peer.
 #[derive(Debug, Default)]
-pub(crate) struct Registrations(Mutex<Vec<Weak<Lease>>>);
+pub(crate) struct Registrations(Mutex<Vec<Weak<ServiceLease>>>);
 
 impl Registrations {
     /// Drains all registrations at the same time. Returns true if all requests finished in time.
@@ -192,7 +192,7 @@ impl Registrations {
 }
 
 #[derive(Debug)]
-struct Lease {
+struct ServiceLease {
     id: NodeId,
     drain_time: Duration,
     /// `None`: the lease has ended.
@@ -210,7 +210,7 @@ struct LeaseState {
     _alive: SyncSender<()>,
 }
 
-impl Lease {
+impl ServiceLease {
     /// Changes the state, and renews the lease with it. Returns false if the lease has ended.
     fn renew(&self, change: impl FnOnce(&mut LeaseState)) -> Result<bool, RegistrationError> {
         let mut state = lock(&self.state);

@@ -11,7 +11,7 @@ use evenkeel_control::dns::{DnsHandle, DnsSettings, DnsSockets};
 use evenkeel_control::speed_test::PeerSpeedSettings;
 use evenkeel_core::sys::{self, SharedSockets};
 use evenkeel_core::telemetry::events::EventLog;
-use evenkeel_proxy::call::Caller;
+use evenkeel_proxy::call::ProgramCaller;
 use tokio::runtime;
 use tokio::sync::watch;
 
@@ -75,8 +75,8 @@ impl Peer {
 
     /// Creates the caller for the program that embeds this peer. When the peer ends, so do its calls and the
     /// subscriptions to its events.
-    pub(crate) fn start_caller(&self) -> Arc<Caller> {
-        struct EndGuard(Arc<Caller>, EventLog);
+    pub(crate) fn start_caller(&self) -> Arc<ProgramCaller> {
+        struct EndGuard(Arc<ProgramCaller>, EventLog);
         impl Drop for EndGuard {
             fn drop(&mut self) {
                 self.0.stop();
@@ -85,7 +85,7 @@ impl Peer {
         }
         let (Handles { view, tls, .. }, DataPlane { suspects, settings, .. }) = (&self.handles, &self.data);
         let caller =
-            Arc::new(Caller::new(view.clone(), tls.clone(), suspects.clone(), self.handles.ip(), settings.idle));
+            Arc::new(ProgramCaller::new(view.clone(), tls.clone(), suspects.clone(), self.handles.ip(), settings.idle));
         let guard = Box::new(EndGuard(Arc::clone(&caller), self.handles.context().events.clone()));
         self.runtime().spawn(async move { guard.0.close_unusable_connections().await });
         caller

@@ -132,12 +132,12 @@ pub(super) struct Place {
     pub(super) through_peer: bool,
     /// `None`: the instance is not the program that embeds that peer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) program: Option<Program>,
+    pub(super) program: Option<ProgramService>,
 }
 
 /// The facts about a service that only its own program knows.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Serialize)]
-pub(super) struct Program {
+pub(super) struct ProgramService {
     pub(super) is_http2: bool,
     /// True if it gets no requests at present. For peers of earlier releases, its place is draining then.
     pub(super) is_unready: bool,

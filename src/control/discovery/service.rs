@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use evenkeel_core::model::{NodeId, PeerId, PoolName};
 
 use super::handle::DiscoveryHandle;
-use super::instance::{ListedInstance, Listing, Place, Program, Source, to_name};
+use super::instance::{ListedInstance, Listing, Place, ProgramService, Source, to_name};
 use super::registered::{RegistrationError, is_of_machine};
 
 /// Time after which a service ends without a renewal, in milliseconds.
@@ -42,7 +42,11 @@ impl DiscoveryHandle {
         let place = Place {
             is_local: self.own.is_local(of.address.ip()),
             is_draining: of.is_draining || !of.is_ready,
-            program: Some(Program { is_http2: of.is_http2, is_unready: !of.is_draining && !of.is_ready, is_private }),
+            program: Some(ProgramService {
+                is_http2: of.is_http2,
+                is_unready: !of.is_draining && !of.is_ready,
+                is_private,
+            }),
             ..Place::new(of.pool.clone(), Some(of.address.into()), Some(region.clone()))
         };
         let instances = vec![ListedInstance { id: id.clone(), place: Ok(place) }];

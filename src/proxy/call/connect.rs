@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use super::{CallError, Caller};
+use super::{CallError, ProgramCaller};
 use crate::connect::{ConnectError, opening_timeout};
 use crate::listener_counters::increment;
 
@@ -27,7 +27,7 @@ impl<T: AsyncRead + AsyncWrite + Debug + Send + Unpin> Io for T {}
 /// A connection, with the peer that carries it.
 type Opened = (Box<dyn Io>, Option<Arc<Carrier>>);
 
-impl Caller {
+impl ProgramCaller {
     /// Opens a connection within the `connect_timeout` of the pool. It begins with the PROXY header and with TLS, if
     /// the pool has them.
     pub(super) async fn connect(&self, picked: &PickedNode, protocol: InnerProtocol) -> Result<Opened, ConnectError> {

@@ -17,7 +17,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-use super::Caller;
+use super::ProgramCaller;
 use super::request_body::RequestBody;
 use crate::ConnectionPoolSettings;
 use crate::connect::{ConnectError, opening_timeout};
@@ -27,7 +27,7 @@ const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A connection for one request.
 #[derive(Debug)]
-pub(super) struct HttpConnection {
+pub(super) struct CallConnection {
     pub(super) sender: Sender,
     pub(super) setup: Arc<Setup>,
     /// The time of the last request; `None`: the connection is new.
@@ -55,16 +55,16 @@ pub(super) struct Setup {
 pub(super) struct HttpConnections {
     settings: ConnectionPoolSettings,
     /// `None`: the peer has stopped.
-    nodes: Mutex<Option<HashMap<NodeKey, NodeConnections>>>,
+    nodes: Mutex<Option<HashMap<NodeKey, OpenConnections>>>,
     /// Notified when a node gets an entry.
     added: Notify,
 }
 
 #[derive(Debug, Default)]
-struct NodeConnections {
+struct OpenConnections {
     /// The connections for HTTP/1.1, the last used one at the end.
-    idle: Vec<HttpConnection>,
-    shared: Option<HttpConnection>,
+    idle: Vec<CallConnection>,
+    shared: Option<CallConnection>,
     /// Locked while a request opens the shared connection.
     opening: Arc<tokio::sync::Mutex<()>>,
 }
@@ -75,7 +75,7 @@ impl HttpConnections {
     }
 
     /// Keeps a connection for further requests.
-    pub(super) fn keep(&self, picked: &PickedNode, connection: HttpConnection) {
+    pub(super) fn keep(&self, picked: &PickedNode, connection: CallConnection) {
         let count_max = picked.pool().pool.idle_connections.map_or(self.settings.connections_max, |of| of as usize);
         self.with_node(picked.node(), |node| match connection.sender {
             Sender::Http2(_) => node.shared = Some(connection),
@@ -111,22 +111,22 @@ impl HttpConnections {
         }
     }
 
-    fn take(&self, node: &NodeView, is_http2: bool, now: Instant) -> Option<HttpConnection> {
+    fn take(&self, node: &NodeView, is_http2: bool, now: Instant) -> Option<CallConnection> {
         self.with_node(node, |node| {
             if !is_http2 {
                 // One whose response has just ended may not be ready yet.
-                let is_ready = |of: &HttpConnection| matches!(&of.sender, Sender::Http1(sender) if sender.is_ready());
+                let is_ready = |of: &CallConnection| matches!(&of.sender, Sender::Http1(sender) if sender.is_ready());
                 let at = node.idle.iter().rposition(|of| is_ready(of) && self.is_usable(of, now))?;
                 return Some(node.idle.remove(at));
             }
             let shared = node.shared.as_mut().filter(|of| self.is_usable(of, now))?;
             let Sender::Http2(sender) = &shared.sender else { return None };
             let (sender, setup) = (Sender::Http2(sender.clone()), Arc::clone(&shared.setup));
-            Some(HttpConnection { sender, setup, used_at: shared.used_at.replace(now) })
+            Some(CallConnection { sender, setup, used_at: shared.used_at.replace(now) })
         })?
     }
 
-    fn is_usable(&self, HttpConnection { sender, setup, used_at }: &HttpConnection, now: Instant) -> bool {
+    fn is_usable(&self, CallConnection { sender, setup, used_at }: &CallConnection, now: Instant) -> bool {
         let is_closed = match sender {
             Sender::Http1(sender) => sender.is_closed(),
             Sender::Http2(sender) => sender.is_closed(),
@@ -137,30 +137,30 @@ impl HttpConnections {
             && setup.carrier.as_ref().is_none_or(|carrier| !carrier.path.is_retired())
     }
 
-    fn with_node<T>(&self, node: &NodeView, work: impl FnOnce(&mut NodeConnections) -> T) -> Option<T> {
+    fn with_node<T>(&self, node: &NodeView, work: impl FnOnce(&mut OpenConnections) -> T) -> Option<T> {
         let add = || {
             self.added.notify_one();
-            NodeConnections::default()
+            OpenConnections::default()
         };
         Some(work(self.lock().as_mut()?.entry(node.key).or_insert_with(add)))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<HashMap<NodeKey, NodeConnections>>> {
+    fn lock(&self) -> MutexGuard<'_, Option<HashMap<NodeKey, OpenConnections>>> {
         self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Caller {
+impl ProgramCaller {
     /// Returns a connection for a request. With `fresh_only`, it is no idle one; a shared one counts as new.
     pub(super) async fn reuse_or_connect(
         &self,
         picked: &PickedNode,
         is_http2: bool,
         fresh_only: bool,
-    ) -> Result<HttpConnection, ConnectError> {
+    ) -> Result<CallConnection, ConnectError> {
         let reuse = || {
             let reused = (is_http2 || !fresh_only).then(|| self.connections.take(picked.node(), is_http2, sys::now()));
-            reused.flatten().map(|of| HttpConnection { used_at: of.used_at.filter(|_| !fresh_only), ..of })
+            reused.flatten().map(|of| CallConnection { used_at: of.used_at.filter(|_| !fresh_only), ..of })
         };
         if let Some(connection) = reuse() {
             return Ok(connection);
@@ -179,7 +179,7 @@ impl Caller {
         timeout(opening_timeout(picked.node(), within), opening).await.unwrap_or(Err(ConnectError::Timeout(within)))
     }
 
-    async fn open_http(&self, picked: &PickedNode, is_http2: bool) -> Result<HttpConnection, ConnectError> {
+    async fn open_http(&self, picked: &PickedNode, is_http2: bool) -> Result<CallConnection, ConnectError> {
         let protocol = if is_http2 { InnerProtocol::Http2 } else { InnerProtocol::Http };
         let (io, carrier) = self.connect(picked, protocol).await?;
         let authority = picked.node().node.address.authority().parse().map_err(|_| ConnectError::NoAddress)?;
@@ -190,13 +190,13 @@ impl Caller {
             let (sender, connection) = http2::handshake(TokioExecutor::new(), io).await.map_err(failed)?;
             tokio::spawn(connection);
             let (shared, setup) = (Sender::Http2(sender.clone()), Arc::clone(&setup));
-            self.connections.keep(picked, HttpConnection { sender: shared, setup, used_at: None });
+            self.connections.keep(picked, CallConnection { sender: shared, setup, used_at: None });
             Sender::Http2(sender)
         } else {
             let (sender, connection) = http1::handshake(io).await.map_err(failed)?;
             tokio::spawn(connection.with_upgrades());
             Sender::Http1(sender)
         };
-        Ok(HttpConnection { sender, setup, used_at: None })
+        Ok(CallConnection { sender, setup, used_at: None })
     }
 }

@@ -27,14 +27,14 @@ pub use self::connect::NodeStream;
 pub use self::error::CallError;
 use self::http_connections::HttpConnections;
 pub use self::pick::{CallTarget, Node};
-pub use self::response_body::ResponseBody;
+pub use self::response_body::PoolResponseBody;
 pub use self::service::PoolService;
 use crate::ConnectionPoolSettings;
 use crate::pick_source::PickSource;
 
 /// The state that all calls through one peer share.
 #[derive(Debug)]
-pub struct Caller {
+pub struct ProgramCaller {
     view: ViewCell,
     tls: NodeTlsCell,
     /// Receives evidence against nodes, which are then checked immediately.
@@ -45,7 +45,7 @@ pub struct Caller {
     is_stopped: AtomicBool,
 }
 
-impl Caller {
+impl ProgramCaller {
     /// Creates the caller of the peer at this address.
     pub fn new(
         view: ViewCell,
@@ -84,7 +84,7 @@ impl Caller {
     }
 }
 
-impl PickSource for Caller {
+impl PickSource for ProgramCaller {
     fn with_view<T>(&self, ask: impl FnOnce(&View) -> T) -> T {
         self.view.read(ask)
     }

@@ -14,7 +14,7 @@ use evenkeel_core::view::{
 };
 use tokio::time::sleep;
 
-use super::{CallError, Caller, NodeStream};
+use super::{CallError, NodeStream, ProgramCaller};
 use crate::attempts::is_healthy;
 use crate::http::exchange::count_response;
 use crate::listener_counters::increment;
@@ -31,7 +31,7 @@ const LAST_RESORT_AFTER: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 pub struct CallTarget {
     /// The state of all calls through the peer.
-    pub caller: Arc<Caller>,
+    pub caller: Arc<ProgramCaller>,
     /// The name of the pool, or the reason why it is invalid.
     pub pool: Result<PoolName, String>,
     /// The hash of the key whose calls stay at one node.
@@ -127,7 +127,7 @@ fn has_failed(node: &NodeView, ask: &PickContext) -> bool {
 #[derive(Debug)]
 pub struct Node {
     picked: Arc<PickedNode>,
-    caller: Arc<Caller>,
+    caller: Arc<ProgramCaller>,
 }
 
 impl Node {

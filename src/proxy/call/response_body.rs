@@ -11,17 +11,17 @@ use evenkeel_core::view::PickedNode;
 use http::HeaderMap;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 
-use super::http_connections::{HttpConnection, Sender};
-use super::{CallError, Caller};
+use super::http_connections::{CallConnection, Sender};
+use super::{CallError, ProgramCaller};
 use crate::http::exchange::count_response;
 
 /// The body of a response from a node.
 #[derive(Debug)]
-pub struct ResponseBody {
+pub struct PoolResponseBody {
     pub(super) body: Incoming,
-    pub(super) caller: Arc<Caller>,
+    pub(super) caller: Arc<ProgramCaller>,
     /// The node and the connection, until the body has ended.
-    pub(super) exchange: Option<(PickedNode, HttpConnection)>,
+    pub(super) exchange: Option<(PickedNode, CallConnection)>,
     /// The status that counts for the node.
     pub(super) status: u16,
 }
@@ -31,18 +31,18 @@ pub(super) fn grpc_failure(fields: &HeaderMap) -> Option<u16> {
     GrpcStatus::parse(fields.get("grpc-status")?.as_bytes()).server_error()
 }
 
-impl ResponseBody {
+impl PoolResponseBody {
     /// Counts the response, and releases its node and its connection. hyper closes one whose body was not read.
     pub(super) fn finish(&mut self) {
         let Some((picked, connection)) = self.exchange.take() else { return };
         count_response(self.status, &picked);
         if matches!(connection.sender, Sender::Http1(_)) {
-            self.caller.connections.keep(&picked, HttpConnection { used_at: Some(sys::now()), ..connection });
+            self.caller.connections.keep(&picked, CallConnection { used_at: Some(sys::now()), ..connection });
         }
     }
 }
 
-impl Body for ResponseBody {
+impl Body for PoolResponseBody {
     type Data = Bytes;
     type Error = CallError;
 
@@ -72,7 +72,7 @@ impl Body for ResponseBody {
     }
 }
 
-impl Drop for ResponseBody {
+impl Drop for PoolResponseBody {
     fn drop(&mut self) {
         self.finish();
     }

@@ -20,9 +20,9 @@ use hyper::body::{Body, Incoming};
 use tokio::time::{sleep, timeout_at};
 use tower::{BoxError, Service};
 
-use super::http_connections::{HttpConnection, Sender};
+use super::http_connections::{CallConnection, Sender};
 use super::request_body::RequestBody;
-use super::response_body::{ResponseBody, grpc_failure};
+use super::response_body::{PoolResponseBody, grpc_failure};
 use super::{CallError, CallTarget};
 use crate::attempts::{Attempts, RetryDecision};
 use crate::connect::ConnectError;
@@ -55,7 +55,7 @@ impl PoolService {
     pub fn send<B>(
         &self,
         request: Request<B>,
-    ) -> impl Future<Output = Result<Response<ResponseBody>, CallError>> + Send + use<B>
+    ) -> impl Future<Output = Result<Response<PoolResponseBody>, CallError>> + Send + use<B>
     where
         B: Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
     {
@@ -63,13 +63,13 @@ impl PoolService {
         let (method, body) = (Method::from_token(head.method.as_str().as_bytes()), RequestBody::new(body));
         async move {
             let (pick, attempts) = (service.target.request()?, Attempts::default());
-            Call { service: &service, head, method, body, pick, attempts }.run().await
+            PendingCall { service: &service, head, method, body, pick, attempts }.run().await
         }
     }
 }
 
 impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static> Service<Request<B>> for PoolService {
-    type Response = Response<ResponseBody>;
+    type Response = Response<PoolResponseBody>;
     type Error = CallError;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, CallError>> + Send>>;
 
@@ -83,7 +83,7 @@ impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static> Service<Requ
 }
 
 /// A request that has no response yet.
-struct Call<'s> {
+struct PendingCall<'s> {
     service: &'s PoolService,
     head: Parts,
     method: Method,
@@ -95,8 +95,8 @@ struct Call<'s> {
 /// A failed attempt, with the error for the program if no other one follows.
 type Failure = (AttemptError, CallError);
 
-impl Call<'_> {
-    async fn run(&mut self) -> Result<Response<ResponseBody>, CallError> {
+impl PendingCall<'_> {
+    async fn run(&mut self) -> Result<Response<PoolResponseBody>, CallError> {
         let (target, caller) = (&self.service.target, &self.service.target.caller);
         let (mut picked, mut fresh_only, mut repeats) = (target.pick_first(&self.pick).await?, false, 0);
         loop {
@@ -104,7 +104,7 @@ impl Call<'_> {
                 Ok((response, connection, status)) => {
                     let better = self.pick_better_node(&picked, response.status().as_u16()).await;
                     let (caller, exchange) = (Arc::clone(caller), Some((picked, connection)));
-                    let response = response.map(|body| ResponseBody { body, caller, exchange, status });
+                    let response = response.map(|body| PoolResponseBody { body, caller, exchange, status });
                     let Some(better) = better else { return Ok(response) };
                     drop(response);
                     self.body.end_attempt();
@@ -165,7 +165,7 @@ impl Call<'_> {
         &self,
         picked: &PickedNode,
         fresh_only: bool,
-    ) -> Result<(Response<Incoming>, HttpConnection, u16), Failure> {
+    ) -> Result<(Response<Incoming>, CallConnection, u16), Failure> {
         let (caller, node) = (&self.service.target.caller, picked.node());
         let is_http2 = self.service.is_grpc || picked.pool().pool.http2;
         let mut connection = caller
@@ -270,7 +270,7 @@ impl Call<'_> {
     }
 
     /// Returns the head of the request for a connection. Its host is that of the program, or else that of the node.
-    fn head_for(&self, picked: &PickedNode, connection: &HttpConnection) -> Parts {
+    fn head_for(&self, picked: &PickedNode, connection: &CallConnection) -> Parts {
         let (mut head, pool) = (self.head.clone(), &picked.pool().pool);
         let in_field = head.headers.remove(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
         let mut uri = std::mem::take(&mut head.uri).into_parts();
@@ -292,7 +292,7 @@ impl Call<'_> {
 }
 
 /// Returns the kind of failure of a request that was sent.
-fn classify(error: &hyper::Error, connection: &HttpConnection) -> AttemptError {
+fn classify(error: &hyper::Error, connection: &CallConnection) -> AttemptError {
     let is_refused = h2_error(error).filter(|error| error.is_remote()).is_some_and(|error| {
         error.reason() == Some(if error.is_go_away() { h2::Reason::NO_ERROR } else { h2::Reason::REFUSED_STREAM })
     });
