@@ -86,7 +86,7 @@ pub use evenkeel_core::{sys, view};
 pub use evenkeel_proxy::call::{CallError, Node, NodeStream, PoolResponseBody, PoolService};
 
 pub use embed::{
-    JoinError, NoUsersError, NodeStatus, PeerBuilder, Pool, RegisterError, Registration, RegistrationBuilder,
+    JoinError, NoUsersError, PeerBuilder, Pool, PoolNode, RegisterError, Registration, RegistrationBuilder,
 };
 pub use start::{Peer, StartError, start};
 

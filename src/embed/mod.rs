@@ -8,6 +8,6 @@ mod registration;
 
 pub use builder::{JoinError, NoUsersError, PeerBuilder};
 pub(crate) use goodbye::Goodbye;
-pub use pool::{NodeStatus, Pool};
+pub use pool::{Pool, PoolNode};
 pub(crate) use registration::Registrations;
 pub use registration::{RegisterError, Registration, RegistrationBuilder};

@@ -29,7 +29,7 @@ pub struct Pool {
 /// A node of a pool, as a peer sees it.
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[non_exhaustive]
-pub struct NodeStatus {
+pub struct PoolNode {
     /// Id of the node.
     pub id: NodeId,
     /// Address of the node. In another private region, it may lead elsewhere from here.
@@ -76,7 +76,7 @@ impl Pool {
     }
 
     /// Returns a stream with all nodes of the pool, sorted by id: now, and after each change. It ends with the peer.
-    pub fn nodes(&self) -> impl Stream<Item = Result<Vec<NodeStatus>, SkippedError>> + Send + Unpin + use<> {
+    pub fn nodes(&self) -> impl Stream<Item = Result<Vec<PoolNode>, SkippedError>> + Send + Unpin + use<> {
         let ((lists, receiver), view, name) =
             (broadcast::channel(LISTS_MAX), self.view.clone(), self.target.pool.clone());
         self.runtime.spawn(async move {
@@ -99,7 +99,7 @@ impl Pool {
     }
 }
 
-fn describe(of: &NodeView) -> NodeStatus {
+fn describe(of: &NodeView) -> PoolNode {
     let (id, address, region) = (of.node.id.clone(), of.node.address.clone(), of.node.region.clone());
-    NodeStatus { id, address, region, is_usable: of.is_usable() }
+    PoolNode { id, address, region, is_usable: of.is_usable() }
 }

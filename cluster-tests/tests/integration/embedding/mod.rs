@@ -12,7 +12,7 @@ use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::Request;
 use cluster_tests::wait::WAIT_TIMEOUT;
-use evenkeel::{CallError, NodeStatus, Peer, PeerBuilder, Pool, PoolService, Registration};
+use evenkeel::{CallError, Peer, PeerBuilder, Pool, PoolNode, PoolService, Registration};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
@@ -61,7 +61,7 @@ async fn get(service: &PoolService, path: &str) -> String {
 }
 
 /// Waits until this many nodes of a pool are usable and this many are not, and returns them.
-async fn wait_for_nodes(pool: &Pool, usable: usize, others: usize) -> Vec<NodeStatus> {
+async fn wait_for_nodes(pool: &Pool, usable: usize, others: usize) -> Vec<PoolNode> {
     let mut lists = pool
         .nodes()
         .filter_map(Result::ok)
