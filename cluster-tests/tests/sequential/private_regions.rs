@@ -271,8 +271,15 @@ fn requests_survive_a_peer_in_between_that_is_frozen_cut_off_or_killed() {
 
 #[track_caller]
 fn assert_no_node_is_blamed(regions: &Regions) {
-    let metrics = ["connect_failures", "exchange_failures", "timeouts", "ejected"];
-    let blamed = metrics.map(|of| counted(regions, "us-1", &format!("evenkeel_node_{of}"))).concat();
+    assert_zero_for_all_nodes(regions, &FAILURES);
+    assert_zero_for_all_nodes(regions, &["ejected"]);
+}
+
+const FAILURES: [&str; 3] = ["connect_failures", "exchange_failures", "timeouts"];
+
+#[track_caller]
+fn assert_zero_for_all_nodes(regions: &Regions, metrics: &[&str]) {
+    let blamed = Vec::from_iter(metrics.iter().flat_map(|of| counted(regions, "us-1", &format!("evenkeel_node_{of}"))));
     assert!(!blamed.is_empty() && blamed.iter().all(|line| line.ends_with(" 0.0")), "{blamed:#?}");
 }
 
@@ -294,7 +301,8 @@ fn slow_requests_blame_no_node_for_a_frozen_peer_in_between() {
             let (used, _) = regions.paths("us-1").into_iter().max_by_key(|(_, connections)| *connections).unwrap();
             regions.peer(&used).process().signal(Signal::STOP);
             wait_until("the loss of the path", || {
-                assert_no_node_is_blamed(&regions);
+                // A node that responds to nothing for 2.5 s is avoided during its checks, also without a frozen peer.
+                assert_zero_for_all_nodes(&regions, &FAILURES);
                 !regions.paths("us-1").contains_key(&used)
             });
         });
