@@ -6,8 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel_core::model::bounds::VIEW_EVENTS_MAX;
 use evenkeel_core::model::{Member, Members, PeerId, PeerState};
+use evenkeel_core::route::MaintenanceCell;
 use evenkeel_core::sys::{self, Rng};
 use evenkeel_core::telemetry::events::EventLog;
+use evenkeel_core::telemetry::failed_requests::FailedRequests;
 use evenkeel_core::tls::SharedTls;
 use evenkeel_core::view::{self, TrafficCounter, ViewCell};
 use tokio::sync::mpsc;
@@ -44,6 +46,10 @@ pub struct PeerContext {
     pub link: Option<Arc<dyn Link>>,
     /// The recent events of this peer.
     pub events: EventLog,
+    /// The recent failed and slow requests of this peer.
+    pub failed_requests: FailedRequests,
+    /// The hosts that are in maintenance.
+    pub maintenance: MaintenanceCell,
     /// Counter of this peer's traffic.
     pub traffic: TrafficCounter,
     /// Readiness for traffic.
@@ -59,6 +65,8 @@ impl PeerContext {
         let view = view::first_view(&state.load().applied.catalog, Arc::new(Members::alone(own.clone())), sys::now());
         let (view_events, view_queue) = mpsc::channel(VIEW_EVENTS_MAX);
         let context = Self {
+            failed_requests: FailedRequests::new(&state.load().applied.catalog),
+            maintenance: MaintenanceCell::default(),
             state,
             own,
             view: ViewCell::new(view),

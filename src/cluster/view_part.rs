@@ -10,7 +10,6 @@ use tokio::sync::{Mutex, OwnedMutexGuard, mpsc};
 
 use crate::context::PeerContext;
 use crate::part::{Inbox, Part, Step, follow};
-use crate::state::StateCell;
 use crate::supervise::ChildSpec;
 
 /// Returns the child that writes the view. `queue` is the other end of [`PeerContext::view_events`].
@@ -33,7 +32,7 @@ struct ViewMemory {
 }
 
 struct ViewPart {
-    state: StateCell,
+    context: PeerContext,
     memory: OwnedMutexGuard<ViewMemory>,
 }
 
@@ -43,12 +42,13 @@ impl Part for ViewPart {
     type Event = Event;
 
     async fn start(context: PeerContext, memory: Self::Setup) -> Result<Self, String> {
-        Ok(Self { state: context.state, memory: memory.lock_owned().await })
+        Ok(Self { context, memory: memory.lock_owned().await })
     }
 
     fn on_wake(&mut self, step: &mut Step<Event>) {
         let ViewMemory { writer, catalog, members } = &mut *self.memory;
         if follow(catalog, &step.state.applied.catalog) {
+            self.context.failed_requests.follow_catalog(catalog);
             writer.add(Event::Catalog(Arc::clone(catalog)), step.now);
         }
         if follow(members, &step.state.members) {
@@ -62,7 +62,7 @@ impl Part for ViewPart {
 
     fn advance(&mut self, step: &mut Step<Event>) -> Option<Instant> {
         if self.memory.writer.advance(step.now) {
-            self.state.wake_parts();
+            self.context.state.wake_parts();
         }
         self.memory.writer.deadline()
     }

@@ -15,6 +15,7 @@ pub mod fuzzing;
 pub mod health;
 pub mod history;
 pub mod limits;
+pub mod maintenance;
 pub mod problems;
 pub mod speed_test;
 pub mod users;

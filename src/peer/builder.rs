@@ -27,6 +27,7 @@ use evenkeel_control::health::{
 };
 use evenkeel_control::history::ClusterEventRecorder;
 use evenkeel_control::limits::LimitsHandle;
+use evenkeel_control::maintenance::MaintenanceHandle;
 use evenkeel_control::speed_test::{SpeedHandle, SpeedSetup, speed_test_child};
 use evenkeel_control::users::UsersHandle;
 use evenkeel_core::login::Logins;
@@ -182,6 +183,12 @@ impl<'p> PartBuilder<'p> {
         let logins = Logins::new(&limits.limiter, self.resources.tls.clone());
         logins.set_providers(&self.settings.providers);
         let (handle, child) = UsersHandle::new(secrets.clone(), Arc::new(logins));
+        self.children.push(child);
+        handle
+    }
+
+    pub(super) fn maintenance(&mut self, secrets: &Secrets) -> MaintenanceHandle {
+        let (handle, child) = MaintenanceHandle::new(secrets.clone());
         self.children.push(child);
         handle
     }

@@ -17,7 +17,7 @@ use evenkeel_core::sys;
 use evenkeel_proxy::explain::{ExplainContext, Explainer};
 use evenkeel_proxy::request_limits::ProcessConnectionLimit;
 use evenkeel_proxy::traces::Tracer;
-use evenkeel_proxy::{CookieKeysCell, ProxySettings, TrafficPhase, WorkerContext};
+use evenkeel_proxy::{CookieKeysCell, DashboardQueue, ProxySettings, TrafficPhase, WorkerContext};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
@@ -43,6 +43,7 @@ pub(super) struct DataPlane {
     /// The GeoIP database, which maps addresses to locations.
     pub(super) geo: GeoCell,
     pub(super) limiter: Arc<Limiter>,
+    pub(super) dashboard: DashboardQueue,
     traces: Option<Arc<Tracer>>,
     /// Queue for signs of failed nodes, which the calls of a program and a simulation send too.
     pub(super) suspects: mpsc::Sender<TrafficFailure>,
@@ -94,6 +95,7 @@ impl DataPlane {
             cookie_keys: saved.cookie_keys.clone(),
             geo: GeoCell::default(),
             limiter: Arc::clone(limiter),
+            dashboard: DashboardQueue::default(),
             traces: traces.clone(),
             suspects: suspects.clone(),
             phase: watch::Sender::new(TrafficPhase::Starting),
@@ -110,6 +112,9 @@ impl DataPlane {
             shared_tls: context.tls.clone(),
             cookie_keys: plane.cookie_keys.clone(),
             logins: Arc::clone(logins),
+            maintenance: context.maintenance.clone(),
+            failed_requests: context.failed_requests.clone(),
+            dashboard: Arc::clone(&plane.dashboard),
             is_peer: peer_addresses(settings, context),
             geo: plane.geo.clone(),
             traces: traces.clone(),
@@ -135,8 +140,12 @@ impl DataPlane {
     /// Returns the explainer, which says how the peer would handle a given request.
     pub(super) fn explainer(&self, context: &PeerContext) -> Explainer {
         let Self { cookie_keys, geo, limiter, .. } = self;
-        let beside =
-            ExplainContext { cookie_keys: cookie_keys.clone(), geo: geo.clone(), limiter: Arc::clone(limiter) };
+        let beside = ExplainContext {
+            cookie_keys: cookie_keys.clone(),
+            geo: geo.clone(),
+            limiter: Arc::clone(limiter),
+            maintenance: context.maintenance.clone(),
+        };
         Explainer::new(self.listeners.subscribe(), context.view.clone(), beside)
     }
 

@@ -1,10 +1,11 @@
 //! Handles to a running peer, for other parts of the process such as the API. Reading them is cheap and never blocks.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use evenkeel_cluster::carry::Paths;
 use evenkeel_cluster::catalog::{CatalogFile, CatalogHandle};
 use evenkeel_cluster::context::PeerContext;
@@ -25,6 +26,7 @@ use evenkeel_control::failover::FailoverHandle;
 use evenkeel_control::health::CheckBackend;
 use evenkeel_control::history::History;
 use evenkeel_control::limits::LimitsHandle;
+use evenkeel_control::maintenance::MaintenanceHandle;
 use evenkeel_control::speed_test::SpeedHandle;
 use evenkeel_control::users::UsersHandle;
 use evenkeel_core::model::{ClusterName, PeerId, PeerState, Preset, RegionName};
@@ -32,6 +34,7 @@ use evenkeel_core::peer_path::PathStatus;
 use evenkeel_core::sys::DataFolder;
 use evenkeel_core::tls::NodeTlsCell;
 use evenkeel_core::view::ViewCell;
+use evenkeel_proxy::DashboardQueue;
 use evenkeel_proxy::explain::Explainer;
 use evenkeel_proxy::traces::Tracer;
 
@@ -69,6 +72,9 @@ pub struct Handles {
     pub(crate) discovery: DiscoveryHandle,
     pub(crate) limits: LimitsHandle,
     pub(crate) users: UsersHandle,
+    pub(crate) maintenance: MaintenanceHandle,
+    /// The place for the queue to which workers send the requests of sites that show the dashboard.
+    pub(crate) dashboard: DashboardQueue,
     pub(crate) speed_tests: SpeedHandle,
     pub(crate) failover: FailoverHandle,
     pub(crate) alerts: AlertHandle,
@@ -84,6 +90,8 @@ pub struct Handles {
     pub(crate) traces: Option<Arc<Tracer>>,
     /// The settings in effect; `None` until they are noted.
     pub(crate) settings: Arc<ArcSwapOption<SettingsStatus>>,
+    /// The settings file and the files that it names; empty if a program has given the settings.
+    pub(crate) settings_files: Arc<ArcSwap<Vec<PathBuf>>>,
     /// TLS configuration for connections to nodes.
     pub(crate) tls: NodeTlsCell,
     pub(crate) data_folder: DataFolder,

@@ -23,6 +23,7 @@ mod parts;
 mod paths;
 mod released_peer;
 mod reload;
+pub(crate) mod requests;
 mod resources;
 mod restart_turn;
 mod rpc_server;

@@ -46,6 +46,7 @@ impl Peer {
         let discovery = add.discovery(&secrets);
         let limits = add.limits(&secrets);
         let users = add.users(&secrets, &limits);
+        let maintenance = add.maintenance(&secrets);
         let speed_tests = add.speed_tests(&catalog, &api, inboxes.speed);
         let failover = add.failover(&catalog);
         let alerts = add.alerts(&failover, &certificates, &discovery);
@@ -74,6 +75,8 @@ impl Peer {
             discovery,
             limits: limits.clone(),
             users,
+            maintenance,
+            dashboard: Arc::clone(&data.dashboard),
             speed_tests,
             failover,
             alerts,
@@ -84,6 +87,7 @@ impl Peer {
             explainer: data.explainer(&context),
             traces: resources.traces.clone(),
             settings: Default::default(),
+            settings_files: Arc::default(),
             tls: resources.tls.clone(),
             data_folder: resources.saved.folder.clone(),
         };

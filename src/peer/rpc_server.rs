@@ -41,6 +41,7 @@ enum QueryKind {
     Limits,
     Relay,
     Path,
+    Requests,
 }
 
 impl QueryKind {
@@ -61,6 +62,7 @@ impl QueryKind {
             Query::Limits(_) => Self::Limits,
             Query::Relay { .. } => Self::Relay,
             Query::Path(_) => Self::Path,
+            Query::Requests(_) | Query::Counters(_) => Self::Requests,
         }
     }
 }
@@ -176,6 +178,8 @@ async fn answer(handles: Arc<Handles>, checker: ManualChecker, from: PeerId, que
             let ClusterHandles { paths, link, .. } = handles.cluster.as_ref()?;
             encode_outcome(&paths.as_ref()?.handle_request(&**link, &from, &parse_json(&request)?))
         }
+        Query::Requests(filter) => encode_outcome(&handles.own_failed_requests(&parse_json(&filter)?)),
+        Query::Counters(selection) => encode_outcome(&handles.own_counters(parse_json(&selection)?)),
         Query::Traffic => encode_outcome(&alerts.status_report()),
         Query::Notice(notice) => encode_outcome(&alerts.send_notice_for_peer(parse_json(&notice)?).await),
     }

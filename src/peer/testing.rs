@@ -74,7 +74,13 @@ pub(crate) fn idle_handles(context: &PeerContext, folder: &Path) -> (Handles, Ch
     let logins = Arc::new(evenkeel_core::login::Logins::new(&limits.limiter, tls.clone()));
     let (users, _) = evenkeel_control::users::UsersHandle::new(certificates.secrets.clone(), logins);
     let cookie_keys = CookieKeys::from_key_ring(&KeyRing::of_loopback(&"evenkeel".parse().unwrap())).into();
-    let beside = ExplainContext { cookie_keys, geo: GeoCell::default(), limiter: Arc::clone(&limits.limiter) };
+    let beside = ExplainContext {
+        cookie_keys,
+        geo: GeoCell::default(),
+        limiter: Arc::clone(&limits.limiter),
+        maintenance: context.maintenance.clone(),
+    };
+    let (maintenance, _) = evenkeel_control::maintenance::MaintenanceHandle::new(certificates.secrets.clone());
     let handles = Handles {
         id: context.own.id.clone(),
         region: context.own.region.clone(),
@@ -92,6 +98,8 @@ pub(crate) fn idle_handles(context: &PeerContext, folder: &Path) -> (Handles, Ch
         discovery,
         limits,
         users,
+        maintenance,
+        dashboard: Arc::default(),
         speed_tests: speed,
         failover,
         alerts,
@@ -102,6 +110,7 @@ pub(crate) fn idle_handles(context: &PeerContext, folder: &Path) -> (Handles, Ch
         explainer: Explainer::new(watch::channel(Arc::from([])).1, context.view.clone(), beside),
         traces: None,
         settings: Arc::default(),
+        settings_files: Arc::default(),
         tls,
         data_folder,
     };

@@ -39,6 +39,8 @@ pub(crate) struct SettingsReloader {
     /// as last read.
     settings: Settings,
     watch: FileWatcher,
+    /// The other files that the settings in effect name.
+    files: BTreeSet<PathBuf>,
     /// The sections that needed a restart after the last reload that was applied.
     restart_sections: Vec<&'static str>,
 }
@@ -66,12 +68,18 @@ impl SettingsReloader {
             watch.store_stamp(file, stamp);
         }
         watch.watch_files(sources.file().into_iter().chain(files.iter().map(PathBuf::as_path)));
-        Self { sources, settings, watch, restart_sections: Vec::new() }
+        Self { sources, settings, watch, files: files.clone(), restart_sections: Vec::new() }
     }
 
     /// Returns the settings in effect.
     pub(crate) fn settings(&self) -> &Settings {
         &self.settings
+    }
+
+    /// Tells a peer its settings file and the files that it names, which a backup lists.
+    pub(crate) fn publish_files(&self, running: &Peer) {
+        let files = self.sources.file().into_iter().chain(self.files.iter().map(PathBuf::as_path));
+        running.handles().settings_files.store(Vec::from_iter(files.flat_map(std::path::absolute)).into());
     }
 
     /// Waits until the settings file, or a file that it names, has changed since it was last read.
@@ -88,7 +96,8 @@ impl SettingsReloader {
         let files = loaded.as_ref().map_or_else(|refused| &refused.files, |loaded| &loaded.files);
         self.watch.watch_files(self.sources.file().into_iter().chain(files.iter().map(PathBuf::as_path)));
         let rejection = match loaded {
-            Ok(LoadedSettings { settings, warnings, values, .. }) => {
+            Ok(LoadedSettings { settings, warnings, values, files }) => {
+                self.files = files;
                 for warning in &warnings {
                     tracing::warn!("{warning}");
                 }

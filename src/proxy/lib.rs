@@ -53,6 +53,7 @@ mod worker;
 mod worker_thread;
 
 pub use http::compress::{Compression, CompressionAlgorithm, MediaPattern};
+pub use http::dashboard::{DashboardQueue, DashboardRequest, DashboardRole, DashboardUser};
 pub use http::error_pages::{ErrorPage, ErrorPages};
 pub use listen::{BindError, Listeners, ListenersError, OpenListener, bind, bind_inherited, retire};
 pub use listener_counters::{FailureCounts, ListenerCounts};

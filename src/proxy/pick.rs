@@ -43,6 +43,20 @@ pub(crate) enum NoNodeError {
     Waking,
 }
 
+impl NoNodeError {
+    /// Describes the reason for operators.
+    pub(crate) fn describe(self) -> &'static str {
+        match self {
+            Self::Unusable => "no node is usable",
+            Self::QueueFull => "all nodes are at max_connections, and the queue is full",
+            Self::QueueTimeout => "no node became free within queue_timeout",
+            Self::OverCapacity => "all regions are at capacity",
+            Self::NoPrimary => "no node accepts writes",
+            Self::Waking => "the first node is starting",
+        }
+    }
+}
+
 /// Picks a node like [`pick_or_queue`], and counts a failure for the listener.
 pub(crate) async fn pick_or_wait(
     worker: &Worker,

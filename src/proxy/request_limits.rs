@@ -40,6 +40,8 @@ pub(crate) struct LimitExceededError {
 #[derive(Debug)]
 pub(crate) struct UncountedRejection<'d> {
     error: LimitExceededError,
+    /// The route that has the limit.
+    pub(crate) route: &'d RouteName,
     /// The counter of the limit's rejections.
     rejections: &'d AtomicU64,
     limiter: &'d Limiter,
@@ -80,13 +82,13 @@ pub(crate) fn try_limits<'a, 'd>(
 ) -> Result<Vec<ConcurrencyPermit>, UncountedRejection<'d>> {
     let mut permits = Vec::new();
     for entry in decision.entries() {
-        let then = &entry.route.then;
+        let (route, then) = (&entry.route.name, &entry.route.then);
         if let Some(limit) = &then.rate_limit {
             let key = LimitKey::of(limit.per(), client, &field);
             if let Err(wait) = limiter.pass(counter_scope(entry), limit, key, now) {
                 let error = LimitExceededError { status: limit.status(), retry_after_s: retry_after_seconds(wait) };
                 let offense = find_offense(entry, limit.per(), limit.policy.ban, client);
-                return Err(UncountedRejection { error, rejections: &entry.limited.by_rate, limiter, offense });
+                return Err(UncountedRejection { error, route, rejections: &entry.limited.by_rate, limiter, offense });
             }
         }
         if let Some(limit) = &then.connection_limit {
@@ -99,6 +101,7 @@ pub(crate) fn try_limits<'a, 'd>(
                     let offense = find_offense(entry, &limit.per, limit.policy.ban, client);
                     return Err(UncountedRejection {
                         error,
+                        route,
                         rejections: &entry.limited.by_connections,
                         limiter,
                         offense,

@@ -271,6 +271,8 @@ impl ExplainedEnd {
             ExplainedAction::Reset => of("reset", None),
             ExplainedAction::Close(error) => Self { reason: Some(error.to_string()), ..of("close", None) },
             ExplainedAction::Banned => of("banned", None),
+            ExplainedAction::Maintenance => of("maintenance", Some(503)),
+            ExplainedAction::Dashboard => of("dashboard", None),
             ExplainedAction::Direct => of("direct", None),
             ExplainedAction::Decrypt => of("decrypt", None),
             ExplainedAction::File(folder) => Self { folder: Some(folder.to_string()), ..of("file", None) },

@@ -94,6 +94,8 @@ fn describe_result(ExplainResponse { end, ended_by, candidates, .. }: &ExplainRe
         ("direct", _) => format!("{by} connects the client directly, if the address is public or in `allow`"),
         ("close", _) => format!("The listener closes the connection: {reason}"),
         ("banned", _) => "The client is banned; `evenkeel bans` shows why, and until when".to_owned(),
+        ("maintenance", _) => "The host is in maintenance; `evenkeel maintenance` shows until when".to_owned(),
+        ("dashboard", _) => "The peer shows the dashboard to users who have a role in it".to_owned(),
         ("decrypt", _) => "The listener decrypts the connection; explain a URL to see where its requests go".to_owned(),
         ("file", _) => format!("{by} serves a file from folder {}", or_dash(end.folder.as_ref())),
         (_, Some(forward)) => format!("{by} {}", describe_forwarding(forward, candidates.iter().find(|of| of.picked))),

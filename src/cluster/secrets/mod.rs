@@ -1,5 +1,6 @@
-//! The table for what must change without a leader: users, certificates, keys, and the ends of registrations. Its
-//! secrets travel only over the encrypted link, and are never in the catalog, in gossip or in the API.
+//! The table for what must change without a leader: users, certificates, keys, maintenance, and the ends of
+//! registrations. Its secrets travel only over the encrypted link, and are never in the catalog or in gossip. The API
+//! has them only for a backup, at the command socket.
 //!
 //! Any peer may change an entry. An entry is not deleted: it expires. Peers without listeners get the public entries,
 //! and learn of each change of a user without its password.

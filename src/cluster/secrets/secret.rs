@@ -124,6 +124,11 @@ impl Secret {
         self.origin.as_ref().map_or(self.version, |origin| origin.at_ms)
     }
 
+    /// Returns the precedence of the change. Earlier releases have put it into the version.
+    pub fn precedence(&self) -> u64 {
+        self.origin.as_ref().map_or(self.version, |origin| origin.precedence)
+    }
+
     /// Returns the winner, and then its losers.
     pub fn changes(&self) -> impl Iterator<Item = &Self> {
         [self].into_iter().chain(&self.losers)

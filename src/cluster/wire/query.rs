@@ -69,6 +69,10 @@ pub enum Query {
     },
     /// Asks the peer for a path on which it carries connections to nodes; the request is JSON.
     Path(Vec<u8>),
+    /// Returns the latest failed and slow requests of the peer; the filter is JSON.
+    Requests(Vec<u8>),
+    /// Returns the numbers of the peer's requests by site, region and node; the selection is JSON.
+    Counters(Vec<u8>),
 }
 
 /// A change of the list of electors, the peers that vote in elections.
@@ -96,6 +100,7 @@ impl Query {
     /// meant to fail without a link.
     pub fn may_be_relayed(&self) -> bool {
         let is_for_operator = matches!(self, Self::Events | Self::History(_) | Self::Check(_) | Self::Rebalance(_));
+        let is_for_operator = is_for_operator || matches!(self, Self::Requests(_) | Self::Counters(_));
         is_for_operator || matches!(self, Self::Drain(_) | Self::Traffic | Self::Discovery(_) | Self::CheckAddress(_))
     }
 
@@ -157,6 +162,8 @@ pub(super) mod samples {
             Query::CheckAddress(b"{}".to_vec()),
             Query::Relay { from: peer.clone(), to: peer, query: vec![0, 5, 8] },
             Query::Path(b"{}".to_vec()),
+            Query::Requests(b"{}".to_vec()),
+            Query::Counters(b"{}".to_vec()),
         ]
     }
 

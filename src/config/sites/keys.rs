@@ -106,6 +106,16 @@ impl PassedKeys {
     }
 }
 
+/// Reads the key `dashboard`, which is checked in the route of the login.
+fn read_dashboard(s: &mut SectionReader<'_>) -> Option<Option<DocumentValue>> {
+    let doc = "Shows the dashboard at the whole host, to the users of `login` who have a role: \
+        `{ admins = [\"ada\"], viewers = [\"*\"] }`. The site then has no destination and no paths.";
+    let field =
+        Custom { allowed: || "as in `[route.then]`".to_owned(), parse: |_| Ok(()), show: |()| "...".to_owned() };
+    field.optional("none").read(s, Declaration { name: "dashboard", doc });
+    Some(s.get("dashboard").cloned())
+}
+
 section! {
     /// A part of a site.
     pub(super) struct SitePath {
@@ -129,6 +139,7 @@ section! {
         https: bool = Bool.derived_default(has_acme, "true with `[acme]`, else false"),
         orders_certificate: bool = Field::fixed(has_acme && https == Some(true)),
         keys: PassedKeys = inline(PassedKeys::read),
+        dashboard: Option<DocumentValue> = inline(read_dashboard),
         /// A part of the site with keys of its own. The longest matching path decides. It has the destination, the
         /// login and the limits of the next shorter one, unless it replaces them, or switches one off with `false`.
         paths: Vec<SitePath> = list(SitePath::read).at_most(PATHS_PER_SITE_MAX).named("path"),
@@ -138,7 +149,12 @@ section! {
 
 impl Site {
     fn check(&self, s: &mut SectionReader<'_>) {
-        if self.paths.is_empty() && self.keys.used_for(Destination).next().is_none() {
+        let serves = !self.paths.is_empty() || self.keys.used_for(Destination).next().is_some();
+        if self.dashboard.is_some() && serves {
+            s.error("dashboard", "it takes the whole host", "give the paths or the destination another site");
+        } else if self.dashboard.is_some() && !self.keys.has_login() {
+            s.error("dashboard", "it needs a login", "add login = { users = \"*\" }, or login = { oidc = \"NAME\" }");
+        } else if self.dashboard.is_none() && !serves {
             let hint = "add nodes = [\"10.0.1.10:8000\"], or one of pool, files and redirect";
             s.error("", "it does not say where its requests go", hint);
         }

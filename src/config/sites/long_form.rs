@@ -64,7 +64,7 @@ impl LongForm {
         let whole = Scope { site, path: "", keys: &site.keys, when: of_hosts.clone() };
         let mut scopes: Vec<Scope<'_>> = paths.chain([whole]).collect();
         scopes.sort_by_key(|scope| (Reverse(scope.path.len()), scope.path));
-        scopes.iter().for_each(|scope| self.add_destination(scope));
+        scopes.iter().filter(|_| site.dashboard.is_none()).for_each(|scope| self.add_destination(scope));
         for scope in scopes.iter().rev() {
             if scope.path.is_empty() && site.https {
                 self.add_https(scope, covered);
@@ -94,7 +94,8 @@ impl LongForm {
             let replacing = all.iter().filter(is_below).filter(|other| other.keys.table.get(key).is_some());
             let left_out: Vec<String> = replacing.flat_map(|other| path_patterns(other.path)).collect();
             let when = without(scope.when.clone(), "path", &left_out);
-            self.add_route(scope, key, &when, scope.table(&json!({}), [(key, value)]));
+            let dashboard = scope.site.dashboard.clone().filter(|_| key == "login").map(|roles| ("dashboard", roles));
+            self.add_route(scope, key, &when, scope.table(&json!({}), [(key, value)].into_iter().chain(dashboard)));
         }
         if scope.keys.used_for(KeyUse::Headers).next().is_some() {
             let then = scope.table(&json!({}), scope.keys.used_for(KeyUse::Headers));

@@ -32,7 +32,7 @@ pub use check::{CheckFinding, check_name};
 pub use handle::{CertificateHandle, ListenerFacts, OrderedCertificate};
 pub use schedule::{CertificateStatus, IssuedCertificate, NextStep, OrderFailure};
 pub use simulation::SimulatedAuthority;
-pub use store::AccountBinding;
+pub use store::{AccountBinding, CERTIFICATE_PREFIX, is_lasting_entry};
 
 use evenkeel_cluster::part::Inbox;
 use evenkeel_cluster::supervise::ChildSpec;

@@ -10,9 +10,13 @@ use zeroize::Zeroizing;
 use super::schedule::CertificateStatus;
 
 /// The beginning of the names of certificates: the chain and the key, in PEM.
-pub(super) const CERTIFICATE_PREFIX: &str = "certificate-";
+pub const CERTIFICATE_PREFIX: &str = "certificate-";
 /// The beginning of the names of challenges: a list in JSON, which an order or a check has published.
 pub(super) const CHALLENGES_PREFIX: &str = "challenges-";
+/// The beginning of the names of the statuses of certificates.
+const STATUS_PREFIX: &str = "status-";
+/// The beginning of the names of accounts, and of their binding.
+const ACCOUNT_PREFIX: &str = "account-";
 /// The name of the [`AccountBinding`].
 pub(super) const BINDING: &str = "account-binding";
 /// Time for which a certificate and its status are kept after it has expired, or after the last attempt.
@@ -25,6 +29,12 @@ pub struct AccountBinding {
     pub key_id: String,
     /// The key.
     pub key: Zeroizing<Vec<u8>>,
+}
+
+/// Returns true if the entry with this name is a certificate, its status or an account: what a new cluster needs so
+/// that it orders nothing.
+pub fn is_lasting_entry(name: &str) -> bool {
+    [CERTIFICATE_PREFIX, STATUS_PREFIX, ACCOUNT_PREFIX].iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// Returns an id that stays the same while a certificate has the same names, in any order.
@@ -40,7 +50,7 @@ fn short_hash(text: &str) -> String {
 
 /// Returns the name of the account at an authority: the credentials of `instant_acme`, in JSON.
 pub(super) fn account_name(directory: &str) -> String {
-    format!("account-{}", short_hash(directory))
+    format!("{ACCOUNT_PREFIX}{}", short_hash(directory))
 }
 
 pub(super) fn certificate_name(wanted: &WantedCertificate) -> String {
@@ -48,7 +58,7 @@ pub(super) fn certificate_name(wanted: &WantedCertificate) -> String {
 }
 
 fn status_name(wanted: &WantedCertificate) -> String {
-    format!("status-{}", id_of(wanted))
+    format!("{STATUS_PREFIX}{}", id_of(wanted))
 }
 
 /// Reads an entry that is JSON.

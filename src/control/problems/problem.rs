@@ -80,6 +80,7 @@ pub enum ProblemCode {
     LoginsIgnored,
     LoginWithoutProvider,
     ProviderFailing,
+    Maintenance,
     Alert,
 }
 
@@ -101,7 +102,9 @@ impl ProblemCode {
             Self::NodesFull | Self::PoolFull | Self::RegionFull | Self::CertificateLate | Self::Alert => {
                 (Severity::Warning, None)
             }
-            Self::NodesDraining | Self::RegionShifted | Self::PresetUnsuitable => (Severity::Notice, None),
+            Self::NodesDraining | Self::RegionShifted | Self::Maintenance | Self::PresetUnsuitable => {
+                (Severity::Notice, None)
+            }
             Self::CatalogWarning | Self::RestartDue | Self::PasswordsMissing => (Severity::Notice, None),
             _ => (Severity::Warning, Some(HealthStatus::Degraded)),
         }

@@ -105,9 +105,9 @@ impl Identity {
         })
     }
 
-    /// Removes the groups that none of these logins names.
-    pub fn keep_named_groups(&mut self, logins: &[&Login]) {
-        self.groups.retain(|group| logins.iter().any(|login| is_named_in(group, &login.groups)));
+    /// Removes the groups that match none of these patterns.
+    pub fn keep_named_groups(&mut self, named: &[TextPattern]) {
+        self.groups.retain(|group| is_named_in(group, named));
     }
 }
 

@@ -97,11 +97,12 @@ pub use proxy_protocol::{ConnectionInfo, ProxyHeader, ProxyHeaderError, ProxyVer
 pub use region::{Capacity, Region, RegionStrategy, RegionWeight, RequestRates};
 pub use replication::{PostgresRole, ReplicationState};
 pub use route::{
-    Actions, ClientPattern, Conditions, ConnectionLimit, DomainPattern, ExternalAuth, Fallback, FieldChanges,
-    FieldName, FieldValue, FinalAction, FixedResponse, Forward, ForwardTarget, HostPattern, IdentityFields, Ipv6Prefix,
-    LIMITED_STATUS_DEFAULT, LimitError, LimitKeySource, LimitPolicy, Login, Method, Mirror, NamedMatcher, PathPattern,
-    PatternError, Percent, Rate, RateLimit, RatePeriod, Redirect, RegionChoice, Rewrite, Route, Scheme, ShareBasis,
-    StaticFiles, Template, TemplateError, TemplateSegment, TemplateVariable, TextPattern, TrafficShare,
+    Actions, ClientPattern, Conditions, ConnectionLimit, DashboardRoles, DomainPattern, ExternalAuth, Fallback,
+    FieldChanges, FieldName, FieldValue, FinalAction, FixedResponse, Forward, ForwardTarget, HostPattern,
+    IdentityFields, Ipv6Prefix, LIMITED_STATUS_DEFAULT, LimitError, LimitKeySource, LimitPolicy, Login, Method, Mirror,
+    NamedMatcher, PathPattern, PatternError, Percent, Rate, RateLimit, RatePeriod, Redirect, RegionChoice, Rewrite,
+    Route, Scheme, ShareBasis, StaticFiles, Template, TemplateError, TemplateSegment, TemplateVariable, TextPattern,
+    TrafficShare,
 };
 pub use sample::NodeSample;
 pub use scaling::{LoadMetric, LoadTarget, LoadThresholds, Scaling};

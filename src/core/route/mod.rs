@@ -14,6 +14,7 @@ mod compare;
 mod earlier;
 mod facts;
 mod glob;
+mod maintenance;
 pub mod path;
 pub mod query;
 mod ranges;
@@ -25,9 +26,10 @@ mod trie;
 pub use facts::host_of;
 pub use facts::{Destination, RequestFacts, RequestTarget, Undecrypted};
 pub use glob::matches_pattern;
+pub use maintenance::{Maintenance, MaintenanceCell};
 pub use ranges::{ClientLists, ClientRanges};
 pub use render::render;
 pub use table::{
-    EndSearch, LimitRejections, MatchedRoutes, RouteDecision, RouteEntry, Table, UnreachableReason,
+    EndSearch, LimitRejections, MatchedRoutes, RouteDecision, RouteEntry, SiteCounts, Table, UnreachableReason,
     is_only_for_health_path,
 };

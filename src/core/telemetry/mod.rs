@@ -1,5 +1,6 @@
-//! The log, the latest events, and the names of metrics.
+//! The log, the latest events and failed requests, and the names of metrics.
 
 pub mod events;
+pub mod failed_requests;
 pub mod log;
 pub mod metrics;

@@ -137,6 +137,7 @@ impl PeerProcess {
     pub(crate) async fn run(mut self, mut running: Peer, mut predecessor: Option<Predecessor>) -> Result<(), CliError> {
         let mut is_settled = false;
         loop {
+            self.reloader.publish_files(&running);
             let request = tokio::select! {
                 () = running.handles().readiness.settled(), if !is_settled => {
                     is_settled = true;

@@ -92,6 +92,10 @@ pub enum ExplainedAction {
     Close(ProxyHeaderError),
     /// The peer rejects the request or connection, because its client is banned.
     Banned,
+    /// The peer responds with 503, because the host is in maintenance.
+    Maintenance,
+    /// The peer shows its dashboard.
+    Dashboard,
     /// The listener decrypts the connection, and routes each of its requests.
     Decrypt,
     /// The peer connects the client of a proxy listener to its destination, without an exit.
@@ -174,6 +178,8 @@ pub struct ExplainContext {
     pub geo: GeoCell,
     /// The counters of rate limits and concurrency limits.
     pub limiter: Arc<Limiter>,
+    /// The hosts that are in maintenance.
+    pub maintenance: evenkeel_core::route::MaintenanceCell,
 }
 
 impl Explainer {

@@ -27,7 +27,7 @@ use crate::{request_limits, sticky};
 pub(super) fn explain_request(
     (listener, settings): (&OpenListener, &HttpSettings),
     view: Arc<View>,
-    ExplainContext { cookie_keys, geo, limiter }: &ExplainContext,
+    ExplainContext { cookie_keys, geo, limiter, maintenance }: &ExplainContext,
     head: &[u8],
     sender: IpAddr,
     rng: &mut Rng,
@@ -52,7 +52,10 @@ pub(super) fn explain_request(
         None => {
             let routes = routed.decision.before.iter().chain(&routed.decision.end).map(Arc::clone).collect();
             let end = routed.decision.end.as_ref().and_then(|entry| entry.route.then.end.as_ref());
+            let closed = maintenance.time_left_ms((&request.authority, client), &routed.decision, sys::wall_now_ms);
             let ended = match RouteAction::from_route_end(end, &listener.settings().pool, &view) {
+                _ if closed.is_some() => ExplainedAction::Maintenance,
+                _ if routed.decision.dashboard().is_some() => ExplainedAction::Dashboard,
                 Some(RouteAction::Forward(upstream)) if upstream.is_passthrough => {
                     ExplainedAction::Refuse(StatusReply::MISDIRECTED.status)
                 }

@@ -139,11 +139,12 @@ impl RequestHead {
 }
 
 /// Formats a local reply as problem details in JSON (RFC 9457).
-pub(super) fn problem_details(reply: &StatusReply, phrase: &str) -> Vec<u8> {
+pub(super) fn problem_details(reply: &StatusReply, phrase: &str, id: Option<&str>) -> Vec<u8> {
+    let id = id.map(|id| format!(",\"request_id\":\"{id}\"")).unwrap_or_default();
     let mut body = Vec::with_capacity(128);
-    // These texts are constants of this program and contain no quotes.
+    // These texts come from this program, and contain no quotes.
     let written =
-        writeln!(body, "{{\"status\":{},\"title\":\"{phrase}\",\"detail\":\"{}\"}}", reply.status, reply.reason);
+        writeln!(body, "{{\"status\":{},\"title\":\"{phrase}\",\"detail\":\"{}\"{id}}}", reply.status, reply.reason);
     debug_assert!(written.is_ok(), "a Vec takes everything");
     body
 }
@@ -168,9 +169,10 @@ mod tests {
             assert_eq!(wants_json(&request), expected, "{accept}");
         }
         assert!(!wants_json(&Fields::default()));
-        let problem = problem_details(&StatusReply::NO_NODE, "Service Unavailable");
+        let problem = problem_details(&StatusReply::NO_NODE, "Service Unavailable", Some("3f9a"));
         let parsed: serde_json::Value = serde_json::from_slice(&problem).unwrap();
         assert_eq!(parsed["detail"], "no upstream server is available");
+        assert_eq!(parsed["request_id"], "3f9a");
     }
 
     #[test]
@@ -182,7 +184,10 @@ mod tests {
             StatusReply::HEAD_TIMEOUT,
             StatusReply::DRAINED,
         ] {
-            assert!(serde_json::from_slice::<serde_json::Value>(&problem_details(&reply, "x")).is_ok(), "{reply:?}");
+            assert!(
+                serde_json::from_slice::<serde_json::Value>(&problem_details(&reply, "x", None)).is_ok(),
+                "{reply:?}"
+            );
         }
     }
 }

@@ -6,10 +6,10 @@ use evenkeel_core::view::PickedNode;
 
 use super::body::Decoder;
 use super::body_memory::{BodyMemory, REQUEST_BUFFERS};
-use super::failed_at::FailedAt;
 use super::grpc::GrpcCall;
 use super::message::{Length, RequestHead, ResponseHead};
 use super::routing::RoutingResult;
+use super::timeline::Timeline;
 use super::upstream_connection::UpstreamConnection;
 use crate::access_log::ExchangeNote;
 use crate::copy::{Pump, PumpSide};
@@ -33,8 +33,8 @@ pub(crate) struct Exchange {
     pub(crate) download: Pump,
     /// The state of a gRPC call; `None`: the request is none.
     pub(super) grpc: Option<GrpcCall>,
-    /// The place of the last failed attempt, for the log.
-    pub(super) failed_at: Option<Box<FailedAt>>,
+    /// The attempts of the request, in case it fails or is slow.
+    pub(super) timeline: Timeline,
     /// Time at which the head of the request was complete.
     pub(crate) began: Instant,
     /// Data for the access log and traces. `None` if neither is enabled.
@@ -53,7 +53,7 @@ impl Exchange {
             upload: Pump::without_message(),
             download: Pump::without_message(),
             grpc: None,
-            failed_at: None,
+            timeline: Timeline::default(),
             began: now,
             note: is_recorded.then(Box::default),
         }
@@ -82,11 +82,6 @@ impl Exchange {
         }
     }
 
-    /// Notes for the log that an attempt has failed at this node.
-    pub(super) fn record_failed_node(&mut self, picked: &PickedNode, error: Option<String>) {
-        self.failed_at = Some(FailedAt::node(picked, error));
-    }
-
     /// Returns true if the response does not continue because of the node, and not because the client reads or sends
     /// nothing.
     pub(super) fn is_waiting_for_node(&self, upload_broken: bool) -> bool {
@@ -97,6 +92,7 @@ impl Exchange {
     /// Counts the response of this node, which is not forwarded to the client.
     pub(super) fn record_discarded_response(&mut self, picked: &PickedNode) {
         count_response(self.response.status, picked);
+        self.timeline.record_failure(picked, format!("status {}", self.response.status));
         self.record(ExchangeNote::record_discarded_response);
     }
 
@@ -107,7 +103,7 @@ impl Exchange {
         self.routed = RoutingResult::default();
         self.replay = Replay::Whole;
         self.body_memory.release();
-        self.failed_at = None;
+        self.timeline = Timeline::default();
         self.upload = Pump::without_message();
         self.download = Pump::without_message();
     }

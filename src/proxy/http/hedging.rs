@@ -119,6 +119,7 @@ impl HedgedRequest {
         if let Some(error) = upstream.connection.tolerated_error() {
             log_tolerated_response(picked, error);
         }
+        exchange.timeline.record_times([sent_at, sent_at, now]);
         exchange.record(|note| note.record_switch_back_to_node(picked, sent_at));
         upstream
     }

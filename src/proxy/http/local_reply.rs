@@ -18,6 +18,12 @@ use super::status_reply::{StatusReply, reason_phrase};
 const WAKING_PAGE: &str = "<!doctype html>\n<html lang=\"en\"><meta name=\"viewport\" content=\"width=device-width\">\
     <title>Starting</title><h1>The service is starting</h1><p>This page reloads itself until it is ready.</p></html>\n";
 
+/// The page for browsers while a host is in maintenance, if the listener has no error page for 503.
+const MAINTENANCE_PAGE: &str = "<!doctype html>\n<html lang=\"en\"><meta name=\"viewport\" content=\"width=device-width\">\
+    <title>Maintenance</title><style>:root{color-scheme:light dark;font:16px/1.5 system-ui,sans-serif}\
+    main{max-width:28rem;margin:15vh auto;padding:0 1rem}</style>\
+    <main><h1>Down for maintenance</h1><p>This site will be back soon. Please try again later.</p></main></html>\n";
+
 /// A local reply, with content from this program, a route or an authorization server.
 pub(crate) enum LocalReply {
     /// A status with a text of this program, or with the error page of the listener.
@@ -57,18 +63,26 @@ impl LocalReply {
     }
 
     /// Returns the media type and the bytes of the body.
-    fn content<'a>(&'a self, request: &RequestHead, pages: &'a ErrorPages) -> (&'a str, Cow<'a, [u8]>) {
+    fn content<'a>(
+        &'a self,
+        request: &RequestHead,
+        pages: &'a ErrorPages,
+        id: Option<&str>,
+    ) -> (&'a str, Cow<'a, [u8]>) {
         match self {
             Self::Status(reply) | Self::Instead(reply, _) => {
                 let phrase = reason_phrase(reply.status);
                 if error_pages::wants_json(&request.fields) {
-                    ("application/problem+json", error_pages::problem_details(reply, phrase).into())
+                    ("application/problem+json", error_pages::problem_details(reply, phrase, id).into())
                 } else if let Some(page) = pages.find_page(reply.status) {
                     (&page.content_type, Cow::Borrowed(&page.body))
                 } else if *reply == StatusReply::WAKING {
                     ("text/html; charset=utf-8", Cow::Borrowed(WAKING_PAGE.as_bytes()))
+                } else if reply.is_maintenance() && request.wants_page() {
+                    ("text/html; charset=utf-8", Cow::Borrowed(MAINTENANCE_PAGE.as_bytes()))
                 } else {
-                    let text = format!("{} {phrase}: {}\n", reply.status, reply.reason);
+                    let id = id.map(|id| format!("Request id: {id}\n")).unwrap_or_default();
+                    let text = format!("{} {phrase}: {}\n{id}", reply.status, reply.reason);
                     (FixedResponse::CONTENT_TYPE_DEFAULT, text.into_bytes().into())
                 }
             }
@@ -93,6 +107,9 @@ impl LocalReply {
                         field(b"Refresh", seconds.to_string().as_bytes());
                     }
                 }
+                if reply.is_maintenance() {
+                    field(b"Cache-Control", b"no-store");
+                }
                 if *reply == StatusReply::NOT_OF_FILES {
                     field(b"Allow", b"GET, HEAD");
                 } else if matches!(reply.status, 200 | 405) {
@@ -109,15 +126,15 @@ impl LocalReply {
         }
     }
 
-    /// Returns the local reply as a complete response to this request.
+    /// Returns the local reply as a complete response to this request, which is listed as failed if it has an `id`.
     pub(crate) fn encode(
         &self,
         request: &RequestHead,
         persistent: bool,
-        pages: &ErrorPages,
+        (pages, id): (&ErrorPages, Option<&str>),
         (date, edits): (&str, Option<&FieldEdits<'_>>),
     ) -> EncodedMessage {
-        let (status, (content_type, body)) = (self.status(), self.content(request, pages));
+        let (status, (content_type, body)) = (self.status(), self.content(request, pages, id));
         let stays = |name: &[u8]| !edits.is_some_and(|edits| edits.removes(name));
         let head = |out: &mut Vec<u8>| {
             let mut out = HeadWriter::new(request.is_http2, out);
@@ -137,6 +154,9 @@ impl LocalReply {
                     out.field(name, value);
                 }
             });
+            if let Some(id) = id.filter(|_| stays(b"evenkeel-request-id")) {
+                out.field(b"Evenkeel-Request-Id", id.as_bytes());
+            }
             if let Some(edits) = edits {
                 edits.write_added_fields(&mut out);
             }
@@ -178,7 +198,7 @@ mod tests {
             for accept in ["application/json", "text/html"] {
                 let mut request = RequestHead::default();
                 request.fields.push(b"Accept", accept.as_bytes());
-                let message = reply.encode(&request, true, &ErrorPages::default(), ("", None));
+                let message = reply.encode(&request, true, (&ErrorPages::default(), None), ("", None));
                 let written = String::from_utf8_lossy(message.head());
                 let vary = written.lines().find(|line| line.starts_with("Vary: "));
                 assert_eq!(vary, expected, "{accept}: {written}");

@@ -12,7 +12,8 @@
 //! 4. `reply.rs` sends the reply: one of `local_reply.rs`, a static file, or with `response/` the response of the
 //!    node, while the rest of the request may still be on its way there. After a change of protocol, `tunnel.rs` relays
 //!    the bytes.
-//! 5. `access_log_record.rs` records the request in the access log and in traces.
+//! 5. `access_log_record.rs` records the request in the access log and in traces. If it has failed or was slow,
+//!    `failure_record.rs` keeps it with the attempts from `timeline.rs`.
 //!
 //! Only `head_writer.rs`, `body/` and the codecs know how a version of HTTP frames a message. `forward.rs` decides
 //! which fields the other side gets.
@@ -28,11 +29,12 @@ mod body_memory;
 mod body_reader;
 pub(crate) mod client_connection;
 pub(crate) mod compress;
+pub(crate) mod dashboard;
 pub(crate) mod encoded_message;
 pub(crate) mod error_pages;
 pub(crate) mod exchange;
 pub(crate) mod external_auth;
-mod failed_at;
+mod failure_record;
 pub(crate) mod fields;
 pub(crate) mod forward;
 mod grpc;
@@ -62,6 +64,7 @@ pub(crate) mod silent_nodes;
 pub(crate) mod static_files;
 pub(crate) mod status_reply;
 pub(crate) mod subrequest;
+mod timeline;
 mod tunnel;
 mod upload;
 pub(crate) mod upstream;

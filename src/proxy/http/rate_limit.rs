@@ -13,10 +13,13 @@ use crate::request_limits;
 /// Counts a request against the limits of its routes, and takes its concurrency permits. Returns the reply for the
 /// client if a limit is exceeded.
 pub(super) fn apply_limits(limiter: &Arc<Limiter>, exchange: &mut Exchange) -> Result<(), StatusReply> {
-    let Exchange { request, routed, began, .. } = exchange;
+    let Exchange { request, routed, began, timeline, .. } = exchange;
     let field = |name: &FieldName| single_value(&request.fields, name);
-    let permits = request_limits::check_limits(limiter, &routed.decision, routed.client, field, *began);
-    routed.permits = permits.map_err(StatusReply::for_limit)?;
+    let permits = request_limits::try_limits(limiter, &routed.decision, routed.client, field, *began);
+    routed.permits = permits.map_err(|rejection| {
+        timeline.refused_by = Some(rejection.route.clone());
+        StatusReply::for_limit(rejection.count())
+    })?;
     Ok(())
 }
 

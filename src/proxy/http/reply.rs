@@ -3,20 +3,20 @@
 //! The errors with which this peer itself responds are logged, each reason at a limited rate in each worker.
 
 use evenkeel_core::sys;
+use evenkeel_core::telemetry::failed_requests::NodeAttempt;
 
 use super::body::{Decoder, Encoder};
 use super::body_reader::{DRAIN_BYTES_MAX, drain_body};
 use super::client_connection::{ClientConnection, ConnectionAction, ConnectionContext};
 use super::encoded_message::EncodedMessage;
 use super::exchange::{Exchange, Replay, UpstreamRequest, count_response};
-use super::failed_at::FailedAt;
 use super::h2::websocket;
 use super::local_reply::LocalReply;
 use super::message::Length;
 use super::response::forward_response;
 use super::static_files::{FoundFile, send_file};
 use super::status_reply::StatusReply;
-use super::{forward, grpc};
+use super::{failure_record, forward, grpc};
 use crate::access_log::ExchangeEnd;
 use crate::listener_counters::increment;
 use crate::stream::Framed;
@@ -69,17 +69,16 @@ pub(super) async fn send_reply(connection: &mut ClientConnection<'_>, mut reply:
             Reply::ClientGone => None,
         };
         if let Some(LocalReply::Status(reply)) = &local {
-            log_failure(&connection.context, *reply, exchange.failed_at.as_deref());
+            log_failure(&connection.context, *reply, exchange.timeline.failed.last());
         }
-        let local = match exchange.grpc {
-            Some(call) => call.reply_after_deadline(sys::now()).or(local.map(grpc::convert_reply)),
-            None => local,
-        };
-        if let Some(local) = local {
-            return Box::pin(send_local_reply(connection, &local)).await;
+        if let Some(local) = exchange.grpc.and_then(|call| call.reply_after_deadline(sys::now())).or(local) {
+            let id = failure_record::record_local_reply(&connection.context, exchange, &local);
+            let local = if exchange.grpc.is_some() { grpc::convert_reply(local) } else { local };
+            return Box::pin(send_local_reply(connection, &local, id)).await;
         }
         if exchange.download.progress() == 0 {
             exchange.record(|note| note.status = None);
+            failure_record::record_disconnect(&connection.context, exchange);
         }
         return record_disconnect(connection);
     }
@@ -100,7 +99,6 @@ fn replace_false_websocket(exchange: &mut Exchange, reply: Reply) -> Reply {
     }
     if let Reply::Node(upstream) = &reply {
         exchange.record_discarded_response(&upstream.picked);
-        exchange.record_failed_node(&upstream.picked, Some(format!("it has status {status}")));
     }
     StatusReply::NOT_WEBSOCKET.into()
 }
@@ -113,8 +111,12 @@ pub(super) fn record_disconnect(connection: &mut ClientConnection<'_>) -> Connec
 }
 
 /// Sends a local reply, with the error page of the listener and the field changes of the routes. Keeps the connection
-/// open if the rest of the request permits it.
-async fn send_local_reply(connection: &mut ClientConnection<'_>, reply: &LocalReply) -> ConnectionAction {
+/// open if the rest of the request permits it. `id` finds the request in the list of failed ones.
+async fn send_local_reply(
+    connection: &mut ClientConnection<'_>,
+    reply: &LocalReply,
+    id: Option<String>,
+) -> ConnectionAction {
     let ClientConnection { context, client, exchange, .. } = connection;
     let (worker, listener, settings) = (context.worker, context.listener, context.settings);
     let may_persist = exchange.request.persistent && context.keeps_connection();
@@ -131,7 +133,12 @@ async fn send_local_reply(connection: &mut ClientConnection<'_>, reply: &LocalRe
     increment(&listener.counts.answers_own);
     let message = worker.with_date(sys::now(), |date| {
         let edits = exchange.routed.local_reply_edits(listener, &exchange.request, settings);
-        reply.encode(&exchange.request, unread.is_some(), &settings.error_pages, (date, edits.as_ref()))
+        reply.encode(
+            &exchange.request,
+            unread.is_some(),
+            (&settings.error_pages, id.as_deref()),
+            (date, edits.as_ref()),
+        )
     });
     let is_sent = message.send(&mut client.io).await;
     exchange.record(|note| note.record_local_reply(reply.status(), reply.reason(), message.body_length()));
@@ -171,7 +178,7 @@ async fn switch_protocols(connection: &mut ClientConnection<'_>, upstream: Upstr
 }
 
 /// Logs a reply of this peer if it reports a failure.
-fn log_failure(context: &ConnectionContext<'_>, reply: StatusReply, failed_at: Option<&FailedAt>) {
+fn log_failure(context: &ConnectionContext<'_>, reply: StatusReply, failed_at: Option<&NodeAttempt>) {
     if !reply.is_failure() {
         return;
     }
@@ -182,7 +189,7 @@ fn log_failure(context: &ConnectionContext<'_>, reply: StatusReply, failed_at: O
             listener = %context.listener.settings().name,
             pool = failed_at.map(|at| tracing::field::display(&at.pool)),
             node = failed_at.and_then(|at| at.node.as_ref()).map(tracing::field::display),
-            error = failed_at.and_then(|at| at.error.as_ref()).map(tracing::field::display),
+            error = failed_at.map(|at| &at.result).filter(|result| *result != reason).map(tracing::field::display),
             times,
             "A request failed with {status}: {reason}. See docs/manual/messages.md."
         );

@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 use std::ops::ControlFlow::{Break, Continue};
 
 use evenkeel_core::model::{FinalAction, FixedResponse};
+use evenkeel_core::sys;
 
 use super::body_buffer::{exceeds_max_body, read_body_ahead};
 use super::client_connection::{ClientConnection, ConnectionContext};
@@ -14,7 +15,7 @@ use super::retry::RetryTarget;
 use super::route_request::{redirect_location, route_request};
 use super::status_reply::StatusReply;
 use super::upstream::{PoolOutcome, forward_with_retries};
-use super::{external_auth, forward, health_endpoint, login, rate_limit, static_files};
+use super::{dashboard, external_auth, forward, health_endpoint, login, rate_limit, static_files};
 use crate::listener_counters::increment;
 use crate::upstream_target::{RouteAction, UpstreamTarget};
 
@@ -30,15 +31,19 @@ pub(super) async fn run_steps(connection: &mut ClientConnection<'_>, is_new: boo
         Box::pin(login::route_with_claims(context, exchange)).await;
     }
     if is_new {
+        exchange.routed.decision.site().into_iter().for_each(|(_, counts)| increment(&counts.requests));
         apply_limits(context, exchange)?;
     }
+    reject_during_maintenance(context, exchange)?;
     if exchange.routed.has_logins && login::is_own_path(&exchange.request) {
         return Break(Box::pin(login::answer_own_path(connection)).await);
     }
     let (worker, listener) = (context.worker, context.listener);
     let entry = exchange.routed.decision.end.clone();
-    let end = entry.as_ref().and_then(|entry| entry.route.then.end.as_ref());
+    let shows_dashboard = exchange.routed.requires_authorization && exchange.routed.decision.dashboard().is_some();
+    let end = entry.as_ref().and_then(|entry| entry.route.then.end.as_ref()).filter(|_| !shows_dashboard);
     let action = worker.with_view(|view| RouteAction::from_route_end(end, listener.current_pool_name(view), view));
+    let action = action.filter(|_| !shows_dashboard);
     if matches!(end, Some(FinalAction::Refuse(_))) && entry.as_ref().is_some_and(|of| of.route.when.needs_claims()) {
         // The claim may be missing because the token has expired, and clients renew it only after 401.
         Box::pin(login::authenticate(context, exchange)).await?;
@@ -48,8 +53,11 @@ pub(super) async fn run_steps(connection: &mut ClientConnection<'_>, is_new: boo
     if exchange.routed.requires_authorization {
         // These steps change fields, but routes are always matched against the fields of the client.
         client_fields = Some(Box::new(exchange.request.fields.clone()));
-        Box::pin(login::authenticate(context, exchange)).await?;
+        let dashboard_user = Box::pin(login::authenticate(context, exchange)).await?.map(Box::new);
         Box::pin(external_auth::authorize(connection)).await?;
+        if let Some(user) = dashboard_user {
+            return Break(Box::pin(dashboard::show(connection, *user)).await);
+        }
     } else if exchange.routed.has_logins {
         login::remove_own_cookies(&mut exchange.request.fields);
     }
@@ -96,6 +104,15 @@ fn apply_limits(context: &ConnectionContext<'_>, exchange: &mut Exchange) -> Con
     match rate_limit::apply_limits(&context.worker.shared.limiter, exchange) {
         Ok(()) => Continue(()),
         Err(reply) => reject(context, reply),
+    }
+}
+
+/// Rejects a request for a host that is in maintenance.
+fn reject_during_maintenance(context: &ConnectionContext<'_>, exchange: &Exchange) -> ControlFlow<Reply> {
+    let (Exchange { request, routed, .. }, periods) = (exchange, &context.worker.shared.maintenance);
+    match periods.time_left_ms((&request.authority, routed.client), &routed.decision, sys::wall_now_ms) {
+        Some(left_ms) => reject(context, StatusReply::for_maintenance(left_ms)),
+        None => Continue(()),
     }
 }
 

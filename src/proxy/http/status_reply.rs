@@ -5,6 +5,8 @@ use evenkeel_core::login::PasswordError;
 use super::h1::error::ProtocolError;
 use super::message::RequestError;
 
+const MAINTENANCE: &str = "this site is down for maintenance";
+
 /// A local reply with a text of this program.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct StatusReply {
@@ -86,6 +88,15 @@ impl StatusReply {
         Self { status, reason, retry_after_s }
     }
 
+    /// Returns the reply for a host whose maintenance ends in this number of milliseconds.
+    pub(crate) fn for_maintenance(left_ms: u64) -> Self {
+        Self { status: 503, reason: MAINTENANCE, retry_after_s: u32::try_from(left_ms.div_ceil(1_000)).ok() }
+    }
+
+    pub(crate) fn is_maintenance(self) -> bool {
+        self.reason == MAINTENANCE
+    }
+
     /// Returns the reply for a route that rejects requests with this status.
     pub(crate) const fn for_blocked_request(status: u16) -> Self {
         Self { status, reason: "blocked by a routing rule", retry_after_s: None }
@@ -102,7 +113,8 @@ impl StatusReply {
 
     /// Returns true if the reply reports a failure, and not a mistake of the client or something that operators want.
     pub(crate) fn is_failure(self) -> bool {
-        let is_intended = self == Self::WAKING || self == Self::for_blocked_request(self.status);
+        let is_intended =
+            self == Self::WAKING || self.is_maintenance() || self == Self::for_blocked_request(self.status);
         matches!(self.status, 500 | 502..=504 | 508) && !is_intended
     }
 }

@@ -7,10 +7,13 @@ use evenkeel_core::geo::GeoCell;
 use evenkeel_core::login::Logins;
 use evenkeel_core::model::TrafficFailure;
 use evenkeel_core::rate_limit::Limiter;
+use evenkeel_core::route::MaintenanceCell;
+use evenkeel_core::telemetry::failed_requests::FailedRequests;
 use evenkeel_core::tls::{NodeTlsCell, SharedTls};
 use evenkeel_core::view::ViewCell;
 use tokio::sync::{mpsc, watch};
 
+use crate::http::dashboard::DashboardQueue;
 use crate::listen::Listeners;
 use crate::request_limits::ProcessConnectionLimit;
 use crate::settings::ProxySettings;
@@ -34,6 +37,12 @@ pub struct WorkerContext {
     pub cookie_keys: CookieKeysCell,
     /// The users of sites and proxies, and the providers for logins.
     pub logins: Arc<Logins>,
+    /// The hosts that are in maintenance.
+    pub maintenance: MaintenanceCell,
+    /// The latest failed and slow requests.
+    pub failed_requests: FailedRequests,
+    /// Takes the requests of sites that show the dashboard.
+    pub dashboard: DashboardQueue,
     /// Returns true for an address of a peer of the cluster.
     pub is_peer: Arc<dyn Fn(IpAddr) -> bool + Send + Sync>,
     /// The locations of IP addresses.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::dashboard::DashboardRoles;
 use super::destination::{FinalAction, Forward, ForwardTarget};
 use super::field_changes::FieldChanges;
 use super::limit::{ConnectionLimit, LimitPolicy, RateLimit};
@@ -59,6 +60,9 @@ section! {
         /// Lets only users pass who have logged in: with a password, at an OpenID provider, or with a JSON Web Token.
         /// If several matching routes have a login, each applies. See docs/manual/login.md.
         login: Option<Login> = optional_table(Login::read).since(CatalogLevel::LOGINS),
+        /// Shows the dashboard to the users of `login`, by their roles. Others get 403. Later routes with a priority
+        /// below 65534 can still refuse or redirect these requests, but no route can serve them.
+        dashboard: Option<DashboardRoles> = optional_table(DashboardRoles::read).since(CatalogLevel::V0_2),
         /// External authorization, like `auth_request` of nginx: asks a pool before the request goes on. With a 2xx
         /// response, the request goes on. 3xx and 4xx responses are sent to the client. Any other status, or a timeout,
         /// leads to 503. The pool gets a GET request with the headers of the original request and without its body.
@@ -86,6 +90,12 @@ impl Actions {
         if s.is_empty() {
             let hint = "write what the route does, such as then = { pool = \"web\" }";
             s.error("", "it is missing or empty, so the route does nothing", hint);
+        }
+        if let Some(roles) = &self.dashboard {
+            roles.check_with_login(self.login.as_ref(), s);
+            if self.end.is_some() {
+                s.error("dashboard", "it cannot be combined with a destination", "remove one of the two");
+            }
         }
     }
 

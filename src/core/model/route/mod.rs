@@ -2,6 +2,7 @@
 
 mod action;
 mod condition;
+mod dashboard;
 mod destination;
 mod field_changes;
 mod limit;
@@ -16,6 +17,7 @@ mod text_matchers;
 
 pub use action::{Actions, Rewrite};
 pub use condition::{ClientPattern, Conditions, DomainPattern, Scheme};
+pub use dashboard::DashboardRoles;
 pub use destination::{Fallback, FinalAction, Forward, ForwardTarget, RegionChoice};
 pub use field_changes::{FieldChanges, FieldValue};
 pub use limit::{

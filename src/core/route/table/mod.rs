@@ -18,7 +18,7 @@ use super::earlier::MatchFrequency;
 use super::facts::{RequestFacts, Undecrypted};
 use super::trie::{ForestBuilder, NodeValues, RadixForest, TreeId, TrieTexts};
 use crate::model::bounds::HOST_BYTES_MAX;
-use crate::model::{FieldName, HostPattern, ListenerName, PathPattern, Route};
+use crate::model::{FieldName, FinalAction, HostPattern, ListenerName, PathPattern, Route};
 use crate::sys::Rng;
 
 /// Maximum number of index entries for one route. If its listeners, hosts and paths have more combinations, the index
@@ -71,6 +71,17 @@ pub struct RouteEntry {
     seed: u64,
     /// Number of requests that the route's limits rejected since the peer started or the route was added.
     pub limited: Arc<LimitRejections>,
+    /// The requests for which this was the last matching route of its site, since the same time.
+    pub site_counts: Arc<SiteCounts>,
+}
+
+/// Counters of the requests to a site.
+#[derive(Debug, Default)]
+pub struct SiteCounts {
+    /// Number of all requests.
+    pub requests: AtomicU64,
+    /// Number of responses with a status of 5xx, except in maintenance, and of incomplete ones.
+    pub errors: AtomicU64,
 }
 
 impl RouteEntry {
@@ -127,8 +138,22 @@ impl RouteDecision {
     }
 
     /// Returns all matching routes with their counters, in order.
-    pub fn entries(&self) -> impl Iterator<Item = &Arc<RouteEntry>> {
+    pub fn entries(&self) -> impl DoubleEndedIterator<Item = &Arc<RouteEntry>> {
         self.before.iter().chain(&self.end)
+    }
+
+    /// Returns the first host and the counters of the site to which the request belongs.
+    pub fn site(&self) -> Option<(&HostPattern, &SiteCounts)> {
+        self.entries().rev().find_map(|entry| Some((entry.route.site.as_ref()?, &*entry.site_counts)))
+    }
+
+    /// Returns the route that shows the dashboard for the request. A route that comes before the destinations of sites
+    /// may still refuse or redirect the request. No route may serve other content: its scripts could use the dashboard.
+    pub fn dashboard(&self) -> Option<&Route> {
+        let route = self.routes().find(|route| route.then.dashboard.is_some())?;
+        let turns_away = |end: &Route| end.then.rejects() || matches!(end.then.end, Some(FinalAction::Redirect(_)));
+        let earlier_end = self.end.as_ref().filter(|end| end.route.priority < Route::PRIORITY_OF_HOSTS);
+        earlier_end.is_none_or(|end| !turns_away(&end.route)).then_some(route)
     }
 }
 
@@ -220,7 +245,7 @@ impl Table {
     /// Creates a table of these routes. Routes that are already in this table keep their counters.
     #[must_use]
     pub fn with_routes(&self, routes: &[Route]) -> Self {
-        let counted: HashMap<_, _> = self.entries.iter().map(|entry| (&entry.route.name, &entry.limited)).collect();
+        let counted: HashMap<_, _> = self.entries.iter().map(|entry| (&entry.route.name, entry)).collect();
         let mut enabled: Vec<&Route> = routes.iter().filter(|route| route.enabled).collect();
         enabled.sort_by_key(|route| route.priority);
         let mut by_listener: HashMap<ListenerName, HostIndexBuilder> = HashMap::new();
@@ -257,11 +282,12 @@ impl Table {
                 add(&mut all_listeners);
             }
             let seed = xxhash_rust::xxh3::xxh3_64(route.name.as_str().as_bytes());
-            let limited = counted.get(&route.name).map(|limited| Arc::clone(limited)).unwrap_or_default();
+            let counters = counted.get(&route.name).map(|of| (Arc::clone(&of.limited), Arc::clone(&of.site_counts)));
+            let (limited, site_counts) = counters.unwrap_or_default();
             let checks = checks.add(when, conditions_checked_by_index(route, indexed), seed);
             let (is_passthrough, is_random) = (route.then.is_passthrough(), when.is_random());
             headers.push(RouteHeader { checks, ends: route.then.end.is_some(), is_passthrough, is_random });
-            entries.push(Arc::new(RouteEntry { route: route.clone(), seed, limited }));
+            entries.push(Arc::new(RouteEntry { route: route.clone(), seed, limited, site_counts }));
         }
         Self {
             entries: entries.into(),

@@ -196,6 +196,7 @@ impl<'a> ClientConnection<'a> {
     async fn reject_unreadable_request(&mut self, reply: StatusReply) {
         // A reply to HEAD would have no body, and the rest of the head may be invalid too.
         self.exchange.request.method = Method::Get;
+        self.exchange.timeline.is_unreadable = true;
         Box::pin(send_reply(self, Reply::Last(reply))).await;
         access_log_record::record_unreadable_request(&self.context, &mut self.exchange);
         self.close().await;

@@ -169,7 +169,7 @@ async fn handle_stream(connection: &mut ClientConnection<'_>) -> ConnectionActio
     };
     if let Err(refusal) = parsed {
         increment(&context.listener.counts.requests_refused);
-        exchange.began = sys::now();
+        (exchange.began, exchange.timeline.is_unreadable) = (sys::now(), true);
         grpc::begin_call(connection);
         let next = Box::pin(send_reply(connection, Reply::Last(refusal.into()))).await;
         grpc::end_call(&connection.context.listener.counts, &mut connection.exchange);

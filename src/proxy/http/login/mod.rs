@@ -24,6 +24,7 @@ use evenkeel_core::route::path::without_query;
 
 use self::visit::{OWN_PATHS, Visit};
 use super::client_connection::{ClientConnection, ConnectionContext};
+use super::dashboard::{DashboardUser, find_role};
 use super::exchange::Exchange;
 use super::fields::Fields;
 use super::message::RequestHead;
@@ -33,6 +34,7 @@ use super::status_reply::StatusReply;
 use crate::listener_counters::increment;
 
 pub(super) use cookies::remove_own_cookies;
+pub(super) use password::read_form;
 pub(super) use preflight::reduce_to_cors;
 
 /// Returns true if a request is for a path at which logins are finished or ended.
@@ -43,7 +45,7 @@ pub(super) fn is_own_path(request: &RequestHead) -> bool {
 /// Answers a request for a path at which logins are finished or ended.
 pub(super) async fn answer_own_path(connection: &mut ClientConnection<'_>) -> Reply {
     let is_form = &without_query(&connection.exchange.request.target)[OWN_PATHS.len()..] == b"login";
-    let form = if is_form { password::read_form(connection).await } else { None };
+    let form = if is_form { read_form(connection).await } else { None };
     let visit = Visit::new(&connection.context, &connection.exchange);
     if !visit.is_secure {
         return replies::require_https(&visit);
@@ -57,18 +59,30 @@ pub(super) async fn answer_own_path(connection: &mut ClientConnection<'_>) -> Re
 }
 
 /// Applies the logins of all matching routes. If the user may pass, the request has the identity in place of the
-/// secrets.
-pub(super) async fn authenticate(context: &ConnectionContext<'_>, exchange: &mut Exchange) -> ControlFlow<Reply> {
+/// secrets. Returns the user if a route shows the dashboard.
+pub(super) async fn authenticate(
+    context: &ConnectionContext<'_>,
+    exchange: &mut Exchange,
+) -> ControlFlow<Reply, Option<DashboardUser>> {
+    let (of_dashboard, mut dashboard_user) = (exchange.routed.decision.dashboard().map(|route| &route.name), None);
     let (visit, mut passed, mut is_preflight) = (Visit::new(context, exchange), Vec::new(), false);
     for route in exchange.routed.decision.routes() {
         let Some(login) = &route.then.login else { continue };
-        if login.preflight && preflight::is_preflight(visit.request) {
+        let shows_dashboard = of_dashboard == Some(&route.name);
+        if login.preflight && !shows_dashboard && preflight::is_preflight(visit.request) {
             is_preflight = true;
             continue;
         }
         let reply = match identify(&visit, login).await {
             Ok(identity) => {
-                let Some(reason) = identity.find_refusal(login) else {
+                let role = find_role(&route.then, &identity).filter(|_| shows_dashboard);
+                let lacks_role =
+                    (shows_dashboard && role.is_none()).then_some("this user has no role in the dashboard");
+                let Some(reason) = identity.find_refusal(login).or(lacks_role) else {
+                    if let Some(role) = role {
+                        let (name, token) = (identity.name.clone(), visit.sign("dashboard", &identity.name, ""));
+                        dashboard_user = Some(DashboardUser { name, role, token, client: visit.client });
+                    }
                     passed.push((login, identity));
                     continue;
                 };
@@ -78,6 +92,7 @@ pub(super) async fn authenticate(context: &ConnectionContext<'_>, exchange: &mut
             Err(reply) => *reply,
         };
         increment(&context.listener.counts.requests_refused);
+        exchange.timeline.refused_by = Some(route.name.clone());
         return Break(reply);
     }
     exchange.routed.is_preflight = is_preflight;
@@ -99,7 +114,7 @@ pub(super) async fn authenticate(context: &ConnectionContext<'_>, exchange: &mut
             }
         }
     }
-    Continue(())
+    Continue(dashboard_user)
 }
 
 /// Returns the user of a request, or the reply that asks for a login.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use evenkeel_core::login::{CodeVerifier, Identity, LoginAttempt, OidcProvider};
 use evenkeel_core::model::bounds::PROVIDERS_MAX;
-use evenkeel_core::model::{Ipv6Prefix, Login, ProviderName, sanitize_line};
+use evenkeel_core::model::{DashboardRoles, Ipv6Prefix, Login, ProviderName, sanitize_line};
 use evenkeel_core::rate_limit::LimitKey;
 use evenkeel_core::route::path::without_query;
 use evenkeel_core::sys;
@@ -134,8 +134,10 @@ fn session_cookie(visit: &Visit<'_>, pending: &PendingLogin, user: Identity, bin
     };
     let cookie = to_cookie(&session).or_else(|| {
         visit.worker.with_view(|view| {
-            let logins = view.routes().entries().iter().filter_map(|entry| entry.route.then.login.as_ref());
-            session.user.keep_named_groups(&logins.collect::<Vec<_>>());
+            let actions = || view.routes().entries().iter().map(|entry| &entry.route.then);
+            let of_logins = actions().flat_map(|then| &then.login).flat_map(|login| &login.groups);
+            let of_roles = actions().flat_map(|then| &then.dashboard).flat_map(DashboardRoles::names);
+            session.user.keep_named_groups(&of_logins.chain(of_roles).cloned().collect::<Vec<_>>());
         });
         to_cookie(&session)
     });

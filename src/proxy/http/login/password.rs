@@ -59,15 +59,15 @@ pub(super) async fn identify(visit: &Visit<'_>, login: &Login) -> Result<Identit
             session: login.session,
             since_ms: sys::wall_now_ms(),
         };
-        show_form(401, &visit.sign("form", &state, ""), "")
+        show_form((401, reason), &visit.sign("form", &state, ""), "")
     } else {
         // For a request of a page, the browser would show a dialog of its own.
         replies::require_login(visit, if visit.field("sec-fetch-site").is_some() { "Form" } else { BASIC }, reason)
     }))
 }
 
-/// Reads the body of a request, if it is as short as that of the form.
-pub(super) async fn read_form(connection: &mut ClientConnection<'_>) -> Option<Zeroizing<Vec<u8>>> {
+/// Reads the body of a request, if it is as short as that of a form.
+pub(in crate::http) async fn read_form(connection: &mut ClientConnection<'_>) -> Option<Zeroizing<Vec<u8>>> {
     let ClientConnection { context, client, exchange, .. } = connection;
     let request = &mut exchange.request;
     let Length::Counted(length @ ..=FORM_BYTES_MAX) = request.length else { return None };
@@ -111,7 +111,8 @@ pub(super) async fn submit_form(visit: &Visit<'_>, form: &[u8]) -> Reply {
         PasswordError::Blocked(_) => "Too many failed logins. Try again in a minute.",
         PasswordError::Busy => "Too many logins at the same time. Try again.",
     };
-    show_form(StatusReply::for_password(error).status, &signed, &format!("<p role=\"alert\">{alert}</p>"))
+    let StatusReply { status, reason, .. } = StatusReply::for_password(error);
+    show_form((status, reason), &signed, &format!("<p role=\"alert\">{alert}</p>"))
 }
 
 /// Returns false if a page of another site has sent the form, to log the browser in as somebody else.
@@ -121,7 +122,7 @@ fn is_from_same_site(visit: &Visit<'_>) -> bool {
 }
 
 /// Returns the page with the form. `state` has a valid signature, so it has no character that needs escaping.
-fn show_form(status: u16, state: &str, alert: &str) -> Reply {
+fn show_form(status_and_reason: (u16, &'static str), state: &str, alert: &str) -> Reply {
     let html = format!(
         "{alert}<form method=\"post\" action=\"{OWN_PATHS}login\">\
          <input type=\"hidden\" name=\"state\" value=\"{state}\">\
@@ -129,5 +130,5 @@ fn show_form(status: u16, state: &str, alert: &str) -> Reply {
          </label><label>Password<input name=\"password\" type=\"password\" autocomplete=\"current-password\" required>\
          </label><button>Log in</button></form>{KEEP_FRAGMENT}"
     );
-    replies::page(status, "Log in", &html, &[])
+    replies::page_with_reason(status_and_reason, "Log in", &html, &[])
 }

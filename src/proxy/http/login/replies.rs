@@ -27,6 +27,16 @@ const STYLE: &str = ":root{color-scheme:light dark;font:16px/1.5 system-ui,sans-
 
 /// Returns a page with a heading, which is also the reason in the access log, and this HTML.
 pub(super) fn page(status: u16, heading: &'static str, html: &str, cookies: &[String]) -> Reply {
+    page_with_reason((status, heading), heading, html, cookies)
+}
+
+/// Returns a page like [`page`], with another reason for the access log.
+pub(super) fn page_with_reason(
+    (status, reason): (u16, &'static str),
+    heading: &str,
+    html: &str,
+    cookies: &[String],
+) -> Reply {
     let mut fields = Fields::default();
     fields.push(b"Content-Type", b"text/html; charset=utf-8");
     fields.push(b"Content-Security-Policy", POLICY.as_bytes());
@@ -38,7 +48,7 @@ pub(super) fn page(status: u16, heading: &'static str, html: &str, cookies: &[St
         "<!doctype html>\n<html lang=\"en\"><meta name=\"viewport\" content=\"width=device-width\">\
          <title>{heading}</title><style>{STYLE}</style><main><h1>{heading}</h1>{html}</main></html>\n"
     );
-    with_cookies(AuthorizationResponse { status, fields, body: body.into(), reason: heading }, cookies)
+    with_cookies(AuthorizationResponse { status, fields, body: body.into(), reason }, cookies)
 }
 
 /// Returns a page that says why a login has not worked, and offers another try at the start page.
@@ -85,7 +95,7 @@ pub(super) fn forbid(visit: &Visit<'_>, user: &Identity, reason: &'static str) -
         let html = format!(
             "<p>You are logged in as {name}, but {reason}.</p><p><a href=\"{OWN_PATHS}logout\">Log out</a></p>"
         );
-        return page(403, "No access", &html, &[]);
+        return page_with_reason((403, reason), "No access", &html, &[]);
     }
     StatusReply { status: 403, reason, retry_after_s: None }.into()
 }

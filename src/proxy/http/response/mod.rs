@@ -12,6 +12,7 @@ use super::body::Encoder;
 use super::body_reader::drain_body;
 use super::client_connection::{ClientConnection, ConnectionAction, ConnectionContext};
 use super::exchange::{Exchange, UpstreamRequest, count_response};
+use super::failure_record::{record_failed_body, record_response};
 use super::forward::ResponsePlan;
 use super::grpc;
 use super::h1::error::ProtocolError;
@@ -32,6 +33,7 @@ pub(super) async fn forward_response(
     UpstreamRequest { picked, connection: node, upload_broken }: UpstreamRequest,
 ) -> Result<ConnectionAction, Reply> {
     let ClientConnection { context, exchange, .. } = &mut *connection;
+    record_response(context, exchange, &picked);
     let upload_open = !exchange.upload.is_done();
     // A client that waits for 100 (Continue) and gets a final response may send its body or not.
     let may_persist = exchange.request.persistent
@@ -51,7 +53,8 @@ pub(super) async fn forward_response(
         let mut forwarder = ResponseForwarder::new(connection, &mut upstream, now, !cut_shows);
         (forwarder.run().await, forwarder.progressed, forwarder.client_ended)
     };
-    count_response(grpc::status_for_node(&connection.exchange), &upstream.picked);
+    let status = grpc::status_for_node(&connection.exchange);
+    count_response(status, &upstream.picked);
     count_bytes(&connection.context, &connection.exchange, &upstream.picked);
     if client_ended {
         connection.end_after_pipelined_requests();
@@ -61,6 +64,10 @@ pub(super) async fn forward_response(
         ForwardingResult::Whole => {
             upstream.release(&connection.context, &connection.exchange, ended);
             grpc::record_status(&mut connection.exchange);
+            if status != connection.exchange.response.status {
+                let failure = (status, "the gRPC call ended with a server error");
+                record_failed_body(&connection.context, &mut connection.exchange, &upstream.picked, failure);
+            }
             return Ok(finish_request(connection, plan).await);
         }
         ForwardingResult::Cut(error) => {
@@ -100,16 +107,21 @@ pub(super) async fn forward_response(
                 let counts = &upstream.picked.node().live.counts;
                 increment(&counts.timeouts);
                 counts.count_incomplete_response(exchange.response.status);
+                let failure = (status, "the node stopped in the middle of its response");
+                record_failed_body(&connection.context, &mut connection.exchange, &upstream.picked, failure);
             }
-            if exchange.grpc.is_none() {
+            if connection.exchange.grpc.is_none() {
                 return Ok(ConnectionAction::Abort);
             }
             StatusReply::IDLE
         }
     };
     if connection.exchange.download.bytes_written() == 0 || connection.exchange.grpc.is_some() {
-        connection.exchange.record_failed_node(&upstream.picked, None);
+        connection.exchange.timeline.record_failure(&upstream.picked, error.reason);
         return Err(Reply::Last(error));
+    }
+    if error.is_failure() {
+        record_failed_body(&connection.context, &mut connection.exchange, &upstream.picked, (status, error.reason));
     }
     Ok(if cut_shows { ConnectionAction::Close } else { ConnectionAction::Abort })
 }

@@ -170,7 +170,7 @@ mod tests {
             [(None, "Allow: GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS"), (Some(&edits), "Allow: GET")]
         {
             let reply = LocalReply::Status(StatusReply::for_blocked_request(405));
-            let message = reply.encode(&request, true, &crate::ErrorPages::default(), ("", edits));
+            let message = reply.encode(&request, true, (&crate::ErrorPages::default(), None), ("", edits));
             let written = String::from_utf8_lossy(message.head());
             let lines: Vec<&str> = written.lines().filter(|line| line.starts_with("Allow: ")).collect();
             assert_eq!(lines, [allowed]);

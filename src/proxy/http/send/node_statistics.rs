@@ -11,6 +11,9 @@ use crate::listener_counters::increment;
 impl RequestSender<'_, '_> {
     /// Updates the statistics of the node and the state of the client connection.
     pub(super) fn record_result(&mut self, sent: &SendResult) {
+        let now = sys::now();
+        let sent_at = if let UploadState::Ended(ended) = self.upload { ended } else { now };
+        self.connection.exchange.timeline.record_times([self.started, sent_at, now]);
         if self.client_ended {
             self.connection.end_after_pipelined_requests();
         }
@@ -30,7 +33,6 @@ impl RequestSender<'_, '_> {
         }
         match (sent, &self.upload) {
             (SendResult::Answered, UploadState::Ended(ended)) => {
-                let now = sys::now();
                 let time = now.saturating_duration_since(*ended);
                 node.live.record_response_time(grpc::status_for_node(&self.connection.exchange), time);
                 node.live.note_response(*ended, now);
@@ -38,15 +40,14 @@ impl RequestSender<'_, '_> {
             }
             // The response came before the end of the upload, so its time says nothing about the node.
             (SendResult::Answered | SendResult::Switched, _) => {
-                let now = sys::now();
                 node.live.note_response(now, now);
             }
-            (SendResult::ClientGone, _) if !self.client_ended => self.count_failure_if_hanging(sys::now()),
+            (SendResult::ClientGone, _) if !self.client_ended => self.count_failure_if_hanging(now),
             (SendResult::Silent(..), _) => {
                 increment(&node.live.counts.timeouts);
                 increment(&node.live.counts.taken_over);
                 if let Some(silence) = &self.silence {
-                    silence.record_retry(sys::now(), &node.live);
+                    silence.record_retry(now, &node.live);
                 }
             }
             (SendResult::Failed(failure, _), _) if self.is_node_failure(*failure) => {

@@ -29,7 +29,7 @@ use super::body::Decoder;
 use super::body_reader::drain_body;
 use super::client_connection::{ClientConnection, ConnectionContext};
 use super::exchange::{Exchange, UpstreamRequest};
-use super::failed_at::FailedAt;
+use super::failure_record;
 use super::hedging::HedgedRequests;
 use super::message::{Length, Method, ResponseHead};
 use super::pick_inputs::PickInputs;
@@ -74,11 +74,14 @@ pub(super) async fn forward_with_retries(
         None => match request.pick_node(connection).await {
             Some(Ok(picked)) => picked,
             Some(Err(none)) => {
-                connection.exchange.failed_at = Some(FailedAt::pool(&target.pool));
+                connection.exchange.timeline.record_no_node(&target.pool, none.describe());
                 // Nothing was sent, as after a failed attempt to connect.
                 return PoolOutcome::Failed(AttemptError::Connect, reply_for_pick_error(none));
             }
-            None => return PoolOutcome::Reply(Reply::ClientGone),
+            None => {
+                connection.exchange.timeline.record_no_node(&target.pool, "the request waited in the queue");
+                return PoolOutcome::Reply(Reply::ClientGone);
+            }
         },
     };
     if picked.pool().live.has_hanging_nodes() {
@@ -109,6 +112,7 @@ async fn try_node(
 ) -> NextAttempt {
     let (worker, exchange) = (connection.context.worker, &mut connection.exchange);
     access_log_record::record_attempt(worker, exchange, &picked, request.attempts.repeated_attempts());
+    exchange.timeline.begin_attempt();
     let is_http2 = exchange.request.goes_over_http2(&picked.pool().pool);
     let needs = ConnectionNeeds {
         is_http2,
@@ -150,6 +154,7 @@ async fn try_node(
         }
         SendResult::Silent(received_at, next, permit) => {
             connection.exchange.record(|note| note.record_failed_attempt(StatusReply::SILENT.reason));
+            connection.exchange.timeline.record_failure(&upstream.picked, StatusReply::SILENT.reason);
             connection.exchange.stop_upload(&mut connection.client);
             request.attempts.record_retry_after_silence(&upstream.picked, permit);
             request.fresh_only = false;
@@ -164,7 +169,7 @@ async fn try_node(
                 let error = ConnectError::from_carrier(refusal, upstream.picked.pool().pool.connect_timeout);
                 return Box::pin(request.decide_after_connect_error(connection, upstream.picked, error)).await;
             }
-            connection.exchange.record_failed_node(&upstream.picked, None);
+            connection.exchange.timeline.record_failure(&upstream.picked, reply.reason);
             return Box::pin(request.decide_after_failure(connection, upstream.picked, failure, reply)).await;
         }
         SendResult::Switched => {
@@ -172,7 +177,12 @@ async fn try_node(
             Reply::Node(upstream)
         }
         SendResult::ClientFault(reply) => Reply::Last(reply),
-        SendResult::ClientGone => Reply::ClientGone,
+        SendResult::ClientGone => {
+            if failure_record::is_slow(&connection.context, &connection.exchange, &upstream.picked) {
+                connection.exchange.timeline.record_failure(&upstream.picked, "no response yet");
+            }
+            Reply::ClientGone
+        }
     };
     Break(PoolOutcome::Reply(reply))
 }

@@ -178,7 +178,7 @@ impl<'w> PendingRequest<'w> {
         error: ConnectError,
     ) -> NextAttempt {
         report_connect_failure(connection.context.worker, connection.context.listener, &picked, &error);
-        connection.exchange.record_failed_node(&picked, Some(error.to_string()));
+        connection.exchange.timeline.record_failure(&picked, error.to_string());
         // Nothing of the request was sent, and another peer may reach the node.
         if matches!(error, ConnectError::Path(CarryError::Lost)) && self.take_other_path(&picked) {
             return Continue(picked);

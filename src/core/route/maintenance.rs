@@ -1,0 +1,56 @@
+//! The hosts that are in maintenance, and the requests that this concerns.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use serde::{Deserialize, Serialize};
+
+use super::{RouteDecision, host_of, matches_pattern};
+use crate::model::Cidr;
+
+/// A period in which a host responds with 503.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Maintenance {
+    /// The first host of a site, which stands for all of its hosts, or a host that belongs to no site.
+    pub host: String,
+    /// The beginning, in milliseconds since 1970.
+    pub since_ms: u64,
+    /// The end, in milliseconds since 1970.
+    pub until_ms: u64,
+    /// Clients whose requests pass.
+    pub allow: Vec<Cidr>,
+    /// The user who has begun it.
+    pub by: String,
+}
+
+/// The periods of maintenance, including some that have just ended. All clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct MaintenanceCell(Arc<ArcSwap<Vec<Maintenance>>>);
+
+impl MaintenanceCell {
+    /// Replaces all periods.
+    pub fn set(&self, periods: Vec<Maintenance>) {
+        self.0.store(Arc::new(periods));
+    }
+
+    /// Returns the milliseconds for which a request with these routes is still refused; `None`: it passes. The clock
+    /// is read only for a host in maintenance.
+    pub fn time_left_ms(
+        &self,
+        (authority, client): (&[u8], IpAddr),
+        decision: &RouteDecision,
+        now_ms: impl Fn() -> u64,
+    ) -> Option<u64> {
+        let concerns = |period: &&Maintenance| match decision.site() {
+            // A wildcard leaves out the hosts of other sites.
+            Some((site, _)) if site.as_str() == period.host => true,
+            Some(_) if period.host.contains('*') => false,
+            _ => matches_pattern(period.host.as_bytes(), host_of(authority), true),
+        };
+        let periods = self.0.load();
+        let closed = periods.iter().filter(concerns).filter(|of| !of.allow.iter().any(|range| range.contains(client)));
+        let left_ms = closed.map(|period| period.until_ms.saturating_sub(now_ms())).max()?;
+        (left_ms > 0 && decision.dashboard().is_none()).then_some(left_ms)
+    }
+}

@@ -1,0 +1,202 @@
+//! The latest failed and slow requests of a peer, in memory. Workers write them without a lock.
+//!
+//! Requests of one kind share a small ring, so a flood replaces only its own kind, and the kinds with the same hash.
+
+use std::collections::HashMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwapOption;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::model::{Catalog, NodeId, Pool, PoolName, RouteName};
+
+const RINGS: usize = 128;
+const RING_LENGTH: usize = 16;
+/// Number of rings over which the clients and paths of one cause are spread.
+const RINGS_PER_CAUSE: u64 = 4;
+/// Time for which a request is kept at least. This limits the work that a flood causes.
+const KEPT_MIN: Duration = Duration::from_secs(1);
+
+/// A request that has failed, was refused, needed another node, or was slow.
+#[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
+pub struct FailedRequest {
+    /// The id that the error page has shown.
+    pub id: String,
+    /// Time at which the request began, in milliseconds since 1970.
+    pub at_ms: u64,
+    /// Address of the client.
+    pub client: IpAddr,
+    /// Empty if the request could not be read, like `host` and `path`.
+    pub method: String,
+    /// The host that the client has asked for.
+    pub host: String,
+    /// The path, without its query.
+    pub path: String,
+    /// First host of the site; `null` if the request belongs to none.
+    pub site: Option<String>,
+    /// The route that has refused the request, or else the one that has chosen its destination.
+    #[schemars(with = "Option<String>")]
+    pub route: Option<RouteName>,
+    /// Status of the response; `null` if the client has disconnected before it.
+    pub status: Option<u16>,
+    /// The reason why the request is listed.
+    pub cause: String,
+    /// Time until the response headers, or until the failure.
+    pub duration_ms: f64,
+    /// The attempts at nodes, in order. The rest of the duration was spent in logins, queues and pauses.
+    pub attempts: Vec<NodeAttempt>,
+}
+
+/// One attempt of a request at a pool.
+#[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
+pub struct NodeAttempt {
+    /// The pool of the node.
+    pub pool: PoolName,
+    /// `null` if the pool had no node for the request.
+    pub node: Option<NodeId>,
+    /// The status of the node, or the error.
+    pub result: String,
+    /// Time for the connection.
+    pub connect_ms: f64,
+    /// Time for sending the request with its body.
+    pub send_ms: f64,
+    /// Time for which the node then had the request.
+    pub wait_ms: f64,
+}
+
+/// The latest failed and slow requests. All clones share them.
+#[derive(Clone, Debug)]
+pub struct FailedRequests(Arc<RequestRings>);
+
+#[derive(Debug)]
+struct RequestRings {
+    rings: Box<[RequestRing]>,
+    /// `response_ms` of `[alerts]`, as the bits of a float.
+    slow_ms: AtomicU64,
+}
+
+#[derive(Debug, Default)]
+struct RequestRing {
+    written: AtomicUsize,
+    slots: [ArcSwapOption<(Instant, FailedRequest)>; RING_LENGTH],
+}
+
+impl FailedRequests {
+    /// Creates an empty list, with the limit for slow requests of this catalog.
+    pub fn new(catalog: &Catalog) -> Self {
+        let rings = std::iter::repeat_with(RequestRing::default).take(RINGS).collect();
+        let requests = Self(Arc::new(RequestRings { rings, slow_ms: AtomicU64::default() }));
+        requests.follow_catalog(catalog);
+        requests
+    }
+
+    /// Takes the limit for slow requests from a new catalog.
+    pub fn follow_catalog(&self, catalog: &Catalog) {
+        self.0.slow_ms.store(catalog.alerts(None).limits.response_ms.unwrap_or(f64::INFINITY).to_bits(), Relaxed);
+    }
+
+    /// Returns true if a response of this pool is slow after this time.
+    pub fn is_slow(&self, pool: &Pool, time: Duration) -> bool {
+        let of_all = || Some(f64::from_bits(self.0.slow_ms.load(Relaxed)));
+        let limit_ms = pool.alerts.as_ref().map_or_else(of_all, |alerts| alerts.limits.response_ms);
+        limit_ms.is_some_and(|limit_ms| time.as_secs_f64() * 1_000.0 > limit_ms)
+    }
+
+    /// Keeps the request that `describe` returns, unless there are too many like it just now. Clients must not be able
+    /// to choose `cause` freely; they may choose `source`.
+    pub fn keep(&self, cause: impl Hash, source: impl Hash, now: Instant, describe: impl FnOnce() -> FailedRequest) {
+        let kind = hash((cause, hash(source) % RINGS_PER_CAUSE));
+        let ring = &self.0.rings[usize::try_from(kind % RINGS as u64).unwrap_or_default()];
+        let oldest = ring.slots[ring.written.load(Relaxed) % RING_LENGTH].load();
+        if oldest.as_ref().is_none_or(|oldest| now >= oldest.0 + KEPT_MIN) {
+            ring.slots[ring.written.fetch_add(1, Relaxed) % RING_LENGTH].store(Some(Arc::new((now, describe()))));
+        }
+    }
+
+    /// Returns requests for which `is_wanted` returns true, as [`select_latest`] chooses them.
+    pub fn latest(&self, count: usize, is_wanted: impl Fn(&FailedRequest) -> bool) -> Vec<FailedRequest> {
+        let kept = self.0.rings.iter().flat_map(|ring| &ring.slots).filter_map(ArcSwapOption::load_full);
+        let wanted = kept.filter(|kept| is_wanted(&kept.1)).collect();
+        select_latest(wanted, count, |kept| &kept.1).iter().map(|kept| kept.1.clone()).collect()
+    }
+}
+
+/// Returns up to `count` requests, the newest first. The causes take turns, so that a frequent one hides no other.
+pub fn select_latest<T>(mut items: Vec<T>, count: usize, request: impl Fn(&T) -> &FailedRequest) -> Vec<T> {
+    let ended_ms = |item: &T| request(item).at_ms as f64 + request(item).duration_ms;
+    items.sort_by(|a, b| ended_ms(b).total_cmp(&ended_ms(a)));
+    let mut seen: HashMap<u64, usize> = HashMap::new();
+    let mut turn_of = |FailedRequest { site, route, status, cause, .. }: &FailedRequest| {
+        *seen.entry(hash((site, route, status, cause))).and_modify(|turn| *turn += 1).or_default()
+    };
+    let mut ranked: Vec<_> = items.into_iter().enumerate().map(|(age, of)| (turn_of(request(&of)), age, of)).collect();
+    ranked.sort_by_key(|(turn, age, _)| (*turn, *age));
+    ranked.truncate(count);
+    ranked.sort_by_key(|(_, age, _)| *age);
+    ranked.into_iter().map(|(.., item)| item).collect()
+}
+
+fn hash(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::model::{AlertLimits, AlertPolicy};
+    use crate::sys;
+
+    fn request(status: u16, at_ms: u64) -> FailedRequest {
+        let fields = json!({
+            "id": "", "at_ms": at_ms, "client": "192.0.2.1", "method": "GET", "host": "a", "path": "/",
+            "status": status, "cause": "", "duration_ms": 0, "attempts": [],
+        });
+        serde_json::from_value(fields).unwrap()
+    }
+
+    #[test]
+    fn a_flood_keeps_its_latest_requests_and_leaves_the_others() {
+        let (requests, start) = (FailedRequests::new(&Catalog::default()), sys::now());
+        requests.keep(502, "/cart", start, || request(502, 0));
+        let mut described = 0;
+        for number in 0..100_000 {
+            requests.keep(429, number, start + Duration::from_micros(100 * number), || {
+                described += 1;
+                request(429, 1 + number / 10)
+            });
+        }
+        let kept = requests.latest(usize::MAX, |_| true);
+        assert_eq!(kept.len(), 4 * RING_LENGTH + 1);
+        let few = requests.latest(3, |_| true);
+        assert_eq!(Vec::from_iter(few.iter().flat_map(|of| of.status)), [429, 429, 502]);
+        assert!(few[1].at_ms > 9_000, "{few:?}");
+        assert_eq!(described, 10 * 4 * RING_LENGTH, "each ring is written once a second");
+    }
+
+    #[test]
+    fn the_limit_of_a_pool_replaces_that_of_the_catalog() {
+        let requests = FailedRequests::new(&Catalog::default());
+        for (of_pool, ms, expected) in [
+            (None, 500, false),
+            (None, 501, true),
+            (Some(Some(50.0)), 51, true),
+            (Some(Some(2_000.0)), 1_000, false),
+            (Some(None), 60_000, false),
+        ] {
+            let limits = |response_ms| AlertLimits { response_ms, ..AlertLimits::default() };
+            let alerts = of_pool.map(|ms| Arc::new(AlertPolicy { limits: limits(ms), ..AlertPolicy::default() }));
+            let pool = Pool { alerts, ..Pool::new("web".parse().unwrap()) };
+            assert_eq!(requests.is_slow(&pool, Duration::from_millis(ms)), expected, "{of_pool:?} {ms}");
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! Passes the requests of a site that shows the dashboard to the API of the same process, together with their user.
+//! No header and no socket is involved, so no client can claim an identity.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwapOption;
+use bytes::Bytes;
+use evenkeel_core::login::{Identity, is_named_in};
+use evenkeel_core::model::{Actions, TextPattern};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+
+use super::client_connection::ClientConnection;
+use super::fields::Fields;
+use super::local_reply::{AuthorizationResponse, LocalReply};
+use super::login::read_form;
+use super::message::{Length, Method, RequestHead};
+use super::reply::Reply;
+use super::status_reply::StatusReply;
+
+/// The headers that the dashboard gets, beside `Host`. It must not see the credentials of API users.
+const PASSED_FIELDS: [&str; 3] = ["content-type", "origin", "sec-fetch-site"];
+/// Time limit for a page, which is above that of the dashboard itself.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
+const UNAVAILABLE: StatusReply =
+    StatusReply { status: 503, reason: "the dashboard is unavailable at this peer", retry_after_s: Some(1) };
+
+/// The queue of the dashboard; empty while the peer has no API.
+pub type DashboardQueue = Arc<ArcSwapOption<mpsc::Sender<DashboardRequest>>>;
+
+/// A request for the dashboard.
+#[derive(Debug)]
+pub struct DashboardRequest {
+    /// The request with its whole body.
+    pub request: http::Request<Vec<u8>>,
+    /// The user who has passed the login of the site.
+    pub user: DashboardUser,
+    /// Receives the whole response.
+    pub reply: oneshot::Sender<http::Response<Bytes>>,
+}
+
+/// A user who may see the dashboard.
+#[derive(Clone, Debug)]
+pub struct DashboardUser {
+    /// The name of the user.
+    pub name: String,
+    /// The highest role of the user.
+    pub role: DashboardRole,
+    /// A token for the forms of this user, which is the same at all peers.
+    pub token: String,
+    /// The address of the browser.
+    pub client: IpAddr,
+}
+
+/// The role of a user in the dashboard.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[expect(missing_docs, reason = "these are the roles of the API")]
+pub enum DashboardRole {
+    Admin,
+    Operator,
+    Viewer,
+}
+
+/// Returns the highest role that a route gives to the user of its login.
+pub(super) fn find_role(then: &Actions, user: &Identity) -> Option<DashboardRole> {
+    let (roles, login) = then.dashboard.as_ref().zip(then.login.as_ref())?;
+    let is_named = |names: &[TextPattern]| match login.oidc {
+        Some(_) => user.groups.iter().any(|group| is_named_in(group, names)),
+        None => is_named_in(&user.name, names),
+    };
+    let all = [
+        (DashboardRole::Admin, &roles.admins),
+        (DashboardRole::Operator, &roles.operators),
+        (DashboardRole::Viewer, &roles.viewers),
+    ];
+    all.into_iter().find(|(_, names)| is_named(names)).map(|(role, _)| role)
+}
+
+/// Returns the response of the dashboard to the current request.
+pub(super) async fn show(connection: &mut ClientConnection<'_>, user: DashboardUser) -> Reply {
+    let body = match connection.exchange.request.length {
+        Length::None => Vec::new(),
+        _ => match read_form(connection).await {
+            Some(form) => form.to_vec(),
+            None => return Reply::Last(StatusReply::BODY_TOO_LARGE),
+        },
+    };
+    let Ok(request) = convert_request(&connection.exchange.request, body) else { return StatusReply::NO_FILE.into() };
+    let ((reply, response), queue) = (oneshot::channel(), connection.context.worker.shared.dashboard.load_full());
+    if queue.is_none_or(|queue| queue.try_send(DashboardRequest { request, user, reply }).is_err()) {
+        return UNAVAILABLE.into();
+    }
+    let Ok(Ok(response)) = timeout(RESPONSE_TIMEOUT, response).await else { return UNAVAILABLE.into() };
+    let mut fields = Fields::default();
+    for (name, value) in response.headers().iter().filter(|(name, _)| *name != http::header::CONTENT_LENGTH) {
+        fields.push(name.as_str().as_bytes(), value.as_bytes());
+    }
+    let (status, body) = (response.status().as_u16(), response.body().to_vec());
+    Reply::Local(LocalReply::Checked(AuthorizationResponse { status, fields, body, reason: "page of the dashboard" }))
+}
+
+fn convert_request(head: &RequestHead, body: Vec<u8>) -> http::Result<http::Request<Vec<u8>>> {
+    // The reply needs the length of the body, and leaves the body out itself.
+    let method = if head.method == Method::Head { b"GET" } else { head.method.as_bytes() };
+    let request = http::Request::builder().method(method).uri(&head.target[..]).header("host", &head.authority[..]);
+    let passed = PASSED_FIELDS.into_iter().filter_map(|name| Some((name, head.fields.first_value(name.as_bytes())?)));
+    passed.fold(request, |request, (name, value)| request.header(name, value)).body(body)
+}

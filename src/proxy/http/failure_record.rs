@@ -1,0 +1,120 @@
+//! Decides which requests `evenkeel requests` lists, describes them, and counts the errors of sites.
+
+use evenkeel_core::model::sanitize_line;
+use evenkeel_core::route::{host_of, path};
+use evenkeel_core::sys;
+use evenkeel_core::telemetry::failed_requests::{FailedRequest, NodeAttempt};
+use evenkeel_core::view::PickedNode;
+
+use super::client_connection::ConnectionContext;
+use super::exchange::Exchange;
+use super::local_reply::LocalReply;
+use super::timeline::ms_between;
+use crate::listener_counters::increment;
+
+/// Maximum length of a path or a host that is kept.
+const TEXT_BYTES_MAX: usize = 256;
+
+/// Returns true if the current attempt has responded too late for its pool, or has not responded for that long.
+pub(super) fn is_slow(context: &ConnectionContext<'_>, exchange: &Exchange, picked: &PickedNode) -> bool {
+    context.worker.shared.failed_requests.is_slow(&picked.pool().pool, exchange.timeline.response_time(exchange.began))
+}
+
+/// Lists a request whose node has sent the head of its response, if that is an error or late, or if another node has
+/// failed before.
+pub(super) fn record_response(context: &ConnectionContext<'_>, exchange: &mut Exchange, picked: &PickedNode) {
+    let status = exchange.response.status;
+    // A second attempt at the same node follows an idle connection that the node has closed, which is no fault.
+    let is_retried = exchange.timeline.failed.iter().any(|of| of.node.as_ref() != Some(&picked.node().node.id));
+    let cause = match status {
+        500.. => "the node responded with an error",
+        _ if is_retried => "another node had to respond",
+        _ if is_slow(context, exchange, picked) => "the response was slow",
+        _ => return,
+    };
+    count_error(exchange, status >= 500);
+    keep(context, exchange, (Some(status), cause), Some(picked));
+}
+
+/// Lists a request whose response has failed after its head.
+pub(super) fn record_failed_body(
+    context: &ConnectionContext<'_>,
+    exchange: &mut Exchange,
+    picked: &PickedNode,
+    (status, cause): (u16, &'static str),
+) {
+    count_error(exchange, true);
+    keep(context, exchange, (Some(status), cause), Some(picked));
+}
+
+/// Lists a request to which this peer responds with an error, and returns the id for the error page.
+pub(super) fn record_local_reply(
+    context: &ConnectionContext<'_>,
+    exchange: &mut Exchange,
+    reply: &LocalReply,
+) -> Option<String> {
+    let status = match reply {
+        LocalReply::Grpc(..) => 504,
+        // This is the health of the peer.
+        LocalReply::Fixed(_) if exchange.routed.decision.end.is_none() => return None,
+        _ => Some(reply.status()).filter(|status| *status >= 400)?,
+    };
+    count_error(exchange, status >= 500 && !matches!(reply, LocalReply::Status(of) if of.is_maintenance()));
+    keep(context, exchange, (Some(status), reply.reason()), None)
+}
+
+/// Lists a request whose client has disconnected, if it has waited too long or an attempt has failed.
+pub(super) fn record_disconnect(context: &ConnectionContext<'_>, exchange: &Exchange) {
+    if !exchange.timeline.failed.is_empty() {
+        keep(context, exchange, (None, "the client disconnected before the response"), None);
+    }
+}
+
+fn count_error(Exchange { routed, timeline, .. }: &mut Exchange, is_error: bool) {
+    if let Some((_, counts)) = routed.decision.site().filter(|_| is_error && !timeline.is_counted) {
+        increment(&counts.errors);
+        timeline.is_counted = true;
+    }
+}
+
+/// Returns the id of the request; `None`: it is not kept. `responding` is the node whose response the client gets.
+#[cold]
+fn keep(
+    context: &ConnectionContext<'_>,
+    exchange: &Exchange,
+    (status, cause): (Option<u16>, &'static str),
+    responding: Option<&PickedNode>,
+) -> Option<String> {
+    let Exchange { request, response, routed, timeline, began, .. } = exchange;
+    let client = if routed.client.is_unspecified() { context.origin.client.ip() } else { routed.client };
+    let route = timeline.refused_by.as_ref().or(routed.decision.end.as_ref().map(|entry| &entry.route.name));
+    let (site, path) = (routed.decision.site().map(|(site, _)| site), path::without_query(&request.target));
+    let text = |bytes: &[u8]| match timeline.is_unreadable {
+        true => String::new(),
+        false => sanitize_line(&String::from_utf8_lossy(&bytes[..bytes.len().min(TEXT_BYTES_MAX)])),
+    };
+    let (now, mut id) = (sys::now(), None);
+    let describe = || {
+        let began = if timeline.is_unreadable { now } else { *began };
+        let last = responding.map(|node| timeline.describe_attempt(node, format!("status {}", response.status)));
+        let attempts: Vec<NodeAttempt> = timeline.failed.iter().cloned().chain(last).collect();
+        let elapsed = now.saturating_duration_since(began).as_millis();
+        FailedRequest {
+            id: id.insert(format!("{:012x}", context.worker.rng.borrow_mut().bits() >> 16)).clone(),
+            at_ms: sys::wall_now_ms().saturating_sub(u64::try_from(elapsed).unwrap_or_default()),
+            client: client.to_canonical(),
+            method: text(request.method.as_bytes()),
+            host: text(host_of(&request.authority)).to_ascii_lowercase(),
+            path: text(path),
+            site: site.map(ToString::to_string),
+            route: route.cloned(),
+            status,
+            cause: cause.to_owned(),
+            duration_ms: ms_between(began, now),
+            attempts,
+        }
+    };
+    let listener = &context.listener.settings().name;
+    context.worker.shared.failed_requests.keep((listener, site, route, status, cause), (client, path), now, describe);
+    id
+}
