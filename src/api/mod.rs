@@ -16,6 +16,7 @@
 pub mod access;
 pub(crate) mod addresses;
 pub(crate) mod alerts;
+pub(crate) mod backup;
 pub(crate) mod bans;
 pub(crate) mod catalog;
 pub(crate) mod certificates;
@@ -33,6 +34,7 @@ pub(crate) mod health;
 pub(crate) mod history;
 pub(crate) mod instances;
 pub(crate) mod listeners;
+pub(crate) mod maintenance;
 pub(crate) mod membership;
 pub(crate) mod metrics;
 pub(crate) mod nodes;
@@ -46,10 +48,12 @@ pub(crate) mod peers;
 pub(crate) mod pools;
 pub(crate) mod problems;
 pub(crate) mod reports;
+pub(crate) mod requests;
 pub(crate) mod restart;
 #[cfg(feature = "dashboard")]
 pub(crate) mod routes;
 pub(crate) mod server;
+pub(crate) mod sites;
 pub(crate) mod speed_tests;
 pub(crate) mod subjects;
 #[cfg(feature = "top")]

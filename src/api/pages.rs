@@ -4,12 +4,17 @@ use axum::Router;
 use axum::routing::get;
 
 use super::dashboard::{Action, Dashboard};
-use super::{catalog, certificates, events, explain, failover, listeners, nodes, overview, peers, pools, routes};
+use super::{
+    catalog, certificates, events, explain, failover, listeners, maintenance, nodes, overview, peers, pools, requests,
+    routes, sites,
+};
 
 /// Returns the pages of the dashboard.
 pub(crate) fn pages() -> Router<Dashboard> {
     Router::new()
         .route("/ui/", get(overview::show))
+        .route("/ui/requests", get(requests::page::show))
+        .route("/ui/sites/{site}", get(sites::page::show))
         .route("/ui/nodes", get(nodes::list_page::show))
         .route("/ui/nodes/{node}", get(nodes::page::show))
         .route("/ui/pools/{pool}", get(pools::page::show_pool))
@@ -25,5 +30,10 @@ pub(crate) fn pages() -> Router<Dashboard> {
 }
 
 /// The actions that users can start in the dashboard.
-pub(crate) static ACTIONS: [&[Action]; 4] =
-    [&nodes::actions::ALL, &failover::actions::ALL, &certificates::page::ACTIONS, &[catalog::page::ROLLBACK]];
+pub(crate) static ACTIONS: [&[Action]; 5] = [
+    &maintenance::actions::ALL,
+    &nodes::actions::ALL,
+    &failover::actions::ALL,
+    &certificates::page::ACTIONS,
+    &[catalog::page::ROLLBACK],
+];

@@ -4,8 +4,9 @@
 use super::access::gate::RequiredAccess;
 use super::operation::Endpoint;
 use super::{
-    addresses, alerts, bans, catalog, certificates, compat, dns, election, events, explain, failover, health, history,
-    instances, membership, metrics, nodes, openapi, peers, pools, problems, reports, restart, speed_tests, users,
+    addresses, alerts, backup, bans, catalog, certificates, compat, dns, election, events, explain, failover, health,
+    history, instances, maintenance, membership, metrics, nodes, openapi, peers, pools, problems, reports, requests,
+    restart, sites, speed_tests, users,
 };
 
 /// Returns all operations of the API.
@@ -19,11 +20,15 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         election::endpoints,
         membership::endpoints,
         catalog::endpoints,
+        backup::endpoints,
+        sites::endpoints,
+        maintenance::endpoints,
         pools::endpoints,
         nodes::endpoints,
         instances::endpoints,
         failover::endpoints,
         explain::endpoints,
+        requests::endpoints,
         dns::endpoints,
         addresses::endpoints,
         bans::endpoints,

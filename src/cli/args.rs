@@ -9,6 +9,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches, Parser};
 
 use super::commands::Command;
+use super::help;
 use crate::api::client::error::USAGE;
 use crate::api::client::parse_interval;
 
@@ -23,8 +24,9 @@ pub(super) struct CommandLine {
 }
 
 /// Commands that support `--watch`: they show the current state and change nothing.
-const WATCHABLE: [&str; 23] = [
+const WATCHABLE: [&str; 24] = [
     "status",
+    "sites",
     "pools",
     "nodes",
     "peers",
@@ -51,11 +53,17 @@ const WATCHABLE: [&str; 23] = [
 
 /// Parses the command line. The error is a text to print: the help, the version, or a usage error.
 pub(super) fn parse(args: Vec<OsString>) -> Result<CommandLine, clap::Error> {
-    let (watch_tip, is_run) = (watch_tip(&args), args.get(1).is_some_and(|name| name == "run"));
-    let mut matches = command().try_get_matches_from(args).map_err(|error| {
+    let first = args.get(1).and_then(|word| word.to_str()).map(str::to_owned);
+    let (watch_tip, is_run) = (watch_tip(&args), first.as_deref() == Some("run"));
+    let is_long_help = args.iter().any(|arg| arg == "--help" || arg == "help");
+    let mut matches = help::with_groups(command(), is_long_help).try_get_matches_from(args).map_err(|error| {
         let mut error = with_usage_of_help(explain_number_error(error));
         let tip = watch_tip.or_else(|| settings_file_tip(&error).filter(|_| is_run));
         if let Some(tip) = tip.filter(|_| error.kind() == ErrorKind::UnknownArgument) {
+            error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+        }
+        if let Some(tip) = first.as_deref().and_then(help::tip_for_guess) {
+            error.remove(ContextKind::SuggestedSubcommand);
             error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
         }
         error
@@ -164,14 +172,12 @@ Examples:
   evenkeel demo                                # run a demo cluster, with commands to try
   evenkeel check evenkeel.toml                 # list the errors of a settings file
   evenkeel run --config evenkeel.toml          # run a peer
-  evenkeel status                              # show the status of the peer and its cluster
-  evenkeel peers                               # list the peers of the cluster
-  evenkeel nodes --pool web                    # list the nodes of one pool
-  evenkeel nodes --watch                       # refresh the list of nodes every 2 seconds
-  evenkeel apply evenkeel.toml                 # update the catalog of the cluster from a file
+  evenkeel apply catalog.toml                  # update the sites of the cluster from a file
+  evenkeel health                              # list what is wrong, and what to do
+  evenkeel requests --status 5xx               # show why requests have failed
   evenkeel explain http://shop.example/cart    # show how a request would be routed, and why
-  evenkeel drain web-1 --timeout 30s           # take a node out of service
-  evenkeel speed-test run --all                # measure the speed of every node
+  evenkeel deploy web -- ./update.sh           # update the nodes of a pool one by one
+  evenkeel nodes --watch                       # refresh the list of nodes every 2 seconds
   evenkeel nodes --json | jq '.items[].id'     # print JSON, for scripts
 
 Exit codes: 0 success, 1 failure, 64 invalid usage or settings. `evenkeel health` has its own.";
@@ -212,6 +218,21 @@ mod tests {
         let mut seen = 0;
         check(&command(), &mut seen);
         assert!(seen > 20, "only {seen} examples were found");
+    }
+
+    #[test]
+    fn the_short_help_fits_on_one_screen_and_guesses_lead_to_their_command() {
+        let output = |line: &str| parse(line.split(' ').map(OsString::from).collect()).unwrap_err().to_string();
+        for line in ["evenkeel", "evenkeel -h"] {
+            let help = output(line);
+            assert!(help.lines().count() <= 24 && help.lines().all(|line| line.len() <= 100), "{help}");
+            assert!(help.contains("Every day:\n  health ") && help.contains(" dashboard-setup "), "{help}");
+        }
+        assert!(output("evenkeel --help").contains("\n  dashboard-setup  Create a certificate"));
+        for (guess, command) in [("logs", "requests"), ("undo", "catalog rollback"), ("certs", "certificates")] {
+            let error = output(&format!("evenkeel {guess} -f"));
+            assert!(error.contains(&format!("`evenkeel {command}")) && !error.contains("similar"), "{error}");
+        }
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! All commands, in the order of the help. Those for a running peer are in the folders of their subjects, in `api/`.
+//! All commands. `help.rs` has their groups. Those for a running peer are in the folders of their subjects, in `api/`.
 
 use clap::Subcommand;
 
@@ -17,8 +17,8 @@ use crate::api::client::error::CliError;
 use crate::api::client::transport::block_on;
 use crate::api::client::{OperationArgs, PoolArgs, RequestArgs};
 use crate::api::{
-    addresses, alerts, bans, catalog, certificates, election, events, explain, failover, health, history, instances,
-    membership, nodes, peers, pools, reports, restart, speed_tests, users,
+    addresses, alerts, backup, bans, catalog, certificates, election, events, explain, failover, health, history,
+    instances, maintenance, membership, nodes, peers, pools, reports, requests, restart, sites, speed_tests, users,
 };
 
 #[derive(Clone, Debug, Subcommand)]
@@ -35,6 +35,8 @@ Not for containers: replace the container instead.")]
     Check(CheckArgs),
     /// Show the status of a peer: listeners, pools and internal components
     Status(PoolArgs),
+    /// List sites with their nodes, certificate and maintenance
+    Sites(RequestArgs),
     /// List pools (groups of nodes) with their state and load
     Pools(PoolArgs),
     /// List nodes (upstream servers) with their state and load
@@ -43,6 +45,16 @@ Not for containers: replace the container instead.")]
     Peers(RequestArgs),
     /// Show how a request would be routed, and why: routes, limits, regions and nodes
     Explain(explain::command::ExplainArgs),
+    /// List the latest failed and slow requests of all peers, with their causes
+    Requests(requests::command::RequestsArgs),
+    /// Update the nodes of a pool one after the other, without a failed request
+    Deploy(nodes::deploy_command::DeployArgs),
+    /// Let a site respond with 503 and a maintenance page for some time
+    Maintenance(maintenance::command::MaintenanceArgs),
+    /// Save the catalog, users, certificates and bans in one file
+    Backup(backup::command::BackupArgs),
+    /// Restore a backup: show the changes, then ask for confirmation
+    Restore(backup::command::RestoreArgs),
     /// Print an invitation with which other machines join the cluster of this one
     Invite(membership::invite::InviteArgs),
     /// Join a cluster with an invitation
@@ -134,6 +146,12 @@ impl Command {
             Self::Nodes(args) => block_on(nodes::command::nodes(args, color)),
             Self::Peers(request) => block_on(peers::command::peers(request, color)),
             Self::Explain(args) => block_on(explain::command::explain(args, color)),
+            Self::Sites(request) => block_on(sites::command::sites(request, color)),
+            Self::Requests(args) => block_on(requests::command::requests(args)),
+            Self::Deploy(args) => block_on(nodes::deploy_command::deploy(args)),
+            Self::Maintenance(args) => block_on(maintenance::command::maintenance(args, color)),
+            Self::Backup(args) => block_on(backup::command::backup(args)),
+            Self::Restore(args) => block_on(backup::command::restore(args)),
             Self::Invite(args) => block_on(membership::invite::invite(args)),
             Self::Join(args) => block_on(membership::join::join(args)),
             Self::Leave(args) => block_on(membership::leave::leave(args)),

@@ -11,9 +11,9 @@ use rcgen::{CertificateParams, DnType, KeyPair, date_time_ymd};
 use zeroize::Zeroizing;
 
 use super::api_user::{parse_user_name, user_section};
-use super::secret_file;
 use crate::api::access::{PasswordHash, UserRole, new_token};
 use crate::api::client::error::CliError;
+use crate::api::client::secret_file;
 
 const USER: &str = "admin";
 /// The names by which clients reach the API through a tunnel.

@@ -8,8 +8,8 @@ use clap::Args;
 use evenkeel_core::keys::{ClusterKey, KeyRing};
 use evenkeel_core::sys::decode_text;
 
-use super::secret_file;
 use crate::api::client::error::CliError;
+use crate::api::client::secret_file;
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\

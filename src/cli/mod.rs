@@ -8,11 +8,11 @@ mod commands;
 mod completions;
 mod dashboard_setup;
 mod demo;
+mod help;
 mod keygen;
 mod man;
 mod passwd;
 mod run;
-mod secret_file;
 mod token;
 
 use std::ffi::OsString;

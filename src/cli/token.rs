@@ -9,9 +9,9 @@ use evenkeel_core::model::PoolName;
 use evenkeel_core::sys;
 
 use super::api_user::{parse_user_name, user_section};
-use super::secret_file;
 use crate::api::access::{UserRole, new_token};
 use crate::api::client::error::CliError;
+use crate::api::client::secret_file;
 use crate::config;
 
 #[derive(Clone, Debug, Args)]

@@ -74,7 +74,7 @@ pub(crate) enum RequiredAccess {
 #[derive(Clone)]
 pub(crate) struct Caller {
     /// Name of the user; `None` if the client needs no login, so that it has full access.
-    pub(crate) user: Option<UserName>,
+    pub(crate) user: Option<String>,
     pub(crate) role: UserRole,
     /// The limits of the role `register`; `None` for other roles.
     pub(crate) registers: Option<RegisterScope>,
@@ -170,12 +170,17 @@ impl Authenticator {
     /// Returns the caller that was authenticated as `user` with these settings; `None`: no login is needed.
     pub(crate) fn create_caller(&self, settings: &Arc<ApiSettings>, user: Option<&User>) -> Caller {
         Caller {
-            user: user.map(|user| user.name.clone()),
+            user: user.map(|user| user.name.to_string()),
             role: user.map_or(UserRole::Admin, |user| user.role),
             registers: user.and_then(|user| user.registers.clone()),
             expires_at: user.and_then(|user| user.expires_at),
             settings: (Arc::clone(settings), Arc::clone(&self.0.settings)),
         }
+    }
+
+    /// Returns the caller for a user of a site that shows the dashboard.
+    pub(crate) fn create_caller_of_site(&self, name: String, role: UserRole) -> Caller {
+        Caller { user: Some(name), role, ..self.create_caller(&self.0.settings.load_full(), None) }
     }
 
     /// Authenticates the sender of a request.
@@ -270,7 +275,7 @@ pub(crate) fn check_expiry(user: &User) -> Result<(), ApiError> {
 pub(crate) struct ChangeRecord {
     method: Method,
     path: String,
-    user: Option<UserName>,
+    user: Option<String>,
     from: ApiClient,
     pub(crate) status: Option<u16>,
 }
@@ -286,7 +291,7 @@ impl ChangeRecord {
 impl Drop for ChangeRecord {
     fn drop(&mut self) {
         let Self { method, path, user, from, status } = self;
-        let user = user.as_ref().map(UserName::as_str);
+        let user = user.as_deref();
         tracing::info!(%method, path, user, %from, status, "Change requested through the API");
     }
 }

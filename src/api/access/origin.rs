@@ -36,10 +36,17 @@ pub(crate) async fn reject_cross_site_requests(
             }
         }
     }
+    check_origin(&request, gate.has_tls())?;
+    Ok(next.run(request).await)
+}
+
+/// Returns an error if a page of another origin has sent the request.
+pub(crate) fn check_origin(request: &Request, has_tls: bool) -> Result<(), ApiError> {
+    let host = host_header(request.headers()).ok_or_else(|| ApiError::foreign_host(None))?;
     let fetch_site = request.headers().get(SEC_FETCH_SITE).map(HeaderValue::as_bytes);
     if let Some(origin) = request.headers().get(header::ORIGIN) {
         let origin = origin.to_str().unwrap_or("?");
-        if !is_same_origin(origin, host, gate.has_tls(), fetch_site) {
+        if !is_same_origin(origin, host, has_tls, fetch_site) {
             return Err(ApiError::foreign_origin(origin));
         }
     }
@@ -50,7 +57,7 @@ pub(crate) async fn reject_cross_site_requests(
     {
         return Err(ApiError::foreign_origin("another origin"));
     }
-    Ok(next.run(request).await)
+    Ok(())
 }
 
 /// Returns true if a page of this origin is one of the API at `host`. `fetch_site`: the value of `Sec-Fetch-Site`.

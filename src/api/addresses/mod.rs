@@ -75,7 +75,7 @@ impl AddressPeerResponse {
 }
 
 /// Groups the claims of all peers by their address.
-fn describe_addresses(reports: &[(PeerId, AddressReport)]) -> Vec<FloatingAddressResponse> {
+pub(crate) fn describe_addresses(reports: &[(PeerId, AddressReport)]) -> Vec<FloatingAddressResponse> {
     let mut by_address: BTreeMap<IpAddr, Vec<(&PeerId, &Claim)>> = BTreeMap::new();
     for (peer, report) in reports {
         report.claims.iter().for_each(|claim| by_address.entry(claim.address).or_default().push((peer, claim)));

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use evenkeel_cluster::catalog::{CatalogDiff, JsonObject, WriteReceipt};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{
     CatalogRequest, ChangeResponse, DiffCatalog, DiffResponse, GetCatalog, GetRevision, ListRevisions, PutCatalog,
@@ -19,14 +19,23 @@ use crate::config::{self, SitePlaces};
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum CatalogCommand {
-    /// Print the catalog as JSON, without runtime state such as drains
-    Show(RequestArgs),
+    /// Print the catalog as JSON or TOML, without runtime state such as drains
+    Show(ShowArgs),
     /// Show what `apply` would change
     Diff(DiffArgs),
     /// List 20 of the last changes: what, when, by whom and through which peer
     History(RevisionArgs),
     /// Roll back to an earlier revision
     Rollback(RollbackArgs),
+}
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct ShowArgs {
+    /// Print a file that `apply` takes; each site is in it as its pools, routes and certificate
+    #[arg(long, conflicts_with = "json")]
+    toml: bool,
+    #[command(flatten)]
+    request: RequestArgs,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -65,7 +74,16 @@ pub(crate) struct RollbackArgs {
 /// Runs `evenkeel catalog` and its subcommands.
 pub(crate) async fn catalog(command: &CatalogCommand, color: bool) -> Result<(), CliError> {
     match command {
-        CatalogCommand::Show(request) => {
+        CatalogCommand::Show(ShowArgs { toml: true, request }) => {
+            let desired = request.api.call(&GetCatalog {}).await?.read_verbatim()?.desired;
+            let hint = "`evenkeel catalog show` prints it as JSON.";
+            let text = toml::to_string(&desired);
+            request.print(
+                &Value::Null,
+                &text.map_err(|error| CliError::new(format_args!("The catalog has no form in TOML: {error}"), hint))?,
+            )
+        }
+        CatalogCommand::Show(ShowArgs { request, .. }) => {
             let reply = request.api.call(&GetCatalog {}).await?;
             let desired = if request.json { None } else { Some(reply.read_verbatim()?.desired) };
             request.print(&reply.json, &format!("{:#}\n", json!(desired)))

@@ -5,6 +5,8 @@ pub(crate) mod command;
 #[cfg(feature = "dashboard")]
 pub(crate) mod page;
 pub(crate) mod resources;
+#[cfg(feature = "dashboard")]
+mod summary;
 pub(crate) mod visible;
 
 use std::sync::Arc;
@@ -41,7 +43,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
 const SHOWN: [&str; 8] = ["revision", "etag", "source", "managed", "behind", "warnings", "file", "as_of"];
 
 #[derive(Deserialize, JsonSchema, Serialize)]
-struct GetCatalog {}
+pub(crate) struct GetCatalog {}
 
 impl Operation for GetCatalog {
     const ROUTE: ApiRoute = ApiRoute::get("/api/v1/catalog", "Get the catalog, and runtime state such as drains");
@@ -78,10 +80,10 @@ impl Operation for GetCatalog {
 
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "Catalog")]
-struct CatalogResponse {
+pub(crate) struct CatalogResponse {
     /// `null` until the cluster has committed a catalog.
     revision: Option<Revision>,
-    etag: Option<Etag>,
+    pub(crate) etag: Option<Etag>,
     /// `cluster`, or `file` until the cluster has committed a catalog.
     source: String,
     /// Pools, regions, servers, routes and policies, with the same keys as in a settings file.
@@ -126,7 +128,7 @@ impl CatalogFileResponse {
 /// The new catalog. The other keys in the response of `GET` are allowed, and ignored.
 #[derive(Deserialize, JsonSchema, Serialize)]
 #[schemars(deny_unknown_fields, rename = "Desired")]
-struct CatalogRequest {
+pub(crate) struct CatalogRequest {
     /// Pools, regions, servers, routes and policies, with the same keys as in a settings file.
     desired: JsonObject,
     #[serde(flatten)]
@@ -135,7 +137,7 @@ struct CatalogRequest {
 }
 
 impl CatalogRequest {
-    fn new(desired: JsonObject) -> Self {
+    pub(crate) fn new(desired: JsonObject) -> Self {
         Self { desired, other: JsonObject::new() }
     }
 
@@ -147,8 +149,8 @@ impl CatalogRequest {
 }
 
 #[derive(Deserialize, JsonSchema, Serialize)]
-struct PutCatalog {
-    body: CatalogRequest,
+pub(crate) struct PutCatalog {
+    pub(crate) body: CatalogRequest,
 }
 
 impl Operation for PutCatalog {
@@ -166,16 +168,16 @@ impl Operation for PutCatalog {
 /// The changes that a write would make, and the warnings about the new catalog.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "Difference")]
-struct DiffResponse {
+pub(crate) struct DiffResponse {
     #[serde(flatten)]
-    difference: CatalogDiff,
+    pub(crate) difference: CatalogDiff,
     #[serde(default)]
-    warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
 }
 
 #[derive(Deserialize, JsonSchema, Serialize)]
-struct DiffCatalog {
-    body: CatalogRequest,
+pub(crate) struct DiffCatalog {
+    pub(crate) body: CatalogRequest,
 }
 
 impl Operation for DiffCatalog {

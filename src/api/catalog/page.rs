@@ -2,20 +2,22 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::Path;
 use axum::response::Response;
-use evenkeel_cluster::catalog::CatalogDiff;
+use evenkeel_cluster::catalog::{CatalogDiff, CatalogHistoryEntry};
 use evenkeel_control::history::HistoryFilter;
 use evenkeel_core::model::{EventKind, PeerId, PlanEvent};
 use maud::{Markup, html};
 
+use super::summary::{RevisionSummaries, summarize_revisions};
 use super::{GetCatalog, GetRevision, RevisionResponse, RollBack};
 use crate::api::dashboard::action_pages::hidden_fields;
 use crate::api::dashboard::cache::EventList;
 use crate::api::dashboard::{
-    Action, PageContext, PageError, RangeLength, SubjectKind, TimeRange, TimeStyle, capitalized, pending_notice,
-    table_head, time_element,
+    Action, Dashboard, PageContext, PageError, RangeLength, SubjectKind, TimeRange, TimeStyle, capitalized,
+    pending_notice, table_head, time_element,
 };
 use crate::api::events::page::missing_peers_notice;
 use crate::api::history::page::range_links;
@@ -73,15 +75,16 @@ pub(crate) async fn show(page: PageContext) -> Response {
     let events: Option<Vec<Arc<EventList>>> = [catalog, plans, refused, tests].into_iter().collect();
     let changes = events.as_deref().map(user_changes);
     let history = dashboard.handles.catalog.history();
-    let revisions: Vec<u64> =
-        history.iter().map(evenkeel_cluster::catalog::CatalogHistoryEntry::change_number).collect();
+    let revisions: Vec<u64> = history.iter().map(CatalogHistoryEntry::change_number).collect();
+    let load = |known| summarize_revisions(dashboard.handles.clone(), known);
+    let summaries = dashboard.revisions.get("", (Duration::from_secs(1), Dashboard::PATIENCE), load).await;
     let content = html! {
         h1 { "Who did what" }
         (range_links(range, &page))
         @match &changes {
             None => (pending_notice("changes")),
             Some(changes) if changes.is_empty() => p { "Nobody changed anything in this period." },
-            Some(changes) => (change_table(changes, &revisions)),
+            Some(changes) => (change_table(changes, &revisions, summaries.as_deref())),
         }
         @if let Some(events) = &events { (omission_notice(events)) }
         p.quiet { "Health checks and speed tests are listed if they were started in a dashboard." }
@@ -101,9 +104,9 @@ fn omission_notice(events: &[Arc<EventList>]) -> Markup {
     }
 }
 
-fn change_table(changes: &[UserChange], revisions: &[u64]) -> Markup {
+fn change_table(changes: &[UserChange], revisions: &[u64], summaries: Option<&RevisionSummaries>) -> Markup {
     html! {
-        div.table {
+        div.table data-pending[summaries.is_none()] {
             table aria-label="Changes by users" {
                 (table_head(&[("Time", None), ("User", None), ("What", None), ("Revision", None)]))
                 tbody {
@@ -111,7 +114,11 @@ fn change_table(changes: &[UserChange], revisions: &[u64]) -> Markup {
                         tr {
                             td { (time_element(change.at_ms, TimeStyle::Full)) }
                             td { (change.by) }
-                            td { (change.what) }
+                            td {
+                                (change.what)
+                                @let lines = summaries.zip(change.revision).and_then(|(all, of)| all.get(&of));
+                                @for line in lines.into_iter().flatten() { span.line.quiet { (line) } }
+                            }
                             td {
                                 @match change.revision {
                                     Some(revision) if revisions.contains(&revision) => {

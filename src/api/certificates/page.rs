@@ -84,7 +84,8 @@ fn table(page: &PageContext, id: &str, last_column: &'static str, certificates: 
     }
 }
 
-fn state_mark(state: &str) -> Markup {
+/// Shows the state of a certificate.
+pub(crate) fn state_mark(state: &str) -> Markup {
     let (class, symbol) = match state {
         "valid" => ("ok", "\u{2713}"),
         "expiring" => ("warning", "!"),

@@ -206,6 +206,21 @@ impl ApiConnection {
         self.send_to_route(request, &O::ROUTE).await.map(Reply::new)
     }
 
+    /// Calls an operation that exists only at the command socket.
+    pub(crate) async fn call_at_command_socket<O: Callable>(
+        &self,
+        operation: &O,
+    ) -> Result<Reply<O::Response>, CliError> {
+        self.try_call(operation).await.map_err(|error| match error {
+            ApiCallError::Rejected(StatusCode::NOT_FOUND | StatusCode::UNAUTHORIZED, _) => CliError::new(
+                "This command works only at the command socket of a peer of this version",
+                "Run it with sudo on the machine of the peer, without --api. A peer that systemd has not started has \
+                 that socket only if RUNTIME_DIRECTORY names a folder for it.",
+            ),
+            error => error.into_cli_error(self, O::ROUTE.path),
+        })
+    }
+
     /// Returns the items of a list that only adds to the output of a command; none if that fails.
     pub(crate) async fn list_if_supported<T: DeserializeOwned>(
         &self,

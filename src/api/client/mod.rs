@@ -9,6 +9,7 @@ pub(crate) mod connection;
 pub(crate) mod contexts;
 pub(crate) mod error;
 pub(crate) mod format;
+pub(crate) mod secret_file;
 pub(crate) mod table;
 pub(crate) mod terminal;
 pub(crate) mod transport;

@@ -20,6 +20,7 @@ use crate::api::operation::{ApiError, ApiRoute, Operation};
 /// A kind of thing that actions are about.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum SubjectKind {
+    Site,
     Node,
     Region,
     Pool,
@@ -31,6 +32,7 @@ pub(crate) enum SubjectKind {
 impl SubjectKind {
     pub(crate) fn name(self) -> &'static str {
         match self {
+            Self::Site => "site",
             Self::Node => "node",
             Self::Region => "region",
             Self::Pool => "pool",
@@ -42,6 +44,7 @@ impl SubjectKind {
     /// Returns the path of the page about a subject.
     pub(crate) fn page_path(self, subject: &str) -> String {
         let folder = match self {
+            Self::Site => "sites",
             Self::Node => "nodes",
             Self::Region => "regions",
             Self::Pool => "pools",

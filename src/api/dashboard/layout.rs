@@ -3,12 +3,13 @@
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use evenkeel_control::problems::HealthStatus;
+use evenkeel_control::problems::{HealthStatus, Problem, Severity};
 use maud::{DOCTYPE, Markup, html};
 use serde_json::Value;
 
 use super::format::{TimeStyle, capitalized, time_element};
-use super::visitor::TOKEN_FIELD;
+use super::visitor::{LoginKind, TOKEN_FIELD};
+use crate::api::health::report::health_status;
 use crate::api::operation::{ApiError, ErrorResponse};
 
 /// Directives for browsers: a page loads only the files of its own peer, and no other site can show it in a frame.
@@ -17,9 +18,11 @@ const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; style-src 'self'; scr
 /// Interval at which an open page updates itself.
 const REFRESH_MS: u32 = 2_000;
 
+const REQUESTS: &str = "/ui/requests";
 /// Pages in the navigation.
-const NAVIGATION: [(&str, &str); 9] = [
+const NAVIGATION: [(&str, &str); 10] = [
     ("/ui/", "Overview"),
+    (REQUESTS, "Requests"),
     ("/ui/nodes", "Nodes"),
     ("/ui/routes", "Routes"),
     ("/ui/listeners", "Listeners"),
@@ -38,10 +41,12 @@ pub(crate) struct PageFrame {
     pub(crate) peer: String,
     /// Name and role of the user; `None` if the API has no users.
     pub(crate) user: Option<(String, &'static str)>,
-    /// Page token, if the user can log out.
-    pub(crate) logout_token: Option<String>,
+    pub(crate) login: LoginKind,
+    pub(crate) page_token: String,
+    /// True if the user may see failed requests.
+    pub(crate) sees_requests: bool,
     /// Health of the cluster; `None`: it has no nodes yet.
-    pub(crate) health: Option<HealthStatus>,
+    pub(crate) health: Option<ShownHealth>,
     /// The other peers with the addresses of this page there.
     pub(crate) other_peers: Vec<(String, String)>,
     pub(crate) path: String,
@@ -55,18 +60,33 @@ pub(crate) fn pending_notice(what: &str) -> Markup {
     html! { p.quiet data-pending { "Reading the " (what) " of all peers \u{2026}" } }
 }
 
-/// Returns the word and the symbol for a health status, so that its color is not the only sign.
-pub(crate) fn health_class_symbol_word(status: HealthStatus) -> (&'static str, &'static str, &'static str) {
-    match status {
-        HealthStatus::Healthy => ("healthy", "\u{2713}", "Healthy"),
-        HealthStatus::Degraded => ("degraded", "!", "Degraded"),
-        HealthStatus::Unhealthy => ("unhealthy", "\u{2715}", "Unhealthy"),
+/// The health of the cluster as pages show it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ShownHealth {
+    pub(crate) status: HealthStatus,
+    /// True if a problem needs attention, which does not always change the status.
+    pub(crate) has_warning: bool,
+}
+
+impl ShownHealth {
+    pub(crate) fn from_problems(problems: &[Problem]) -> Self {
+        Self { status: health_status(problems), has_warning: problems.iter().any(|of| of.severity != Severity::Notice) }
+    }
+
+    /// Returns the class, the symbol and the word for it, so that its color is not the only sign.
+    pub(crate) fn class_symbol_word(self) -> (&'static str, &'static str, &'static str) {
+        match self.status {
+            HealthStatus::Healthy if self.has_warning => ("degraded", "!", "Warning"),
+            HealthStatus::Healthy => ("healthy", "\u{2713}", "Healthy"),
+            HealthStatus::Degraded => ("degraded", "!", "Degraded"),
+            HealthStatus::Unhealthy => ("unhealthy", "\u{2715}", "Unhealthy"),
+        }
     }
 }
 
 /// Puts the content of a page into its frame.
 pub(crate) fn wrap_in_frame(frame: &PageFrame, title: &str, content: &Markup) -> Markup {
-    let (class, symbol, word) = frame.health.map_or(("empty", "i", "No servers yet"), health_class_symbol_word);
+    let (class, symbol, word) = frame.health.map_or(("empty", "i", "No servers yet"), ShownHealth::class_symbol_word);
     let place = frame.cluster.as_deref().unwrap_or(&frame.peer);
     document(
         &format!("{title} \u{2013} {place}"),
@@ -79,21 +99,23 @@ pub(crate) fn wrap_in_frame(frame: &PageFrame, title: &str, content: &Markup) ->
                     "peer " b #peer { (frame.peer) }
                 }
                 a #health .status.(class) href="/ui/" data-live { span aria-hidden="true" { (symbol) } " " (word) }
-                nav aria-label="Pages" {
-                    ul {
-                        @for (path, name) in NAVIGATION {
-                            li { a href=(path) aria-current=[(path == frame.path).then_some("page")] { (name) } }
-                        }
-                    }
-                }
                 @if let Some((user, role)) = &frame.user {
                     div.user {
                         (user) " (" (role) ")"
-                        @if let Some(token) = &frame.logout_token {
-                            form method="post" action="/ui/logout" {
-                                input type="hidden" name=(TOKEN_FIELD) value=(token);
+                        @match frame.login {
+                            LoginKind::Session => form method="post" action="/ui/logout" {
+                                input type="hidden" name=(TOKEN_FIELD) value=(frame.page_token);
                                 button.plain { "Log out" }
-                            }
+                            },
+                            LoginKind::Site => a.button.plain href="/.evenkeel/logout" { "Log out" },
+                            LoginKind::Header => {},
+                        }
+                    }
+                }
+                nav aria-label="Pages" {
+                    ul {
+                        @for (path, name) in NAVIGATION.into_iter().filter(|of| frame.sees_requests || of.0 != REQUESTS) {
+                            li { a href=(path) aria-current=[(path == frame.path).then_some("page")] { (name) } }
                         }
                     }
                 }

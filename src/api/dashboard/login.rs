@@ -10,7 +10,7 @@ use zeroize::Zeroizing;
 use super::Dashboard;
 use super::layout::{PageError, document, html_response};
 use super::query::{PageQuery, link};
-use super::visitor::{ConfirmedForm, Visitor};
+use super::visitor::{ConfirmedForm, LoginKind, Visitor};
 use crate::api::access::{ApiClient, SessionUse, session_id};
 
 const LOGIN: &str = "/ui/login";
@@ -126,7 +126,7 @@ pub(crate) async fn log_out(
     fields: HeaderMap,
     _form: ConfirmedForm,
 ) -> Response {
-    if let Some(id) = session_id(&fields, &dashboard.handles.id).filter(|_| visitor.has_session) {
+    if let Some(id) = session_id(&fields, &dashboard.handles.id).filter(|_| visitor.login == LoginKind::Session) {
         dashboard.gate.log_out(id);
     }
     with_session_cookie(Redirect::to(LOGIN).into_response(), &dashboard, None)

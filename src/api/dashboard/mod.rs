@@ -1,5 +1,5 @@
 //! The shared parts of the dashboard. The pages and actions themselves are in the folders of their subjects. Every
-//! peer serves them at the address of its API, under `/ui/`.
+//! peer serves them at the address of its API, under `/ui/`, and at the sites that show the dashboard.
 //!
 //! Pages are rendered here, and work without JavaScript. The script only replaces parts of an open page by newer ones.
 //! Actions run operations of the API, so they have the same checks, log lines and authors as those of programs.
@@ -10,7 +10,7 @@
 //! | `routes.rs`, `page_context.rs` | the layers around pages, and what each needs from its request |
 //! | `layout.rs`, `assets.rs`, `format.rs`, `plot.rs` | the look of all pages |
 //! | `query.rs`, `time_range.rs` | filters and periods in URLs |
-//! | `cache.rs` | data that all peers must be asked for |
+//! | `cache.rs`, `live_traffic.rs` | data that all peers must be asked for |
 //! | `actions.rs`, `action_pages.rs`, `runs.rs` | the forms of actions, and their results |
 
 pub(crate) mod action_pages;
@@ -19,6 +19,7 @@ pub(crate) mod assets;
 pub(crate) mod cache;
 pub(crate) mod format;
 pub(crate) mod layout;
+pub(crate) mod live_traffic;
 pub(crate) mod login;
 pub(crate) mod page_context;
 pub(crate) mod plot;
@@ -30,6 +31,7 @@ mod tests;
 pub(crate) mod time_range;
 pub(crate) mod visitor;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::http::{HeaderValue, StatusCode, header};
@@ -39,12 +41,14 @@ use serde::Serialize;
 use tokio::time::timeout;
 
 use self::cache::{EventList, QueryCache};
+use self::live_traffic::LiveTraffic;
 use self::runs::ActionRuns;
 use self::visitor::Visitor;
 use super::access::gate::ChangeRecord;
 use super::access::{Authenticator, RequiredAccess};
 use super::history::traffic::{NodeTrafficList, TrafficHistory};
-use super::operation::{ApiError, ApiState, Call, InputLayout, Operation, REQUEST_TIMEOUT};
+use super::operation::{ApiError, ApiState, Call, InputLayout, ListResponse, Operation, REQUEST_TIMEOUT};
+use super::requests::RequestResponse;
 use crate::peer::Handles;
 
 pub(crate) use self::actions::{Action, ActionField, ActionInput, FieldKind, SubjectKind};
@@ -52,13 +56,13 @@ pub(crate) use self::format::{
     Column, TimeStyle, capitalized, elapsed_time, format_duration, format_measurement, format_number,
     replace_underscores, table_head, time_element, with_code,
 };
-pub(crate) use self::layout::{PageError, health_class_symbol_word, pending_notice};
+pub(crate) use self::layout::{PageError, ShownHealth, pending_notice};
 pub(crate) use self::page_context::{PageContext, dashboard_address};
 pub(crate) use self::query::{FilterProblem, PageQuery, describe_filter_problems, link};
 pub(crate) use self::runs::ActionOutcome;
 pub(crate) use self::time_range::{RangeLength, TimeRange};
 
-pub(crate) use self::routes::{add_pages, redirect_browser_to_dashboard, show_error_if_page};
+pub(crate) use self::routes::{add_pages, pages_of_site, redirect_browser_to_dashboard, show_error_if_page};
 
 /// State that all pages share.
 #[derive(Clone)]
@@ -71,6 +75,11 @@ pub(crate) struct Dashboard {
     pub(crate) node_traffic: QueryCache<NodeTrafficList>,
     pub(crate) events: QueryCache<EventList>,
     pub(crate) speed_tests: QueryCache<Vec<SpeedTestResult>>,
+    live_traffic: QueryCache<LiveTraffic>,
+    /// The requests that match a filter, or the reason why it is invalid.
+    pub(crate) requests: QueryCache<Result<ListResponse<RequestResponse>, PageError>>,
+    /// The changes of each revision of the catalog, in words.
+    pub(crate) revisions: QueryCache<BTreeMap<u64, Vec<String>>>,
     pub(crate) runs: ActionRuns,
 }
 
@@ -88,6 +97,9 @@ impl Dashboard {
             node_traffic: QueryCache::default(),
             events: QueryCache::default(),
             speed_tests: QueryCache::default(),
+            live_traffic: QueryCache::default(),
+            requests: QueryCache::default(),
+            revisions: QueryCache::default(),
             runs: ActionRuns::default(),
         }
     }

@@ -15,13 +15,14 @@ use maud::{Markup, html};
 
 use super::Dashboard;
 use super::actions::Action;
-use super::layout::{PageFrame, html_response, wrap_in_frame};
+use super::layout::{PageFrame, ShownHealth, html_response, wrap_in_frame};
 use super::query::PageQuery;
 use super::time_range::TimeRange;
-use super::visitor::Visitor;
-use crate::api::health::report::health_status;
+use super::visitor::{LoginKind, Visitor};
+use crate::api::operation::Operation;
 use crate::api::overview::first_steps::is_empty;
 use crate::api::peers::{PeerResponse, all_peers};
+use crate::api::requests::ListRequests;
 
 /// The request for a page.
 #[derive(Clone)]
@@ -103,6 +104,10 @@ impl PageContext {
 
     /// Returns the other peers whose dashboard may be reachable, each with the address of this page there.
     fn at_other_peers(&self) -> Vec<(String, String)> {
+        // The users of a site have no login at the APIs of the peers.
+        if self.visitor.login == LoginKind::Site {
+            return Vec::new();
+        }
         let peers = all_peers(&self.dashboard.handles);
         let page = self.uri.path_and_query().map_or("/ui/", |page| page.as_str());
         let others = peers[1..].iter().filter_map(|peer| {
@@ -119,8 +124,10 @@ impl PageContext {
             cluster: dashboard.handles.cluster.as_ref().map(|cluster| cluster.name.to_string()),
             peer: dashboard.handles.id.to_string(),
             user: visitor.caller.user.as_ref().map(|user| (user.to_string(), visitor.caller.role.name())),
-            logout_token: visitor.has_session.then(|| visitor.token.to_string()),
-            health: has_nodes.then(|| health_status(&dashboard.api.problems.current())),
+            login: visitor.login,
+            page_token: visitor.token.to_string(),
+            sees_requests: visitor.may(&ListRequests::ROUTE),
+            health: has_nodes.then(|| ShownHealth::from_problems(&dashboard.api.problems.current())),
             other_peers: self.at_other_peers(),
             path: uri.path().to_owned(),
             now_ms: *now_ms,

@@ -6,13 +6,13 @@ use std::ops::Range;
 
 use maud::{Markup, html};
 
-use super::format::{TimeStyle, format_measurement, time_element};
+use super::format::{TimeStyle, format_measurement, format_number, time_element};
 
 /// Size of the drawing, in its own unit. The stylesheet stretches it to the width of the page.
 const WIDTH: f64 = 600.0;
 const HEIGHT: f64 = 100.0;
 /// Number of sections of the time axis.
-const SECTIONS: u64 = 4;
+const SECTIONS: u64 = 2;
 /// Longest period of which the time axis shows hours and minutes, and not days.
 const CLOCK_MS_MAX: u64 = 25 * 3_600_000;
 
@@ -40,31 +40,35 @@ impl PlottedValue {
     }
 }
 
-/// Draws a plot with its latest and its highest value, and marks the time without data.
+/// Draws a plot with its latest value, and marks the time without data.
 pub(crate) fn draw(plot: &Plot) -> Markup {
     let measurements = || plot.values.iter().filter_map(|value| value.value);
     let highest =
         measurements().fold(None, |highest: Option<f64>, value| Some(highest.map_or(value, |h| h.max(value))));
     let latest = plot.values.last().and_then(|value| value.value);
-    let summary =
-        format!("latest {}, highest {}", format_measurement(latest, plot.unit), format_measurement(highest, plot.unit));
+    let (latest, most) = (format_measurement(latest, plot.unit), format_measurement(highest, plot.unit));
+    // The script shows the one under the pointer.
+    let points =
+        plot.values.iter().filter_map(|of| Some(format!("{},{:.3}", of.at_ms + of.interval_ms / 2, of.value?)));
     let top = round_up_to_axis_end(highest.unwrap_or_default());
     let style = if plot.period.end - plot.period.start > CLOCK_MS_MAX { TimeStyle::Date } else { TimeStyle::Clock };
     let step = (plot.period.end - plot.period.start) / SECTIONS;
     html! {
         figure.plot {
-            figcaption { strong { (plot.title) } " " span.quiet { (summary) } }
-            div.plot-area {
+            figcaption { span { (plot.title) } " " strong { span.hidden { "latest " } (latest) } }
+            div.plot-values aria-hidden="true" {
+                @for share in [1.0, 0.5, 0.0] { span { @if highest.is_some() { (format_number(top * share)) } } }
+            }
+            div.plot-area data-points=(points.collect::<Vec<_>>().join(" ")) data-unit=(plot.unit)
+                data-period=(format!("{},{}", plot.period.start, plot.period.end)) {
                 svg viewBox=(format!("0 0 {WIDTH} {HEIGHT}")) preserveAspectRatio="none" role="img"
-                    aria-label=(format!("{}: {summary}", plot.title)) {
+                    aria-label=(format!("{}: latest {latest}, highest {most}", plot.title)) {
                     @for gap in gaps(plot) {
                         rect.no-data x=(format_x(plot, gap.start)) y="0" height=(HEIGHT)
                             width=(format!("{:.1}", x(plot, gap.end) - x(plot, gap.start))) {}
                     }
+                    @for y in [0.0, HEIGHT / 2.0, HEIGHT] { line x1="0" x2=(WIDTH) y1=(y) y2=(y) {} }
                     path d=(line_path(plot, top)) {}
-                }
-                @if highest.is_some() {
-                    span.plot-top aria-hidden="true" { (format_measurement(Some(top), plot.unit)) }
                 }
             }
             div.plot-times aria-hidden="true" {

@@ -14,6 +14,7 @@ use tower_http::timeout::TimeoutLayer;
 use super::layout::PageError;
 use super::visitor::require_login;
 use super::{Dashboard, action_pages, assets, login};
+use crate::api::access::origin::check_origin;
 use crate::api::operation::REQUEST_TIMEOUT;
 use crate::api::server::request_body::read_body;
 
@@ -24,23 +25,40 @@ const ERROR_BYTES_MAX: usize = 1024 * 1024;
 
 /// Adds the pages of the subjects to a router, with those for logins and actions.
 pub(crate) fn add_pages(router: Router, pages: Router<Dashboard>, dashboard: Dashboard) -> Router {
-    let pages = pages
-        .route("/ui/actions/{action}", get(action_pages::show_form).post(action_pages::start))
-        .route("/ui/runs/{id}", get(action_pages::show_run))
+    let pages = with_actions(pages)
         .route("/ui/logout", post(login::log_out))
-        .route("/ui/{*path}", get(page_not_found))
         // Everything above needs a login, and everything below does not.
         .route_layer(from_fn_with_state(dashboard.clone(), require_login))
+        .route("/ui/login", get(login::show).post(login::log_in));
+    router.merge(with_assets_and_limits(pages).with_state(dashboard))
+}
+
+/// Returns the pages for a site, whose requests come with their visitor. It has neither the API nor its login.
+pub(crate) fn pages_of_site(pages: Router<Dashboard>, dashboard: Dashboard) -> Router {
+    let same_origin = async |request: Request, next: Next| {
+        check_origin(&request, true)?;
+        Ok::<_, PageError>(next.run(request).await)
+    };
+    let pages = with_actions(pages).route("/", get(|| async { Redirect::to("/ui/") })).fallback(page_not_found);
+    with_assets_and_limits(pages).layer(from_fn(same_origin)).with_state(dashboard)
+}
+
+fn with_actions(pages: Router<Dashboard>) -> Router<Dashboard> {
+    pages
+        .route("/ui/actions/{action}", get(action_pages::show_form).post(action_pages::start))
+        .route("/ui/runs/{id}", get(action_pages::show_run))
+        .route("/ui/{*path}", get(page_not_found))
+}
+
+fn with_assets_and_limits(pages: Router<Dashboard>) -> Router<Dashboard> {
+    pages
         .route("/ui", get(|| async { Redirect::permanent("/ui/") }))
-        .route("/ui/login", get(login::show).post(login::log_in))
         .route("/ui/style.css", get(assets::style))
         .route("/ui/script.js", get(assets::script))
         .route("/ui/icon.svg", get(assets::icon))
         .layer(from_fn(read_body))
         .layer(RequestBodyLimitLayer::new(FORM_BYTES_MAX))
         .layer(TimeoutLayer::with_status_code(StatusCode::SERVICE_UNAVAILABLE, REQUEST_TIMEOUT))
-        .with_state(dashboard);
-    router.merge(pages)
 }
 
 async fn page_not_found(uri: Uri) -> PageError {

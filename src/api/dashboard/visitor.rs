@@ -1,5 +1,5 @@
-//! The user of a page: from the session cookie, from Basic authentication, or anyone if the API has no users. Forms
-//! that change something also need the page token.
+//! The user of a page: from the session cookie, from Basic authentication, from the login of a site, or anyone if the
+//! API has no users. Forms that change something also need the page token.
 
 use std::sync::Arc;
 
@@ -7,10 +7,12 @@ use axum::extract::{Form, FromRequest, Request, State};
 use axum::http::{HeaderName, Method, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use evenkeel_core::model::sanitize_line;
+use evenkeel_proxy::{DashboardRole, DashboardUser};
 
 use super::layout::PageError;
 use super::{Dashboard, login};
-use crate::api::access::{ApiClient, Caller, SessionUse, UserRole, session_id};
+use crate::api::access::{ApiClient, Authenticator, Caller, SessionUse, UserRole, session_id};
 use crate::api::operation::{ApiError, ApiRoute};
 
 /// Header of requests with which an open page updates itself. They do not keep a session alive.
@@ -25,11 +27,32 @@ pub(crate) struct Visitor {
     pub(crate) client: ApiClient,
     /// Token that forms send back.
     pub(crate) token: Arc<str>,
-    /// True if the user logged in with the form, and can log out.
-    pub(crate) has_session: bool,
+    pub(crate) login: LoginKind,
+}
+
+/// The way in which a user has logged in.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum LoginKind {
+    /// With the form of the dashboard.
+    Session,
+    /// With the login of a site that shows the dashboard.
+    Site,
+    /// With `Authorization`, or not at all because the API has no users. There is nothing to log out of.
+    Header,
 }
 
 impl Visitor {
+    /// Creates the visitor for a user whom a worker of this process has authenticated.
+    pub(crate) fn from_site(DashboardUser { name, role, token, client }: DashboardUser, gate: &Authenticator) -> Self {
+        let role = match role {
+            DashboardRole::Admin => UserRole::Admin,
+            DashboardRole::Operator => UserRole::Operator,
+            DashboardRole::Viewer => UserRole::Viewer,
+        };
+        let caller = gate.create_caller_of_site(sanitize_line(&name), role);
+        Self { caller, client: ApiClient::Ip(client), token: token.into(), login: LoginKind::Site }
+    }
+
     /// Returns true if the user may use the operation with this route.
     pub(crate) fn may(&self, route: &ApiRoute) -> bool {
         self.caller.require(route.access).is_ok()
@@ -54,13 +77,13 @@ pub(crate) async fn require_login(
     let gate = &dashboard.gate;
     let session = session_id(fields, &dashboard.handles.id).filter(|_| !gate.needs_no_login());
     let session = session.and_then(|id| Some((gate.find_session_user(id, usage)?, id)));
-    let (caller, identity, has_session) = match session {
-        Some((caller, id)) => (caller, id.to_owned(), true),
+    let (caller, identity, login) = match session {
+        Some((caller, id)) => (caller, id.to_owned(), LoginKind::Session),
         None if gate.needs_no_login() || fields.contains_key(header::AUTHORIZATION) => {
             match gate.authenticate(fields, client).await {
                 Ok(caller) => {
                     let identity = caller.user.as_ref().map_or_else(String::new, |user| format!("user {user}"));
-                    (caller, identity, false)
+                    (caller, identity, LoginKind::Header)
                 }
                 Err(error) if error.is_unauthenticated() => return Ok(login::redirect_to_login(&request)),
                 Err(error) => return Err(error.into()),
@@ -72,7 +95,7 @@ pub(crate) async fn require_login(
         return Err(ApiError::forbidden(user, caller.role, UserRole::Viewer).into());
     }
     let token = gate.csrf_token(&identity).into();
-    request.extensions_mut().insert(Visitor { caller, client, token, has_session });
+    request.extensions_mut().insert(Visitor { caller, client, token, login });
     Ok(next.run(request).await)
 }
 

@@ -4,13 +4,11 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::PathBuf;
 
-use axum::http::StatusCode;
 use clap::Args;
 
 use super::settings_file::SettingsFile;
 use super::{GetMachine, MachineResponse, PrepareNextStart};
-use crate::api::client::{ApiCallError, CliError, RequestArgs, format_ms, report_progress};
-use crate::api::operation::Operation;
+use crate::api::client::{CliError, RequestArgs, format_ms, report_progress};
 use crate::api::restart::command::restart_and_wait;
 use crate::config::CLUSTER_PORT;
 use crate::peer::NextStart;
@@ -27,15 +25,7 @@ pub(super) struct MachineArgs {
 
 impl MachineArgs {
     pub(super) async fn read_state(&self) -> Result<MachineResponse, CliError> {
-        match self.request.api.try_call(&GetMachine {}).await {
-            Ok(reply) => reply.read_verbatim(),
-            Err(ApiCallError::Rejected(StatusCode::NOT_FOUND | StatusCode::UNAUTHORIZED, _)) => Err(CliError::new(
-                "This command works only at the command socket of a peer of this version",
-                "Run it with sudo on the machine of the peer, without --api. A peer that systemd has not started has \
-                 that socket only if RUNTIME_DIRECTORY names a folder for it.",
-            )),
-            Err(error) => Err(error.into_cli_error(&self.request.api, GetMachine::ROUTE.path)),
-        }
+        self.request.api.call_at_command_socket(&GetMachine {}).await?.read_verbatim()
     }
 
     /// Reads the settings file. Its path does not come from the peer, which has fewer rights than this command.

@@ -61,7 +61,7 @@ pub(crate) async fn drain(DrainArgs { drain, no_wait, request }: &DrainArgs) -> 
 
 /// Waits for the end of the drain, shows its progress on a terminal, and returns its last state, also for `--json`. The
 /// contacted peer has applied the drain if `is_applied` is true; otherwise, this waits for that.
-async fn wait_until_drained(
+pub(super) async fn wait_until_drained(
     request: &RequestArgs,
     node: &str,
     mut is_applied: bool,

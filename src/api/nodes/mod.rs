@@ -10,6 +10,8 @@ pub(crate) mod checks;
 #[cfg(feature = "cli")]
 pub(crate) mod command;
 pub(crate) mod counts;
+#[cfg(feature = "cli")]
+pub(crate) mod deploy_command;
 pub(crate) mod drain;
 #[cfg(feature = "cli")]
 pub(crate) mod drain_command;

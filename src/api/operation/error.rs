@@ -11,7 +11,7 @@ use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use evenkeel_cluster::catalog::InvalidSetting;
 use evenkeel_core::model::bounds::API_BODY_BYTES_MAX;
-use evenkeel_core::model::{PeerId, ServerCandidate, UserName};
+use evenkeel_core::model::{PeerId, ServerCandidate};
 use evenkeel_core::settings::shorten;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -154,7 +154,7 @@ impl ApiError {
     }
 
     /// Creates the error of a user whose role does not allow the request.
-    pub(crate) fn forbidden(user: &UserName, role: UserRole, needed: UserRole) -> Self {
+    pub(crate) fn forbidden(user: &str, role: UserRole, needed: UserRole) -> Self {
         let message = format!("User \"{user}\" has the role {role}; this request requires {needed}.");
         Self::new(StatusCode::FORBIDDEN, "forbidden", message, "Nothing was changed. Log in as another user.")
     }
@@ -224,6 +224,7 @@ impl ApiError {
             "receiver" => "unknown_receiver",
             "certificate" => "unknown_certificate",
             "address" => "unknown_address",
+            "site" => "unknown_site",
             _ => "unknown_node",
         };
         let hint = match (find_most_similar(name, names), kind) {
@@ -234,7 +235,7 @@ impl ApiError {
             (_, "user") => "`evenkeel users` lists those of sites, and with --proxy those of proxies.",
             (_, "plan") => "`evenkeel failover` or GET /api/v1/failover lists all plans.",
             (_, "receiver") => "Use the name of a [[webhook]] or [[command]] from the settings of a running peer.",
-            (_, "pool" | "node" | "peer" | "certificate") => {
+            (_, "pool" | "node" | "peer" | "certificate" | "site") => {
                 &format!("`evenkeel {kind}s` or GET /api/v1/{kind}s lists all {kind}s.")
             }
             _ => &format!("`evenkeel api /api/v1/{kind}s` lists all {kind}s."),

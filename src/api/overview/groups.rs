@@ -18,13 +18,13 @@ const ROWS_MAX: usize = 200;
 /// A pool or a region.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NodeGroup {
-    name: String,
-    usable: usize,
-    total: usize,
+    pub(super) name: String,
+    pub(super) usable: usize,
+    pub(super) total: usize,
     in_flight: u32,
     traffic: Option<NodeTraffic>,
     /// State of the group that differs from normal, such as `full` or `shifted`.
-    state: Vec<String>,
+    pub(super) state: Vec<String>,
 }
 
 /// Returns all pools. Those with missing nodes come first.
@@ -92,7 +92,7 @@ pub(crate) fn group_table(kind: &'static str, rows: &[NodeGroup]) -> Markup {
         section aria-labelledby=(id) {
             h2 #(id) { (kind) "s" }
             div.table {
-                table aria-labelledby=(id) {
+                table.summary aria-labelledby=(id) {
                     (table_head(&columns))
                     tbody {
                         @for row in rows.iter().take(ROWS_MAX) {
@@ -125,7 +125,7 @@ pub(crate) fn pool_link(pool: &str) -> Markup {
 }
 
 /// Shows how many nodes are usable. A missing one is marked by a symbol, and not only by a color.
-fn usable_nodes(usable: usize, total: usize) -> Markup {
+pub(crate) fn usable_nodes(usable: usize, total: usize) -> Markup {
     html! {
         @if usable == 0 && total > 0 { span.critical { "\u{2715} 0 of " (total) } }
         @else if usable < total { span.warning { "! " (usable) " of " (total) } }

@@ -1,7 +1,8 @@
-//! The overview: whether all is well, what is wrong, and the pools, traffic, regions and peers.
+//! The overview: whether all is well, what is wrong, the picture of the cluster, and its sites, traffic and pools.
 
 pub(crate) mod first_steps;
 pub(crate) mod groups;
+mod map;
 
 use std::time::Duration;
 
@@ -12,14 +13,16 @@ use maud::{Markup, html};
 
 use self::first_steps::{first_steps, is_empty};
 use self::groups::{group_table, pool_rows, region_rows};
-use super::dashboard::{Dashboard, PageContext, TimeRange, health_class_symbol_word};
+use self::map::cluster_map;
+use super::dashboard::{Dashboard, PageContext, ShownHealth, TimeRange};
 use super::election::LeaderResponse;
 use super::events::page::event_list;
-use super::health::report::health_status;
 use super::history::page::traffic_plots;
 use super::peers::all_peers;
 use super::peers::page::{PeerList, peer_table};
 use super::problems::page::{ProblemCard, problem_cards, problem_list};
+use super::sites::all_sites;
+use super::sites::page::site_table;
 
 /// Number of events on the overview.
 const EVENTS_SHOWN: usize = 8;
@@ -44,27 +47,29 @@ pub(crate) async fn show(page: PageContext) -> Response {
         };
         return page.respond_with_live_page("Overview", &content);
     }
-    let (plots, events, traffic) = tokio::join!(
+    let (live, plots, events, traffic) = tokio::join!(
+        dashboard.live_traffic_if_loaded(),
         dashboard.traffic_if_loaded(HistoryFilter::default(), TimeRange::default()),
         dashboard.events_if_loaded(HistoryFilter::default(), TimeRange::default()),
         dashboard.node_traffic_if_loaded(None),
     );
     let (cards, traffic) = (problem_cards(&problems), traffic.unwrap_or_default());
+    let (sites, regions) = (all_sites(&dashboard.handles), region_rows(&view, &problems, &traffic));
+    let peers = PeerList { peers: &peers, leader: &leader };
     let content = html! {
         h1.hidden { "Overview" }
-        (banner(health_status(&problems), &cards))
-        (problem_list(&cards, *now_ms))
-        (group_table("Pool", &pool_rows(&view, &traffic)))
-        p.quiet { "Requests, errors and response times are averages of the last minute, over all peers." }
+        (banner(ShownHealth::from_problems(&problems), &cards))
+        div { (problem_list(&cards, *now_ms)) }
+        (cluster_map(&peers, &regions, live.as_deref()))
+        @if !sites.is_empty() { (site_table(sites, live.as_deref())) }
         section aria-labelledby="traffic" {
             h2 #traffic { "Traffic of the last hour" }
             (traffic_plots(plots.as_deref(), &TimeRange::default().bounds(*now_ms)))
         }
-        div.columns {
-            @let regions = region_rows(&view, &problems, &traffic);
-            @if regions.len() > 1 { (group_table("Region", &regions)) }
-            (peer_table(&PeerList { peers: &peers, leader: &leader }))
-        }
+        (group_table("Pool", &pool_rows(&view, &traffic)))
+        @if regions.len() > 1 { (group_table("Region", &regions)) }
+        p.quiet { "Requests, errors and response times are averages of up to a minute, over all peers." }
+        (peer_table(&peers))
         section aria-labelledby="events" {
             h2 #events { "Latest events" }
             (event_list(events.as_deref(), EVENTS_SHOWN))
@@ -80,8 +85,8 @@ impl Dashboard {
 }
 
 /// Says in one line whether all is well.
-fn banner(status: HealthStatus, cards: &[ProblemCard<'_>]) -> Markup {
-    let (class, symbol, word) = health_class_symbol_word(status);
+fn banner(health: ShownHealth, cards: &[ProblemCard<'_>]) -> Markup {
+    let (status, (class, symbol, word)) = (health.status, health.class_symbol_word());
     let count = |severity: Severity| cards.iter().filter(|card| card.problem.severity == severity).count();
     let (critical, warnings) = (count(Severity::Critical), count(Severity::Warning));
     let asks_for_action =
@@ -120,13 +125,17 @@ mod tests {
         for (status, severities, expected) in [
             (HealthStatus::Healthy, &[][..], "All nodes and peers are up."),
             (HealthStatus::Healthy, &[Notice], "Nothing needs to be repaired."),
+            (HealthStatus::Healthy, &[Warning], "Traffic is served, but 1 problem needs attention."),
             (HealthStatus::Degraded, &[Warning, Notice], "Traffic is served, but 1 problem needs attention."),
             (HealthStatus::Degraded, &[Critical, Notice], "1 critical problem needs attention."),
             (HealthStatus::Degraded, &[Critical, Warning], "2 problems need attention, 1 of them critical."),
             (HealthStatus::Unhealthy, &[Critical], "Requests may fail. See below."),
         ] {
             let problems: Vec<Problem> = severities.iter().map(problem).collect();
-            let shown = banner(status, &problem_cards(&problems)).into_string();
+            let shown =
+                banner(ShownHealth { status, ..ShownHealth::from_problems(&problems) }, &problem_cards(&problems))
+                    .into_string();
+            assert_eq!(shown.contains("Healthy"), severities.iter().all(|of| *of == Notice), "{shown}");
             assert!(shown.ends_with(&format!("</strong> {expected}</p>")), "{shown}");
         }
     }

@@ -27,7 +27,7 @@ pub(crate) struct PeerList<'a> {
 }
 
 impl PeerList<'_> {
-    fn is_leader(&self, peer: &PeerResponse) -> bool {
+    pub(crate) fn is_leader(&self, peer: &PeerResponse) -> bool {
         let leader = self.leader.leader.as_ref().map(|leader| &leader.id);
         leader.is_some() && leader == peer.id.as_ref()
     }
@@ -40,7 +40,7 @@ impl PeerList<'_> {
 impl PeerResponse {
     /// Returns a text that no other peer on a page has, and that stays the same when the page updates itself. The id of
     /// a peer whose connection was refused is unknown, and its port may change.
-    fn page_key(&self) -> String {
+    pub(crate) fn page_key(&self) -> String {
         let of_refusal =
             |refused: &RefusalResponse| format!("{}:{}:{}", self.machine_address(), refused.reason, refused.by);
         self.refused.as_ref().map_or_else(|| self.name(), of_refusal)
@@ -54,16 +54,21 @@ impl PeerResponse {
     fn machine_address(&self) -> String {
         self.addresses.first().map(|address| address.ip().to_string()).unwrap_or_default()
     }
+
+    /// Returns the class, the symbol and the word for the state of the peer.
+    pub(crate) fn class_symbol_word(&self) -> (&'static str, &'static str, String) {
+        match self.state.as_str() {
+            "alive" if self.leaving => ("warning", "!", "shutting down".to_owned()),
+            "alive" => ("ok", "\u{2713}", "alive".to_owned()),
+            "suspect" => ("warning", "?", "suspect".to_owned()),
+            state => ("critical", "\u{2715}", replace_underscores(state)),
+        }
+    }
 }
 
 /// Shows the state of a peer in words.
 fn peer_state(peer: &PeerResponse) -> Markup {
-    let (class, symbol, word) = match peer.state.as_str() {
-        "alive" if peer.leaving => ("warning", "!", "shutting down".to_owned()),
-        "alive" => ("ok", "\u{2713}", "alive".to_owned()),
-        "suspect" => ("warning", "?", "suspect".to_owned()),
-        state => ("critical", "\u{2715}", replace_underscores(state)),
-    };
+    let (class, symbol, word) = peer.class_symbol_word();
     html! { span.(class) { span aria-hidden="true" { (symbol) } " " (word) } }
 }
 
@@ -72,7 +77,6 @@ pub(crate) fn peer_table(list: &PeerList<'_>) -> Markup {
     html! {
         section aria-labelledby="peers" {
             h2 #peers { "Peers" }
-            @if list.leader.leader.is_none() { p.warning { "! There is no leader." } }
             div.table {
                 table aria-labelledby="peers" {
                     (table_head(&COLUMNS))

@@ -25,7 +25,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
 }
 
 #[derive(Deserialize, JsonSchema, Serialize)]
-struct ListPools {}
+pub(crate) struct ListPools {}
 
 impl Operation for ListPools {
     const ROUTE: ApiRoute = ApiRoute::list("/api/v1/pools", "List pools with their state and load");
@@ -66,6 +66,9 @@ pub(crate) struct PoolResponse {
     pub(crate) name: PoolName,
     pub(crate) strategy: Open<Strategy>,
     pub(crate) check: String,
+    /// The types of all health checks. `check` is the first one.
+    #[serde(default)]
+    pub(crate) checks: Vec<String>,
     pub(crate) listeners: Vec<ListenerName>,
     /// The PostgreSQL server that accepts writes; `null` if there is none, or if the nodes are not PostgreSQL servers.
     pub(crate) primary: Option<NodeId>,
@@ -85,6 +88,7 @@ impl PoolResponse {
             name: pool.pool.name.clone(),
             strategy: pool.pool.strategy.into(),
             check: pool.pool.checks.first().kind.name().to_owned(),
+            checks: pool.pool.checks.iter().map(|check| check.kind.name().to_owned()).collect(),
             listeners: listeners.filter(|of| of.pool == pool.pool.name).map(|of| of.name.clone()).collect(),
             primary: pool.primary().map(|node| node.node.id.clone()),
             nodes: VerdictCounts::from_nodes(&pool.nodes),

@@ -117,6 +117,7 @@ fn find_problems(handles: &Handles, alerts: &[ActiveAlert], now: Now) -> Vec<Pro
     found.extend(handles.addresses.problems());
     found.extend(handles.discovery.problems());
     found.extend(handles.limits.problems());
+    found.extend(handles.maintenance.problems());
     found.extend(setup::setup_problems(handles, &view));
     found.extend(problems::region_problems(&view, managed, now.at));
     for alert in alerts {

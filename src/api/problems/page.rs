@@ -91,6 +91,7 @@ fn page_about_cause(problem: &Problem) -> (String, String) {
         }
         (ProblemCode::PeersMissing, [peer], ..) => named("/ui/peers#peer-", "Peer", peer),
         (ProblemCode::CertificateLate, ..) => page("/ui/certificates", "Certificates"),
+        (ProblemCode::Maintenance, ..) => named("/ui/sites/", "Site", &problem.name),
         (ProblemCode::Starting, ..) => page("/ui/nodes", "Nodes"),
         (ProblemCode::ListenerWithoutPool, ..) => page("/ui/listeners", "Listeners"),
         (ProblemCode::CatalogWarning | ProblemCode::LoginWithoutUsers, ..) => page("/ui/routes", "Routes"),

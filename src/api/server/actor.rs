@@ -8,7 +8,7 @@ use evenkeel_cluster::supervise::ChildSpec;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::runtime;
 use tokio::sync::watch;
-use tokio::task::{AbortHandle, JoinHandle};
+use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 
 use super::router::create_router;
 use super::{BoundApi, serve};
@@ -35,8 +35,8 @@ struct AcceptLoopEnded;
 struct ApiTask {
     stop: watch::Sender<()>,
     accept_loop: AbortHandle,
-    /// Task that notes the beginning of each problem.
-    problem_search: AbortHandle,
+    /// Tasks that note the beginning of each problem, and serve the sites that show the dashboard.
+    _background: JoinSet<()>,
     /// Task that ends when the accept loop has ended.
     watcher: JoinHandle<()>,
 }
@@ -45,7 +45,6 @@ impl Drop for ApiTask {
     /// Stops the accept loop, so that an actor that is killed or fails does not go on serving beside its successor.
     fn drop(&mut self) {
         self.accept_loop.abort();
-        self.problem_search.abort();
     }
 }
 
@@ -68,8 +67,12 @@ impl Actor for ApiActor {
         let limiter = Arc::clone(&handles.limits.limiter);
         let gate = Authenticator::new(Arc::clone(bound.settings()), Arc::clone(&limiter));
         let problems = Problems::new(handles);
-        let problem_search = service.spawn(problems.clone().keep_updated()).abort_handle();
-        let router = create_router(ApiState::new(problems, bound.shown_settings(), bound.restart_cell()), gate);
+        let mut background = JoinSet::new();
+        background.spawn_on(problems.clone().keep_updated(), &service);
+        let api = ApiState::new(problems, bound.shown_settings(), bound.restart_cell());
+        #[cfg(feature = "dashboard")]
+        background.spawn_on(super::dashboard_site::serve_sites(api.clone(), gate.clone()), &service);
+        let router = create_router(api, gate);
         let answering = service.spawn(serve(listener, router, limiter, stopped));
         let accept_loop = answering.abort_handle();
         let watcher = tokio::spawn(async move {
@@ -77,7 +80,7 @@ impl Actor for ApiActor {
             // Fails if the actor has ended, which is then what stopped the loop.
             let _ = myself.send_message(AcceptLoopEnded);
         });
-        Ok(ApiTask { stop, accept_loop, problem_search, watcher })
+        Ok(ApiTask { stop, accept_loop, _background: background, watcher })
     }
 
     async fn handle(

@@ -3,6 +3,8 @@
 
 pub(crate) mod actor;
 pub(crate) mod command_socket;
+#[cfg(feature = "dashboard")]
+mod dashboard_site;
 pub(crate) mod lingering_close;
 pub(crate) mod request_body;
 pub(crate) mod router;

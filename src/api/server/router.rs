@@ -106,7 +106,7 @@ async fn path_not_found(uri: Uri) -> ApiError {
 }
 
 /// Gives all error responses the same format, and adds headers that keep browsers from caching or running a response.
-async fn finish_response(request: Request, next: Next) -> Response {
+pub(super) async fn finish_response(request: Request, next: Next) -> Response {
     let (method, uri) = (request.method().clone(), request.uri().clone());
     let mut response = unify_error_format(next.run(request).await, &method, uri.path());
     #[cfg(feature = "dashboard")]
@@ -135,7 +135,7 @@ mod tests {
 
     use super::*;
     use crate::api::access::UserList;
-    use crate::api::dashboard::visitor::Visitor;
+    use crate::api::dashboard::visitor::{LoginKind, Visitor};
     use crate::api::operation::{Call, Operation};
     use crate::api::tests::{api_state, gate, handles};
 
@@ -163,7 +163,7 @@ mod tests {
         let dashboard = dashboard::Dashboard::new(api_state(handles()), gate.clone(), &pages::ACTIONS);
         let with_key = route_by_socket(|| vec![Endpoint::of::<ShowKey>()], dashboard.api.clone(), gate.clone());
         let caller = gate.authenticate(&Default::default(), ApiClient::LOCAL).await.unwrap();
-        let visitor = Visitor { caller, client: ApiClient::LOCAL, token: "".into(), has_session: false };
+        let visitor = Visitor { caller, client: ApiClient::LOCAL, token: "".into(), login: LoginKind::Header };
         assert_eq!(dashboard.call(&visitor, ShowKey {}, None).await.unwrap_err().status, StatusCode::NOT_FOUND);
         assert_eq!(send(with_key.clone(), "GET", ApiClient::Owner).await, (StatusCode::OK, None, "\"secret\"".into()));
         for (method, client) in [("GET", ApiClient::LOCAL), ("GET", ApiClient::Unix), ("POST", ApiClient::LOCAL)] {

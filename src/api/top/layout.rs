@@ -1,8 +1,8 @@
 //! Layout of the screen of `evenkeel top`.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 
-use evenkeel_core::model::ClusterName;
+use evenkeel_core::model::{ClusterName, NodeId};
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::{Color, Modifier, Style};
@@ -64,13 +64,7 @@ const COLUMNS: [NodeColumn; 12] = [
     NodeColumn { head: "STATE", width: 10, from: 0, text: |node, _| node_state(node) },
     NodeColumn { head: "SCORE", width: 6, from: 0, text: |node, _| format_number(node.health_score, "") },
     NodeColumn { head: "CONN", width: 6, from: 0, text: |node, _| node.connections.to_string() },
-    NodeColumn {
-        // This is the request rate of the contacted peer only.
-        head: "LOCAL REQ/S",
-        width: 11,
-        from: 0,
-        text: |_, rate| rate.map_or_else(|| "-".to_owned(), |rate| format!("{rate:.1}")),
-    },
+    NodeColumn { head: "REQ/S", width: 9, from: 0, text: |_, rate| format_number(rate, "") },
     NodeColumn { head: "LATENCY", width: 10, from: 0, text: |node, _| format_number(node.latency_ms, " ms") },
     NodeColumn { head: "CPU", width: 7, from: 80, text: |node, _| format_number(node.cpu_percent, "%") },
     NodeColumn { head: "MEMORY", width: 10, from: 120, text: |node, _| format_number(node.memory_mb, " MB") },
@@ -91,7 +85,7 @@ fn node_state(node: &NodeResponse) -> String {
 /// The screen of `evenkeel top`, with its data and settings.
 pub(crate) struct Screen {
     seen: ClusterSnapshot,
-    rates: HashMap<String, f64>,
+    rates: BTreeMap<NodeId, f64>,
     /// Error of the last request for data.
     failure: Option<String>,
     sort: SortOrder,
@@ -101,7 +95,7 @@ pub(crate) struct Screen {
 
 impl Screen {
     pub(crate) fn new(seen: ClusterSnapshot, color: bool) -> Self {
-        Self { seen, rates: HashMap::new(), failure: None, sort: SortOrder::Connections, first: 0, color }
+        Self { seen, rates: BTreeMap::new(), failure: None, sort: SortOrder::Connections, first: 0, color }
     }
 
     /// Updates the data on the screen, or shows the error if the request for data failed.
@@ -158,13 +152,14 @@ impl Screen {
         let mut lines = vec![
             Line::from(format!("{name}   connected to {}   {leader_text}, term {}", cluster.peer, leader.term)),
             Line::from(format!(
-                "peers {} of {} alive   nodes {} of {} usable, {} down   alerts {}",
+                "peers {} of {} alive   nodes {} of {} usable, {} down   alerts {}   requests {}",
                 peers.alive,
                 peers.total,
                 nodes.usable,
                 nodes.total,
                 nodes.down,
                 alerts.len(),
+                format_number(self.rates.values().copied().reduce(|sum, rate| sum + rate), "/s"),
             )),
         ];
         let loud = |text: String| {
@@ -189,7 +184,7 @@ impl Screen {
 
     fn draw_nodes(&self, frame: &mut Frame<'_>, area: Rect) {
         let columns: Vec<&NodeColumn> = COLUMNS.iter().filter(|column| column.from <= area.width).collect();
-        let rate = |node: &NodeResponse| self.rates.get(node.id.as_str()).copied();
+        let rate = |node: &NodeResponse| self.rates.get(&node.id).copied();
         let mut nodes: Vec<&NodeResponse> = self.seen.nodes.iter().collect();
         let greatest = |of: &dyn Fn(&NodeResponse) -> f64, a: &NodeResponse, b: &NodeResponse| of(b).total_cmp(&of(a));
         match self.sort {
@@ -220,7 +215,6 @@ impl Screen {
 
 #[cfg(test)]
 mod tests {
-    use evenkeel_core::sys;
     use ratatui::Terminal;
     use ratatui::backend::TestBackend;
     use serde_json::json;
@@ -234,11 +228,16 @@ mod tests {
                 "id": id, "pool": "web", "region": "eu-west", "address": "10.0.1.10:8000", "server": null,
                 "state": { "admin": "enabled", "run": "running", "verdict": verdict, "local": "admitted" },
                 "health_score": 87.3, "connections": connections, "latency_ms": 1.25, "cpu_percent": null,
-                "memory_mb": 120.0, "totals": { "requests": requests },
+                "memory_mb": 120.0,
             })
         };
+        let counters = |peer: &str| {
+            complete(
+                &json!({ "peer": peer, "region": "eu-west", "uptime_s": requests / 100, "nodes": { "web-1": requests } }),
+            )
+        };
         ClusterSnapshot {
-            at: sys::now(),
+            counters: vec![counters("ams-1"), counters("fra-1")],
             cluster: complete(&json!({
                 "name": "prod", "peer": "ams-1", "peers": { "alive": 2, "total": 3 },
                 "nodes": { "usable": 1, "total": 2, "down": 1 }, "missing_peers": ["waw-1"],
@@ -294,13 +293,10 @@ mod tests {
     }
 
     #[test]
-    fn request_rates_are_the_difference_between_two_snapshots() {
-        let before = snapshot(100);
-        let now = ClusterSnapshot { at: before.at + std::time::Duration::from_secs(2), ..snapshot(300) };
-        assert_eq!(request_rates(&before, &now)["web-1"], 100.0);
-        assert!(
-            request_rates(&now, &ClusterSnapshot { at: now.at, ..before }).is_empty(),
-            "there is no rate if no time has passed or a counter was reset"
-        );
+    fn request_rates_are_those_of_all_peers() {
+        let mut screen = Screen::new(snapshot(100), false);
+        screen.update(Ok(snapshot(300)));
+        assert_eq!(Vec::from_iter(screen.rates.values().copied()), [200.0, 0.0]);
+        assert!(text(&screen, 100).contains("requests 200.0/s"));
     }
 }

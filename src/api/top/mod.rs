@@ -21,7 +21,8 @@ use super::client::{CliError, RequestArgs};
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
 Keys: q quits, s changes the sort order, the arrow keys scroll.
-With --json, it prints the current data once, as a JSON object with the fields cluster, leader, alerts, nodes.")]
+With --json, it prints the current data once, as a JSON object with the fields cluster, leader, alerts, nodes, \
+counters.")]
 pub(crate) struct TopArgs {
     /// Refresh interval in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 1, value_parser = super::client::parse_interval)]

@@ -15,7 +15,7 @@
   // Times are in UTC until this shows them in the reader's zone.
   const styles = {
     full: { dateStyle: "medium", timeStyle: "medium" },
-    clock: { hour: "2-digit", minute: "2-digit" },
+    clock: { hour: "numeric", minute: "2-digit" },
     date: { month: "short", day: "numeric" },
   };
   const formats = {};
@@ -85,8 +85,9 @@
     const limit = setTimeout(() => request.abort("too slow"), timeLimitMs);
     try {
       const response = await fetch(address, { headers, signal: request.signal });
-      // After the end of a session, the peer answers with the login page.
-      if (response.redirected && new URL(response.url).pathname === "/ui/login") {
+      // After the end of a session, the peer answers with the login page, and a site with 401 or 403.
+      const isLogin = response.redirected && new URL(response.url).pathname === "/ui/login";
+      if (isLogin || response.status === 401 || response.status === 403) {
         location.reload();
         return;
       }
@@ -142,6 +143,28 @@
   const resetFilters = () => {
     for (const form of document.querySelectorAll("form[data-filter]")) form.reset();
   };
+
+  // Shows the value of a plot that is nearest to the pointer. It is outside of the parts that updates replace.
+  const cursor = document.body.appendChild(Object.assign(document.createElement("div"), { id: "cursor", hidden: true }));
+  const cursorText = cursor.appendChild(document.createElement("span"));
+  const numbers = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
+  const showValue = (event) => {
+    const plot = event.target.closest(".plot-area");
+    cursor.hidden = !plot || !plot.dataset.points;
+    if (cursor.hidden) return;
+    const box = plot.getBoundingClientRect();
+    const [start, end] = plot.dataset.period.split(",").map(Number);
+    const xOf = ([at]) => box.left + ((at - start) / (end - start)) * box.width;
+    const distance = (point) => Math.abs(xOf(point) - event.clientX);
+    const points = plot.dataset.points.split(" ").map((point) => point.split(",").map(Number));
+    const nearest = points.reduce((best, point) => (distance(point) < distance(best) ? point : best));
+    const time = formats[end - start > 90_000_000 ? "full" : "clock"].format(nearest[0]);
+    cursorText.textContent = `${numbers.format(nearest[1])} ${plot.dataset.unit} at ${time}`;
+    cursor.classList.toggle("left", xOf(nearest) > box.left + box.width / 2);
+    const place = { left: xOf(nearest) + scrollX, top: box.top + scrollY, height: box.height };
+    for (const [name, pixels] of Object.entries(place)) cursor.style[name] = `${pixels}px`;
+  };
+  for (const kind of ["pointermove", "pointerdown"]) document.addEventListener(kind, showValue);
 
   document.addEventListener("click", (event) => {
     const link = event.target.closest("a[data-part]");

@@ -9,7 +9,7 @@ use std::path::Path;
 const MODE: u32 = 0o600;
 
 /// Creates a file with `secret` as its only line. If that fails, no file is left.
-pub(super) fn create(path: &Path, secret: &str) -> io::Result<()> {
+pub(crate) fn create(path: &Path, secret: &str) -> io::Result<()> {
     create_with(path, |file| {
         file.write_all(secret.as_bytes())?;
         file.write_all(b"\n")
@@ -27,7 +27,7 @@ fn create_with(path: &Path, fill: impl FnOnce(&mut File) -> io::Result<()>) -> i
 }
 
 /// Returns the hint for an error of [`create`]. `if_exists` is the hint if the file already exists.
-pub(super) fn hint<'h>(error: &io::Error, if_exists: &'h str) -> &'h str {
+pub(crate) fn hint<'h>(error: &io::Error, if_exists: &'h str) -> &'h str {
     match error.kind() {
         io::ErrorKind::AlreadyExists => if_exists,
         io::ErrorKind::NotFound => "Create the folder first.",

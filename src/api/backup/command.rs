@@ -1,0 +1,166 @@
+//! `evenkeel backup` and `evenkeel restore`.
+
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use evenkeel_control::certificates::CERTIFICATE_PREFIX;
+use evenkeel_core::sys;
+use serde_json::json;
+use zeroize::Zeroizing;
+
+use super::plan::RestorePlan;
+use super::{Backup, BackupResponse, GetBackup, RestoreEntries, file};
+use crate::api::catalog::{CatalogRequest, DiffCatalog, DiffResponse, GetCatalog, PutCatalog};
+use crate::api::client::{CliError, RequestArgs, confirm, format_count, format_warnings, report_progress, secret_file};
+use crate::api::election::GetLeader;
+
+/// Number of secrets in one request, which stays below the limit of the API even if all have the largest size.
+const SECRETS_PER_REQUEST: usize = 24;
+const BANS_PER_REQUEST: usize = 500;
+/// More than any backup has. The rest of a larger file is not read.
+const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024;
+
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "\
+Run it with sudo on a machine that has listeners. The file has private keys and password hashes. It has no votes, \
+history, drains or moves of nodes.")]
+pub(crate) struct BackupArgs {
+    /// The new file; only its owner can read it
+    file: PathBuf,
+    /// Replace the file if it exists
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    request: RequestArgs,
+}
+
+/// Runs `evenkeel backup`.
+pub(crate) async fn backup(BackupArgs { file, force, request }: &BackupArgs) -> Result<(), CliError> {
+    let BackupResponse { backup, warnings } =
+        request.api.call_at_command_socket(&GetBackup {}).await?.read_verbatim()?;
+    write_file(file, &file::encode(&backup), *force).map_err(|error| {
+        let hint = secret_file::hint(&error, "Choose another name, or add --force to replace the file.");
+        CliError::new(format_args!("Cannot write {}: {error}", file.display()), hint)
+    })?;
+    let users = backup.secrets.iter().filter(|secret| secret.user_name().is_some()).count();
+    let certificates = backup.secrets.iter().filter(|secret| secret.name.starts_with(CERTIFICATE_PREFIX)).count();
+    let text = format!(
+        "Saved the catalog, {}, {} and {} in {}.\n\
+         The file has private keys and password hashes, so only its owner can read it (mode 0600).\n\
+         Copy it to a safe place on another machine.\n{}{}",
+        format_count(users as u64, "user", "users"),
+        format_count(certificates as u64, "certificate", "certificates"),
+        format_count(backup.bans.len() as u64, "ban", "bans"),
+        file.display(),
+        describe_files("Also keep these files of each machine, and its static files", &backup),
+        format_warnings(&warnings),
+    );
+    let result = json!({
+        "file": file.to_string_lossy(), "users": users, "certificates": certificates, "bans": backup.bans.len(),
+        "files": backup.files, "warnings": warnings,
+    });
+    request.print(&result, &text)
+}
+
+/// Writes a new file. An existing one is replaced only with `force`, and only when the new one is complete.
+fn write_file(path: &Path, text: &str, force: bool) -> io::Result<()> {
+    if !force {
+        return secret_file::create(path, text);
+    }
+    if path.symlink_metadata().is_ok_and(|existing| !existing.is_file()) {
+        return Err(io::Error::other("it is not a regular file"));
+    }
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(format!(".{}.new", std::process::id()));
+    secret_file::create(temporary.as_ref(), text)?;
+    fs::rename(&temporary, path).inspect_err(|_| drop(fs::remove_file(&temporary)))
+}
+
+fn describe_files(heading: &str, backup: &Backup) -> String {
+    let lines: String =
+        backup.files.iter().map(|file| format!("  {}\n", file.replace(char::is_control, "?"))).collect();
+    if lines.is_empty() { lines } else { format!("{heading}:\n{lines}") }
+}
+
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "\
+Run it with sudo on a machine that has listeners, after the others have joined. It replaces the catalog, and adds \
+users, certificates and bans. Newer certificates and other users stay. It can be run again.")]
+pub(crate) struct RestoreArgs {
+    /// A file of `evenkeel backup`
+    file: PathBuf,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+    /// Check the file, show the difference and change nothing
+    #[arg(long, conflicts_with = "yes")]
+    dry_run: bool,
+    #[command(flatten)]
+    request: RequestArgs,
+}
+
+/// Runs `evenkeel restore`.
+pub(crate) async fn restore(RestoreArgs { file, yes, dry_run, request }: &RestoreArgs) -> Result<(), CliError> {
+    let (backup, api) = (read_file(file)?, &request.api);
+    let current = api.call_at_command_socket(&GetBackup {}).await?.read_verbatim()?.backup;
+    let etag = api.call(&GetCatalog {}).await?.read()?.etag;
+    let diff = DiffCatalog { body: CatalogRequest::new(backup.catalog.clone()) };
+    let DiffResponse { difference, warnings } = api.call(&diff).await?.read_verbatim()?;
+    let plan = RestorePlan::new(&backup, &current, sys::wall_now_ms());
+    let preview = format!("{difference}{}{}", plan.describe(), format_warnings(&warnings));
+    let mut result = json!({ "changed": false, "difference": difference, "entries": plan, "warnings": warnings });
+    let is_same = difference.is_empty() && plan.is_empty();
+    if is_same || *dry_run {
+        return request
+            .print(&result, &(preview + if is_same { "No changes: the cluster has all of it\n" } else { "" }));
+    }
+    if !difference.is_empty() && api.call(&GetLeader {}).await?.read()?.leader.is_none() {
+        return Err(CliError::new("Nothing was changed, because there is no leader", "`evenkeel leader` says why."));
+    }
+    if !request.json {
+        write!(io::stdout(), "{preview}")?;
+    }
+    // This includes a cluster in which a restore was interrupted.
+    let loses_nothing = current.catalog.is_empty() && plan.only_adds();
+    if !yes && !loses_nothing {
+        confirm(request, &format!("Restore the backup of {}?", backup.at.replace(char::is_control, "?")))?;
+    }
+    // With the catalog first, the cluster would order its certificates again, and refuse its users.
+    write_entries(request, &plan).await?;
+    if !difference.is_empty() {
+        result["written"] = api.call_if_match(&PutCatalog { body: diff.body }, etag).await?.json;
+    }
+    result["changed"] = true.into();
+    let files = describe_files(&format!("It does not have these files of {}", backup.peer), &backup);
+    request.print(&result, &format!("Restored the backup.\n{files}"))
+}
+
+fn read_file(path: &Path) -> Result<Backup, CliError> {
+    let refuse = |why: &dyn std::fmt::Display, hint: &str| {
+        CliError::new(
+            format_args!("Cannot restore {}: {why}", path.display()),
+            format_args!("Nothing was changed. {hint}"),
+        )
+    };
+    let mut bytes = Zeroizing::new(Vec::new());
+    let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
+    read.map_err(|error| refuse(&error, "Check the name, and run the command with sudo."))?;
+    file::decode(&bytes).map_err(|error| refuse(&error, "Use another copy, or the version that has written it."))
+}
+
+async fn write_entries(request: &RequestArgs, RestorePlan { secrets, bans, .. }: &RestorePlan) -> Result<(), CliError> {
+    let of_secrets =
+        secrets.chunks(SECRETS_PER_REQUEST).map(|some| RestoreEntries { secrets: some.to_vec(), bans: Vec::new() });
+    let of_bans = bans.chunks(BANS_PER_REQUEST).map(|some| RestoreEntries { secrets: Vec::new(), bans: some.to_vec() });
+    let parts: Vec<RestoreEntries> = of_secrets.chain(of_bans).collect();
+    for (number, part) in (1..).zip(&parts) {
+        if parts.len() > 2 {
+            report_progress(format_args!("Writing part {number} of {}", parts.len()));
+        }
+        let warnings = request.api.call(part).await?.read()?;
+        warnings.iter().for_each(|warning| report_progress(format_args!("warning: {warning}")));
+    }
+    Ok(())
+}

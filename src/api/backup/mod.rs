@@ -1,0 +1,173 @@
+//! Backups: what all peers share, without votes and history. The operations work only at the command socket.
+//!
+//! `file.rs` has the format, `plan.rs` decides what a cluster lacks, and `command.rs` has `backup` and `restore`.
+
+#[cfg(feature = "cli")]
+pub(crate) mod command;
+#[cfg(feature = "cli")]
+mod file;
+#[cfg(feature = "cli")]
+mod plan;
+
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use evenkeel_cluster::catalog::JsonObject;
+use evenkeel_cluster::secrets::{SecretChange, SecretScope, USER_PREFIX};
+use evenkeel_control::certificates::is_lasting_entry;
+use evenkeel_core::model::{Cidr, PeerId};
+use evenkeel_core::sys;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::access::RequiredAccess::CommandSocket;
+use super::operation::{Admin, ApiError, ApiRoute, Call, Endpoint, Operation, endpoints_of, join_values, now_rfc3339};
+use crate::peer::Handles;
+
+pub(crate) fn endpoints() -> Vec<Endpoint> {
+    endpoints_of![GetBackup, RestoreEntries]
+}
+
+/// The content of a backup. It has no `Debug`, because it has private keys.
+#[derive(Deserialize, JsonSchema, Serialize)]
+struct Backup {
+    at: String,
+    peer: PeerId,
+    /// The files that only the machine of this peer has. Their content is not in the backup.
+    files: Vec<String>,
+    catalog: JsonObject,
+    /// Users, certificates and their accounts. A removed user has an empty value.
+    secrets: Vec<BackupSecret>,
+    bans: Vec<BackupBan>,
+}
+
+/// An entry of the shared secrets, without its history.
+#[derive(Clone, Deserialize, JsonSchema, Serialize)]
+struct BackupSecret {
+    name: String,
+    value: String,
+    is_public: bool,
+    expires_ms: u64,
+    precedence: u64,
+}
+
+#[derive(Clone, Deserialize, JsonSchema, Serialize)]
+struct BackupBan {
+    #[schemars(with = "String")]
+    client: Cidr,
+    until_ms: u64,
+    reason: String,
+}
+
+fn belongs_in_backup(name: &str) -> bool {
+    name.starts_with(USER_PREFIX) || is_lasting_entry(name)
+}
+
+fn require_secrets(handles: &Handles) -> Result<(), ApiError> {
+    let message = "This peer has no listeners, so it keeps no users and certificates";
+    let error = || ApiError::new(StatusCode::CONFLICT, "no_listeners", message, "Use a machine that has listeners.");
+    handles.secrets.is_kept_here().then_some(()).ok_or_else(error)
+}
+
+#[derive(Deserialize, JsonSchema, Serialize)]
+struct GetBackup {}
+
+/// A backup, and the reasons why it may be incomplete.
+#[derive(Deserialize, JsonSchema, Serialize)]
+struct BackupResponse {
+    backup: Backup,
+    warnings: Vec<String>,
+}
+
+impl Operation for GetBackup {
+    const ROUTE: ApiRoute =
+        ApiRoute::get("/api/v1/backup", "Get the catalog, users, certificates and bans").with_access(CommandSocket);
+    type Response = BackupResponse;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let handles = &call.handles;
+        require_secrets(handles)?;
+        // A peer that has just started may lack some.
+        handles.secrets.exchange_with_all().await;
+        let (table, state) = (handles.secrets.table(), handles.state());
+        let secrets =
+            table.with_prefix("").filter(|(name, of)| belongs_in_backup(name) && of.scope != SecretScope::Memory);
+        let secrets = secrets.map(|(name, secret)| BackupSecret {
+            name: name.to_owned(),
+            value: secret.value.to_string(),
+            is_public: secret.scope == SecretScope::Public,
+            expires_ms: secret.expires_ms,
+            precedence: secret.precedence(),
+        });
+        let bans = handles.limits.bans().into_iter();
+        let backup = Backup {
+            at: now_rfc3339(),
+            peer: handles.id.clone(),
+            files: handles.settings_files.load().iter().map(|file| file.display().to_string()).collect(),
+            catalog: JsonObject::clone(state.applied.desired()),
+            secrets: secrets.collect(),
+            bans: bans
+                .map(|ban| BackupBan { client: ban.client, until_ms: ban.until_ms, reason: ban.reason })
+                .collect(),
+        };
+        let lacks_secrets =
+            !handles.users.missing_passwords().is_empty() || !handles.secrets.unreadable_files().is_empty();
+        let doubts = [
+            (state.leader().is_none(), "There is no leader, so the catalog of this peer may be outdated."),
+            (state.applied.behind.is_some(), "This peer cannot use the latest catalog, so it has an earlier one."),
+            (lacks_secrets, "This peer lacks some passwords or certificates; `evenkeel health` says why."),
+        ];
+        let warnings = doubts.into_iter().filter(|(is_so, _)| *is_so).map(|(_, text)| text.to_owned()).collect();
+        tracing::info!("Read the users and private keys for a backup or a restore");
+        Ok(BackupResponse { backup, warnings })
+    }
+}
+
+/// Some entries of a backup, which replace those of the cluster.
+#[derive(Deserialize, JsonSchema, Serialize)]
+#[serde(deny_unknown_fields)]
+struct RestoreEntries {
+    secrets: Vec<BackupSecret>,
+    bans: Vec<BackupBan>,
+}
+
+impl Operation for RestoreEntries {
+    const ROUTE: ApiRoute = ApiRoute::post("/api/v1/backup/entries", Admin, "Restore users, certificates and bans")
+        .with_access(CommandSocket);
+    /// Warnings about entries that were left out.
+    type Response = Vec<String>;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let handles = &call.handles;
+        require_secrets(handles)?;
+        if let Some(other) = self.secrets.iter().find(|secret| !belongs_in_backup(&secret.name)) {
+            return Err(ApiError::bad_field("secrets", format_args!("{:?} is no user or certificate", other.name)));
+        }
+        let names: Vec<String> = self.secrets.iter().map(|secret| secret.name.clone()).collect();
+        let changes =
+            self.secrets.into_iter().map(|BackupSecret { name, value, is_public, expires_ms, precedence }| {
+                let scope = if is_public { SecretScope::Public } else { SecretScope::Saved };
+                // A password must not win over a removal that has not seen it.
+                let precedence = if name.starts_with(USER_PREFIX) { 0 } else { precedence };
+                SecretChange { precedence, ..SecretChange::new(name, value, (scope, expires_ms)) }
+            });
+        let mut delivery = handles.secrets.share(changes.collect()).await;
+        let mut warnings = Vec::new();
+        for BackupBan { client, until_ms, reason } in self.bans {
+            let left = Duration::from_millis(until_ms.saturating_sub(sys::wall_now_ms()));
+            let error = handles.limits.ban(client, left, reason).err();
+            warnings.extend(error.map(|error| format!("{client} is not banned again: {error}.")));
+        }
+        delivery.unsaved.extend(handles.limits.save().await.err().map(|error| (handles.id.clone(), error)));
+        ApiError::unless_saved(&delivery.unsaved)?;
+        let (message, hint) = if names.iter().any(|name| handles.secrets.table().get(name).is_none()) {
+            ("The cluster has no room for all users and certificates".to_owned(), "Restore into an empty cluster.")
+        } else if !delivery.silent.is_empty() {
+            // Such a peer might order the certificates again.
+            (format!("No response from {}", join_values(&delivery.silent)), "Run the same command again.")
+        } else {
+            return Ok(warnings);
+        };
+        Err(ApiError::new(StatusCode::CONFLICT, "restore_incomplete", message, hint))
+    }
+}

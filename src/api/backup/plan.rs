@@ -1,0 +1,146 @@
+//! Decides which users, certificates and bans of a backup a cluster gets. Nothing is removed, and no certificate is
+//! replaced by one that ends earlier. Pure.
+
+use std::collections::{HashMap, HashSet};
+
+use evenkeel_cluster::secrets::USER_PREFIX;
+use evenkeel_control::certificates::CERTIFICATE_PREFIX;
+use evenkeel_core::model::sanitize_line;
+use serde::Serialize;
+
+use super::{Backup, BackupBan, BackupSecret};
+
+/// The entries that a restore writes, and their description. Only the description is serialized.
+#[derive(Default, Serialize)]
+pub(super) struct RestorePlan {
+    #[serde(skip)]
+    pub(super) secrets: Vec<BackupSecret>,
+    #[serde(skip)]
+    pub(super) bans: Vec<BackupBan>,
+    added_users: Vec<String>,
+    /// Users who were removed after the backup, and come back.
+    removed_users: Vec<String>,
+    /// Users whose password becomes that of the backup.
+    changed_users: Vec<String>,
+    certificates: usize,
+    #[serde(rename = "bans")]
+    ban_count: usize,
+}
+
+impl RestorePlan {
+    /// Compares a backup with the current state of the cluster.
+    pub(super) fn new(backup: &Backup, current: &Backup, now_ms: u64) -> Self {
+        let known: HashMap<&str, &BackupSecret> = current.secrets.iter().map(|of| (of.name.as_str(), of)).collect();
+        let mut plan = Self::default();
+        for secret in backup.secrets.iter().filter(|of| !of.value.is_empty() && now_ms < of.expires_ms) {
+            match (secret.user_name(), known.get(secret.name.as_str())) {
+                (Some(user), None) => plan.added_users.push(user),
+                (Some(user), Some(known)) if known.expires_ms < secret.expires_ms => plan.removed_users.push(user),
+                (Some(user), Some(known)) if known.value != secret.value => plan.changed_users.push(user),
+                (None, known) if known.is_none_or(|known| known.precedence < secret.precedence) => {
+                    plan.certificates += usize::from(secret.name.starts_with(CERTIFICATE_PREFIX));
+                }
+                _ => continue,
+            }
+            plan.secrets.push(secret.clone());
+        }
+        [&mut plan.added_users, &mut plan.removed_users, &mut plan.changed_users].into_iter().for_each(|of| of.sort());
+        let banned: HashSet<_> = current.bans.iter().map(|ban| ban.client).collect();
+        plan.bans =
+            backup.bans.iter().filter(|ban| now_ms < ban.until_ms && !banned.contains(&ban.client)).cloned().collect();
+        plan.ban_count = plan.bans.len();
+        plan
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.secrets.is_empty() && self.bans.is_empty()
+    }
+
+    /// Returns true if the plan undoes no change of a user.
+    pub(super) fn only_adds(&self) -> bool {
+        self.removed_users.is_empty() && self.changed_users.is_empty()
+    }
+
+    /// Describes the changes, in the style of a difference of the catalog.
+    pub(super) fn describe(&self) -> String {
+        let users = [
+            ("+ users", &self.added_users),
+            ("~ users whose password goes back to that of the backup", &self.changed_users),
+            ("! users who were removed, and can log in again", &self.removed_users),
+        ];
+        let users = users.iter().filter(|(_, names)| !names.is_empty());
+        let counts = [("certificates", self.certificates), ("bans", self.ban_count)];
+        let counts = counts.iter().filter(|(_, count)| *count > 0).map(|(kind, count)| format!("+ {kind}: {count}\n"));
+        users.map(|(change, names)| format!("{change}: {}\n", names.join(", "))).chain(counts).collect()
+    }
+}
+
+impl BackupSecret {
+    /// Returns the name of the user; `None` if the entry has no password.
+    pub(super) fn user_name(&self) -> Option<String> {
+        let (kind, (name, _)) = (self.name.strip_prefix(USER_PREFIX)?, self.value.split_once(':')?);
+        Some(sanitize_line(name) + if kind.starts_with("proxy.") { " (proxy)" } else { "" })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    const NOW_MS: u64 = 1_000;
+
+    fn backup(secrets: &[(&str, &str, u64)], bans: &[(&str, u64)]) -> Backup {
+        let secret = |&(name, value, expires_ms): &(&str, &str, u64)| {
+            let precedence = if name.starts_with("account") { 0 } else { expires_ms };
+            json!({ "name": name, "value": value, "is_public": false, "expires_ms": expires_ms, "precedence": precedence })
+        };
+        let ban = |&(client, until_ms): &(&str, u64)| json!({ "client": client, "until_ms": until_ms, "reason": "" });
+        let (secrets, bans): (Value, Value) = (secrets.iter().map(secret).collect(), bans.iter().map(ban).collect());
+        let fields = json!({ "at": "", "peer": "a", "files": [], "catalog": {}, "secrets": secrets, "bans": bans });
+        serde_json::from_value(fields).unwrap()
+    }
+
+    #[test]
+    fn a_restore_brings_users_back_and_keeps_newer_certificates() {
+        let forever = u64::MAX;
+        let saved = backup(
+            &[
+                ("account-1", "old", forever),
+                ("certificate-expired", "key", NOW_MS),
+                ("certificate-lost", "key", 5_000),
+                ("certificate-older", "key", 5_000),
+                ("certificate-renewed", "key", 5_000),
+                ("user.proxy.1", "new:hash", forever),
+                ("user.site.2", "eve:hash", forever),
+                ("user.site.3", "ada:old", forever),
+                ("user.site.4", "same:hash", forever),
+                ("user.site.5", "", 9_000),
+            ],
+            &[("192.0.2.1", NOW_MS), ("192.0.2.2", 2_000), ("192.0.2.3", 2_000)],
+        );
+        let current = backup(
+            &[
+                ("account-1", "new", forever),
+                ("certificate-older", "key", 4_000),
+                ("certificate-renewed", "key", 6_000),
+                ("user.site.2", "", 9_000),
+                ("user.site.3", "ada:new", forever),
+                ("user.site.4", "same:hash", forever),
+                ("user.site.5", "added-again:hash", forever),
+            ],
+            &[("192.0.2.3", 9_000)],
+        );
+        let plan = RestorePlan::new(&saved, &current, NOW_MS);
+        let written = Vec::from_iter(plan.secrets.iter().map(|secret| secret.name.as_str()));
+        assert_eq!(written, ["certificate-lost", "certificate-older", "user.proxy.1", "user.site.2", "user.site.3"]);
+        assert_eq!(
+            plan.describe(),
+            "+ users: new (proxy)\n~ users whose password goes back to that of the backup: ada\n\
+             ! users who were removed, and can log in again: eve\n+ certificates: 2\n+ bans: 1\n"
+        );
+        assert!(!json!(plan).to_string().contains("hash"));
+        assert!(RestorePlan::new(&saved, &saved, NOW_MS).is_empty());
+    }
+}

@@ -1,0 +1,75 @@
+//! The traffic of the last seconds over all peers, by site and between regions, and the holders of floating addresses.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use evenkeel_core::model::RegionName;
+use evenkeel_core::sys;
+use tokio::time::sleep;
+
+use super::Dashboard;
+use crate::api::addresses::{FloatingAddressResponse, describe_addresses};
+use crate::api::requests::counters::{PeerCounters, rates, read_counters};
+use crate::peer::Handles;
+use crate::peer::requests::{CounterSelection, RequestCounters};
+
+/// Time after which the counters are read again.
+const MAX_AGE: Duration = Duration::from_secs(1);
+/// Rates are averages over this time, or up to twice as much.
+const WINDOW: Duration = Duration::from_secs(15);
+/// The time for the first rates after a page was opened.
+const FIRST_WINDOW: Duration = Duration::from_millis(500);
+
+type CounterReading = (Instant, Arc<[PeerCounters]>);
+
+/// Requests per second.
+#[derive(Debug)]
+pub(crate) struct LiveTraffic {
+    /// The reading from which the rates count, and the one that replaces it.
+    starts: [CounterReading; 2],
+    sites: BTreeMap<String, f64>,
+    site_errors: BTreeMap<String, f64>,
+    /// By the region of the peer, and that of the node.
+    pub(crate) flows: BTreeMap<(RegionName, RegionName), f64>,
+    pub(crate) addresses: Vec<FloatingAddressResponse>,
+}
+
+impl LiveTraffic {
+    /// Returns the requests of a site per second, and the percentage of errors if it has any requests.
+    pub(crate) fn of_site(&self, site: &str) -> (f64, Option<f64>) {
+        let [requests, errors] = [&self.sites, &self.site_errors].map(|of| of.get(site).copied().unwrap_or_default());
+        (requests, (requests > 0.0).then(|| (100.0 * errors / requests).min(100.0)))
+    }
+}
+
+impl Dashboard {
+    /// Returns the current traffic; `None` while it is read for the first time.
+    pub(crate) async fn live_traffic_if_loaded(&self) -> Option<Arc<LiveTraffic>> {
+        self.live_traffic.get("", (MAX_AGE, Self::PATIENCE), |previous| load(self.handles.clone(), previous)).await
+    }
+}
+
+async fn load(handles: Handles, previous: Option<Arc<LiveTraffic>>) -> LiveTraffic {
+    let read = async || (sys::now(), read_counters(&handles, CounterSelection::default()).await.items.into());
+    let recent = previous.map(|of| of.starts.clone()).filter(|[_, next]| sys::now() < next.0 + 2 * WINDOW);
+    let [start, next] = match recent {
+        Some(starts) => starts,
+        None => {
+            let first: CounterReading = read().await;
+            sleep(FIRST_WINDOW).await;
+            [first.clone(), first]
+        }
+    };
+    let (now, (reports, _)) = tokio::join!(read(), handles.addresses.read_all(handles.context()));
+    let readings = [&*start.1, &*now.1];
+    let flows =
+        |of: &RequestCounters| of.regions.iter().map(|(to, count)| ((of.region.clone(), to.clone()), *count)).collect();
+    LiveTraffic {
+        sites: rates(readings, |of| of.sites.clone()),
+        site_errors: rates(readings, |of| of.site_errors.clone()),
+        flows: rates(readings, flows),
+        addresses: describe_addresses(&reports),
+        starts: if now.0 < next.0 + WINDOW { [start, next] } else { [next, now] },
+    }
+}

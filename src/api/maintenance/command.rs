@@ -1,0 +1,61 @@
+//! `evenkeel maintenance`: lists, begins and ends the maintenance of hosts.
+
+use clap::{ArgGroup, Args};
+use evenkeel_core::model::Cidr;
+
+use super::{BeginMaintenance, EndMaintenance, ListMaintenance, MaintenanceChangeResponse, MaintenanceResponse};
+use crate::api::client::{CliError, Column, RequestArgs, format_list, format_warnings, or_dash};
+
+#[derive(Clone, Debug, Args)]
+#[command(group(ArgGroup::new("change").requires("host")), after_help = "\
+All peers respond with 503, a page and Retry-After, also after `apply` or a restart. Open WebSockets stay.
+
+Examples:
+  evenkeel maintenance shop.example.com --for 10m --allow 10.0.0.0/8
+  evenkeel maintenance shop.example.com --end
+  evenkeel maintenance                         # list the hosts that are in maintenance")]
+pub(crate) struct MaintenanceArgs {
+    /// A host; that of a site stands for all of its hosts
+    #[arg(requires = "change")]
+    host: Option<String>,
+    /// Begin the maintenance, and end it after this time, such as 10m; at most 30d
+    #[arg(long = "for", value_name = "TIME", group = "change")]
+    duration: Option<String>,
+    /// Let these clients pass: an address or a range; may be repeated
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',', requires = "duration", conflicts_with = "end")]
+    allow: Vec<Cidr>,
+    /// End the maintenance now
+    #[arg(long, group = "change")]
+    end: bool,
+    #[command(flatten)]
+    request: RequestArgs,
+}
+
+const COLUMNS: [Column<MaintenanceResponse>; 5] = [
+    ("HOST", |of| of.host.clone()),
+    ("~SINCE", |of| of.since.clone()),
+    ("UNTIL", |of| of.until.clone()),
+    ("BY", |of| of.by.clone()),
+    ("ALLOWED", |of| or_dash(Some(of.allow.join(", ")).filter(|text| !text.is_empty()))),
+];
+
+/// Runs `evenkeel maintenance`.
+pub(crate) async fn maintenance(args: &MaintenanceArgs, color: bool) -> Result<(), CliError> {
+    let MaintenanceArgs { host, duration, allow, request, .. } = args.clone();
+    let describe = |MaintenanceChangeResponse { maintenance: of, warnings }| {
+        let line = match (args.end, of.allow.join(", ")) {
+            (true, _) => format!("The maintenance of {} has ended", of.host),
+            (_, allowed) if allowed.is_empty() => format!("{} is in maintenance until {}", of.host, of.until),
+            (_, allowed) => format!("{} is in maintenance until {}, except for {allowed}", of.host, of.until),
+        };
+        format!("{line}\n{}", format_warnings(&warnings))
+    };
+    match (host, duration) {
+        (Some(host), Some(duration)) => request.show(&BeginMaintenance { host, duration, allow }, describe).await,
+        (Some(host), None) => request.show(&EndMaintenance { host }, describe).await,
+        (None, _) => {
+            let none = "No host is in maintenance";
+            request.show(&ListMaintenance {}, |list| format_list(&COLUMNS, &list.items, none, color)).await
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! The maintenance of hosts: its list, and the requests that begin and end it.
+
+#[cfg(feature = "dashboard")]
+pub(crate) mod actions;
+#[cfg(feature = "cli")]
+pub(crate) mod command;
+
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use evenkeel_cluster::secrets::Delivery;
+use evenkeel_core::model::{Catalog, Cidr, HostPattern, PeerState, Route};
+use evenkeel_core::route::{Maintenance, matches_pattern};
+use evenkeel_core::settings::CatalogLevel;
+use evenkeel_core::sys;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::operation::{
+    ApiError, ApiRoute, Call, Endpoint, ListResponse, Operation, Operator, endpoints_of, parse_duration_field,
+    rfc3339_from_ms, whole_ms,
+};
+use crate::peer::Handles;
+
+const DURATION_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
+/// Maximum number of ranges of clients that may pass.
+const ALLOWED_MAX: usize = 64;
+
+pub(crate) fn endpoints() -> Vec<Endpoint> {
+    endpoints_of![ListMaintenance, BeginMaintenance, EndMaintenance]
+}
+
+/// A period in which a host responds with 503.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[schemars(rename = "Maintenance")]
+pub(crate) struct MaintenanceResponse {
+    /// The first host of a site, which stands for all of its hosts, or another host.
+    pub(crate) host: String,
+    pub(crate) since: String,
+    pub(crate) until: String,
+    /// The clients whose requests pass.
+    pub(crate) allow: Vec<String>,
+    /// The user who has begun it.
+    pub(crate) by: String,
+}
+
+impl From<Maintenance> for MaintenanceResponse {
+    fn from(Maintenance { host, since_ms, until_ms, allow, by }: Maintenance) -> Self {
+        let allow = allow.iter().map(ToString::to_string).collect();
+        Self { host, since: rfc3339_from_ms(since_ms), until: rfc3339_from_ms(until_ms), allow, by }
+    }
+}
+
+/// A period of maintenance that has begun or ended.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[schemars(rename = "MaintenanceChange")]
+pub(crate) struct MaintenanceChangeResponse {
+    #[serde(flatten)]
+    pub(crate) maintenance: MaintenanceResponse,
+    /// The reasons why the change may not apply to all requests.
+    pub(crate) warnings: Vec<String>,
+}
+
+impl MaintenanceChangeResponse {
+    fn new(period: Maintenance, delivery: &Delivery, mut warnings: Vec<String>) -> Result<Self, ApiError> {
+        ApiError::unless_saved(&delivery.unsaved)?;
+        warnings.extend(delivery.unreached.iter().map(|peer| format!("Peer {peer} gets the change when it is back.")));
+        Ok(Self { maintenance: period.into(), warnings })
+    }
+}
+
+#[derive(Deserialize, JsonSchema, Serialize)]
+struct ListMaintenance {}
+
+impl Operation for ListMaintenance {
+    const ROUTE: ApiRoute = ApiRoute::list("/api/v1/maintenance", "List the hosts that are in maintenance");
+    type Response = ListResponse<MaintenanceResponse>;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        Ok(call.paginate(call.handles.maintenance.active(), |of| of.host.clone(), MaintenanceResponse::from))
+    }
+}
+
+/// A new period of maintenance. It replaces that of the same host.
+#[derive(Deserialize, JsonSchema, Serialize)]
+#[serde(deny_unknown_fields)]
+#[schemars(rename = "MaintenanceRequest")]
+struct BeginMaintenance {
+    host: String,
+    /// Time until it ends by itself, from 1s to 30d.
+    duration: String,
+    /// Addresses or ranges of clients whose requests pass; at most 64.
+    #[serde(default)]
+    #[schemars(with = "Vec<String>")]
+    allow: Vec<Cidr>,
+}
+
+impl Operation for BeginMaintenance {
+    const ROUTE: ApiRoute =
+        ApiRoute::put("/api/v1/maintenance/{host}", Operator, "Let all peers respond to a host with 503 for some time");
+    type Response = MaintenanceChangeResponse;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let (by, handles) = (call.author()?.as_str().to_owned(), &call.handles);
+        let duration = parse_duration_field("duration", Some(&self.duration), Duration::from_secs(1)..=DURATION_MAX)?;
+        if self.allow.len() > ALLOWED_MAX {
+            return Err(ApiError::bad_field("allow", format_args!("it has more than {ALLOWED_MAX} ranges")));
+        }
+        let (host, mut warnings) = resolve_host(handles, &self.host)?;
+        let since_ms = sys::wall_now_ms();
+        let until_ms = since_ms + duration.map_or(0, whole_ms);
+        let period = Maintenance { host, since_ms, until_ms, allow: self.allow, by };
+        let delivery = handles.maintenance.begin(&period).await.map_err(|error| {
+            ApiError::new(StatusCode::CONFLICT, "too_many_hosts", error.to_string(), "Use a route with then.answer.")
+        })?;
+        tracing::info!(by = period.by, host = period.host, duration = self.duration, "A maintenance has begun");
+        let state = handles.state();
+        let living = state.peers.iter().filter(|row| row.state != PeerState::Dead);
+        let outdated = living.filter(|row| row.level.is_some_and(|level| level < CatalogLevel::V0_2));
+        warnings.extend(outdated.map(|row| format!("Peer {} runs version 0.1, and still serves the host.", row.id)));
+        MaintenanceChangeResponse::new(period, &delivery, warnings)
+    }
+}
+
+/// Returns the name under which the maintenance of a host is kept, and a warning if the host may be misspelled.
+fn resolve_host(handles: &Handles, text: &str) -> Result<(String, Vec<String>), ApiError> {
+    let catalog = &handles.catalog.applied().catalog;
+    let unknown = || {
+        let hosts = catalog.routes().iter().flat_map(|route| &route.when.hosts);
+        ApiError::unknown("site", text, hosts.map(HostPattern::as_str))
+    };
+    let host = canonical_host(catalog, text).ok_or_else(unknown)?;
+    let has_host = |route: &&Route| {
+        route.when.hosts.iter().any(|pattern| matches_pattern(pattern.as_str().as_bytes(), host.as_bytes(), true))
+    };
+    let of_host: Vec<&Route> = catalog.routes().iter().filter(has_host).collect();
+    let is_own = |route: &&Route| route.site.as_ref().is_some_and(|site| site.as_str() == host);
+    if of_host.iter().copied().filter(is_own).any(|route| route.then.dashboard.is_some()) {
+        let hint = "It stays available, so that you can end the maintenance of other sites.";
+        return Err(ApiError::new(StatusCode::CONFLICT, "dashboard_site", format!("{host} shows the dashboard"), hint));
+    }
+    // Without sites, a listener or a route for all hosts may serve any name.
+    match (of_host.is_empty(), catalog.routes().iter().any(|route| route.site.is_some())) {
+        (false, _) => Ok((host, Vec::new())),
+        (true, true) if handles.listeners.now().iter().all(|listener| listener.pool.is_none()) => Err(unknown()),
+        (true, _) => Ok((host.clone(), vec![format!("No site or route names {host}. Check its spelling.")])),
+    }
+}
+
+/// Returns the first host of the site that has this host, or else the host in lower case; `None`: it is no host.
+fn canonical_host(catalog: &Catalog, text: &str) -> Option<String> {
+    let host: HostPattern = text.parse().ok()?;
+    let mut of_sites = catalog.routes().iter().filter(|route| route.when.hosts.contains(&host));
+    Some(of_sites.find_map(|route| route.site.as_ref()).unwrap_or(&host).to_string())
+}
+
+#[derive(Deserialize, JsonSchema, Serialize)]
+struct EndMaintenance {
+    host: String,
+}
+
+impl Operation for EndMaintenance {
+    const ROUTE: ApiRoute = ApiRoute::delete("/api/v1/maintenance/{host}", Operator, "End the maintenance of a host");
+    type Response = MaintenanceChangeResponse;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let (by, handles) = (call.author()?, &call.handles);
+        // The hosts of the site may have changed since the beginning.
+        let site = canonical_host(&handles.catalog.applied().catalog, &self.host);
+        let is_meant = |of: &Maintenance| of.host.eq_ignore_ascii_case(&self.host) || Some(&of.host) == site.as_ref();
+        let Some(period) = handles.maintenance.active().into_iter().find(is_meant) else {
+            let message = format!("{:?} is not in maintenance", evenkeel_core::settings::shorten(&self.host));
+            let hint = "`evenkeel maintenance` or GET /api/v1/maintenance lists the hosts that are.";
+            return Err(ApiError::new(StatusCode::NOT_FOUND, "not_in_maintenance", message, hint));
+        };
+        let delivery = handles.maintenance.end(&period.host).await;
+        tracing::info!(by = by.as_str(), host = period.host, "A maintenance was ended");
+        MaintenanceChangeResponse::new(Maintenance { until_ms: sys::wall_now_ms(), ..period }, &delivery, Vec::new())
+    }
+}

@@ -1,0 +1,310 @@
+//! `evenkeel deploy`: drains one node after the other, runs a command for it, and brings it back when it is healthy.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::io;
+use std::time::Duration;
+
+use clap::Args;
+use evenkeel_core::model::{Health, Host, NodeAddress, NodeId, PeerId, RunState, Verdict};
+use evenkeel_core::settings::parse_duration;
+use evenkeel_core::sys;
+use serde::Serialize;
+use serde_json::json;
+use tokio::process::Command;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::sleep;
+
+use super::checks::{CheckNodes, EVERY, NodeCheckResponse};
+use super::drain::{DrainNode, UndrainNode};
+use super::drain_command::wait_until_drained;
+use super::{ListNodes, NodeResponse};
+use crate::api::client::{CliError, RequestArgs, format_count, format_duration, report_progress};
+use crate::api::operation::join_values;
+use crate::api::pools::ListPools;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Number of rounds of health checks in a row that a node has to pass. One would accept a program that ends soon.
+const GOOD_ROUNDS: u32 = 3;
+
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "\
+The command runs on this machine, once for each node, without a shell. Its environment has EVENKEEL_NODE, \
+EVENKEEL_HOST, EVENKEEL_PORT, EVENKEEL_NODE_REGION and EVENKEEL_POOL. When it ends, the old version must have stopped.
+The first failure ends the deployment, and its node stays drained. Nodes that are drained already are skipped.
+
+Examples:
+  evenkeel deploy web -- sh -c 'ssh $EVENKEEL_HOST sudo systemctl restart shop'
+  evenkeel deploy web --node web-2 -- ./update.sh       # repeat it for a node that has failed")]
+pub(crate) struct DeployArgs {
+    /// The pool; that of a site has the name of the site
+    pool: String,
+    /// Only this node, even if it is drained; may be repeated
+    #[arg(long = "node", value_name = "NODE")]
+    nodes: Vec<String>,
+    /// Time for the active requests of a node; then their connections are closed
+    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = parse_timeout)]
+    drain_timeout: Duration,
+    /// Time for a node to pass its health checks after the command
+    #[arg(long, value_name = "TIME", default_value = "2m", value_parser = parse_timeout)]
+    check_timeout: Duration,
+    /// Also take the last usable node out of service
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    request: RequestArgs,
+    /// The program and its arguments
+    #[arg(last = true, required = true)]
+    command: Vec<OsString>,
+}
+
+fn parse_timeout(text: &str) -> Result<Duration, String> {
+    parse_duration(text, Duration::from_secs(1), Duration::from_secs(24 * 3_600)).map_err(|why| why.to_string())
+}
+
+/// The progress of a deployment, and its result for `--json`.
+#[derive(Debug, Default, Serialize)]
+struct Deployment {
+    deployed: Vec<NodeId>,
+    skipped: Vec<NodeId>,
+    /// The node that the deployment has drained, and has not brought back.
+    drained: Option<NodeId>,
+}
+
+/// Runs `evenkeel deploy`.
+pub(crate) async fn deploy(args: &DeployArgs) -> Result<(), CliError> {
+    let (mut deployment, pool) = (Deployment::default(), &args.pool);
+    let [mut interrupted, mut terminated] = [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?];
+    let canceled = || Err(CliError::new("The deployment was interrupted", ""));
+    let result = tokio::select! {
+        result = args.deploy_all(&mut deployment) => result,
+        _ = interrupted.recv() => canceled(),
+        _ = terminated.recv() => canceled(),
+    };
+    let Deployment { deployed, skipped, drained } = &deployment;
+    let skipped = if skipped.is_empty() { String::new() } else { format!("; skipped {}", join_values(skipped)) };
+    let text = format!("Deployed {} of pool {pool}{skipped}\n", format_count(deployed.len() as u64, "node", "nodes"));
+    let mut json = json!(deployment);
+    json["error"] = json!(result.as_ref().err().map(ToString::to_string));
+    args.request.print(&json, if result.is_ok() || !deployed.is_empty() { &text } else { "" })?;
+    result.map_err(|error| match drained {
+        None => error,
+        Some(node) => CliError::new(
+            error,
+            format_args!(
+                "Node {node} stays drained. Repeat the command with --node {node}, or run `evenkeel undrain {node}`. \
+                 Then deploy the other nodes."
+            ),
+        ),
+    })
+}
+
+impl DeployArgs {
+    async fn deploy_all(&self, deployment: &mut Deployment) -> Result<(), CliError> {
+        let mut nodes = self.list_nodes().await?;
+        if let Some(unknown) = self.nodes.iter().find(|id| nodes.iter().all(|node| node.id.as_str() != *id)) {
+            let hint = format!("`evenkeel nodes --pool {}` lists its nodes.", self.pool);
+            return Err(CliError::new(format_args!("Pool {} has no node {unknown:?}", self.pool), hint));
+        }
+        nodes.retain(|node| self.nodes.is_empty() || self.is_named(node));
+        // A node that is down serves nobody, so a broken version does no harm there.
+        nodes.sort_by_key(is_usable);
+        let has_checks = self.warn_about_checks().await?;
+        for (number, NodeResponse { id, .. }) in (1..).zip(&nodes) {
+            let report = |step: &str| report_progress(format_args!("[{number}/{}] {id}: {step}", nodes.len()));
+            let Some(node) = self.drain(id, deployment, &report).await? else {
+                report("skipped, because it is drained, disabled or not running");
+                deployment.skipped.push(id.clone());
+                continue;
+            };
+            report("running the command");
+            self.run_command(&node, deployment).await?;
+            report("waiting for health checks");
+            self.wait_until_healthy(id, has_checks).await?;
+            self.undrain(deployment).await?;
+            report("back in service");
+            deployment.deployed.push(id.clone());
+        }
+        let none = || {
+            CliError::new(format_args!("Pool {} has no node to deploy", self.pool), "Name a drained one with --node.")
+        };
+        deployment.deployed.first().map(drop).ok_or_else(none)
+    }
+
+    fn is_named(&self, node: &NodeResponse) -> bool {
+        self.nodes.iter().any(|id| id == node.id.as_str())
+    }
+
+    async fn list_nodes(&self) -> Result<Vec<NodeResponse>, CliError> {
+        Ok(self.request.api.call(&ListNodes { pool: Some(self.pool.clone().into()) }).await?.read()?.items)
+    }
+
+    /// Warns if the health checks cannot tell a broken version from a good one. Returns false if there are none.
+    async fn warn_about_checks(&self) -> Result<bool, CliError> {
+        let pools = self.request.api.call(&ListPools {}).await?.read()?.items;
+        let checks = pools.into_iter().filter(|pool| pool.name.as_str() == self.pool);
+        let checks: Vec<String> = checks.flat_map(|pool| pool.checks.into_iter().chain([pool.check])).collect();
+        let has_checks = checks.iter().any(|check| check != "none");
+        if checks.iter().all(|check| check == "none" || check == "tcp") {
+            report_progress(format_args!(
+                "warning: pool {} has {}, so a version that responds only with errors would reach all nodes. Add \
+                 health = {{ type = \"http\", path = \"/health\" }}.",
+                self.pool,
+                if has_checks { "only a TCP check" } else { "no health check" },
+            ));
+        }
+        Ok(has_checks)
+    }
+
+    /// Drains a node at all peers, and returns it; `None`: it is skipped.
+    async fn drain(
+        &self,
+        id: &NodeId,
+        deployment: &mut Deployment,
+        report: &impl Fn(&str),
+    ) -> Result<Option<NodeResponse>, CliError> {
+        let nodes = self.list_nodes().await?;
+        let is_wanted = |node: &&NodeResponse| node.state.admin.as_str() == "enabled" || self.is_named(node);
+        let node = nodes.iter().find(|node| node.id == *id && node.state.run == RunState::Running).filter(is_wanted);
+        let Some(node) = node.cloned() else { return Ok(None) };
+        let keep_last = |nodes: &[NodeResponse]| {
+            let hint = "Repair or undrain another node, or add --force: then requests fail until this one is back.";
+            let is_last = is_usable(&node) && nodes.iter().all(|other| other.id == *id || !is_usable(other));
+            let message = format!("Node {id} is the last usable node of pool {}", self.pool);
+            if is_last && !self.force { Err(CliError::new(message, hint)) } else { Ok(()) }
+        };
+        keep_last(&nodes)?;
+        report("draining");
+        let timeout = Some(format!("{}ms", self.drain_timeout.as_millis()));
+        deployment.drained = Some(id.clone());
+        let written = self.request.api.call(&DrainNode { node: id.to_string(), timeout }).await;
+        let written = written.inspect_err(|_| deployment.drained = None)?.read()?;
+        // Somebody else may have drained this node, or the other ones, at the same moment.
+        if !written.changed && !self.is_named(&node) {
+            deployment.drained = None;
+            return Ok(None);
+        }
+        if let Err(error) = keep_last(&self.list_nodes().await?) {
+            return self.undrain(deployment).await.and(Err(error));
+        }
+        let (progress, _) = wait_until_drained(&self.request, id.as_str(), written.applied).await?;
+        if progress.cut > 0 {
+            report(&format!("closed {} at the timeout", format_count(progress.cut, "connection", "connections")));
+        }
+        let silent = join_values(progress.missing_peers.iter().filter(|peer| !progress.dead_peers.contains(peer)));
+        if !silent.is_empty() {
+            return Err(CliError::new(format_args!("Node {id} may still get requests from {silent}"), ""));
+        }
+        Ok(Some(node))
+    }
+
+    async fn undrain(&self, deployment: &mut Deployment) -> Result<(), CliError> {
+        if let Some(node) = &deployment.drained {
+            self.request.api.call(&UndrainNode { node: node.to_string() }).await?;
+        }
+        deployment.drained = None;
+        Ok(())
+    }
+
+    async fn run_command(&self, node: &NodeResponse, deployment: &mut Deployment) -> Result<(), CliError> {
+        let mut command = Command::new(&self.command[0]);
+        command.args(&self.command[1..]).envs(variables(node));
+        if self.request.json {
+            command.stdout(io::stderr());
+        }
+        match command.status().await {
+            Ok(status) if status.success() => Ok(()),
+            Ok(status) => Err(CliError::new(format_args!("The command has failed for node {}: {status}", node.id), "")),
+            Err(error) => {
+                // The node is as it was.
+                if node.state.admin.as_str() == "enabled" {
+                    self.undrain(deployment).await?;
+                }
+                let hint = "Write a program and its arguments after --, or sh -c 'COMMANDS'.";
+                Err(CliError::new(format_args!("Cannot run {}: {error}", self.command[0].display()), hint))
+            }
+        }
+    }
+
+    /// Waits until checks that begin from now on pass, and the cluster counts the node as healthy.
+    async fn wait_until_healthy(&self, id: &NodeId, has_checks: bool) -> Result<(), CliError> {
+        let checks = CheckNodes { node: Some(id.to_string()), from: Some(EVERY.to_owned()), ..CheckNodes::default() };
+        let (deadline, mut good_rounds) = (sys::now() + self.check_timeout, 0);
+        loop {
+            // A discovered node is unknown while its container restarts, and the peer may restart too.
+            let round = async {
+                let results = self.request.api.call(&checks).await?.read()?.items;
+                let is_up = self.list_nodes().await?.iter().any(|node| node.id == *id && is_healthy(node));
+                let not_up = (!is_up).then(|| "the regular checks have not found it up yet".to_owned());
+                Ok(find_failure(&results).filter(|_| has_checks).or(not_up))
+            };
+            let failure = round.await.unwrap_or_else(|error: CliError| Some(error.to_string()));
+            good_rounds = if failure.is_none() { good_rounds + 1 } else { 0 };
+            match failure {
+                None if good_rounds == GOOD_ROUNDS => return Ok(()),
+                Some(why) if sys::now() >= deadline => {
+                    let waited = format_duration(self.check_timeout);
+                    return Err(CliError::new(format_args!("Node {id} is not healthy after {waited}: {why}"), ""));
+                }
+                _ => sleep(CHECK_INTERVAL).await,
+            }
+        }
+    }
+}
+
+fn is_healthy(node: &NodeResponse) -> bool {
+    node.state.verdict == Verdict::Up || node.state.verdict == Verdict::Degraded
+}
+
+fn is_usable(node: &NodeResponse) -> bool {
+    is_healthy(node) && node.state.admin.as_str() == "enabled" && node.state.run == RunState::Running
+}
+
+/// Returns the reason why a round of checks has failed; `None`: most of the peers that could check have no failure.
+fn find_failure(results: &[NodeCheckResponse]) -> Option<String> {
+    let mut failures: BTreeMap<&PeerId, Option<&str>> = BTreeMap::new();
+    for NodeCheckResponse { peer, row } in results.iter().filter(|of| of.row.found.is_some()) {
+        let failure = failures.entry(peer).or_default();
+        *failure = failure.or((row.critical && row.found == Some(Health::Down)).then_some(&row.result));
+    }
+    let failed: Vec<&str> = failures.values().copied().flatten().collect();
+    (2 * failed.len() >= failures.len()).then(|| failed.first().unwrap_or(&"no peer has checked it").to_string())
+}
+
+/// Returns the environment of the command for a node.
+fn variables(node: &NodeResponse) -> [(&'static str, String); 5] {
+    let (host, port) = match node.address.as_str().parse() {
+        Ok(NodeAddress { host: Host::Ip(ip), port, .. }) => (ip.to_string(), port),
+        Ok(NodeAddress { host, port, .. }) => (host.to_string(), port),
+        Err(_) => (node.address.to_string(), 0),
+    };
+    [
+        ("EVENKEEL_NODE", node.id.to_string()),
+        ("EVENKEEL_HOST", host),
+        ("EVENKEEL_PORT", port.to_string()),
+        ("EVENKEEL_NODE_REGION", node.region.to_string()),
+        ("EVENKEEL_POOL", node.pool.to_string()),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::tests::complete;
+
+    #[test]
+    fn a_round_passes_if_most_peers_have_no_failed_check() {
+        for (found, expected) in [
+            (&[("a", "up")][..], None),
+            (&[], Some("no peer has checked it")),
+            (&[("a", "up"), ("a", "down"), ("a", "up")], Some("down")),
+            (&[("a", "up"), ("b", "down")], Some("down")),
+            (&[("a", "up"), ("b", "down"), ("c", "degraded")], None),
+        ] {
+            let result = |(peer, found): &(&str, &str)| {
+                complete(&json!({ "peer": peer, "check": "http", "critical": true, "found": found, "result": found }))
+            };
+            assert_eq!(find_failure(&Vec::from_iter(found.iter().map(result))).as_deref(), expected, "{found:?}");
+        }
+    }
+}

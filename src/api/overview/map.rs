@@ -1,0 +1,172 @@
+//! The picture of the cluster: a card for each region with its peers, and arrows for the traffic between regions. The
+//! cards also name each flow, for narrow screens and for screen readers.
+
+use std::collections::BTreeSet;
+
+use evenkeel_core::model::{PeerState, RegionName};
+use maud::{Markup, html};
+
+use super::groups::{NodeGroup, usable_nodes};
+use crate::api::dashboard::live_traffic::LiveTraffic;
+use crate::api::dashboard::{SubjectKind, format_measurement};
+use crate::api::peers::PeerResponse;
+use crate::api::peers::page::PeerList;
+
+/// Maximum number of regions that fit into one row, which the arrows need.
+const ROW_MAX: usize = 5;
+const REGIONS_MAX: usize = 40;
+/// Maximum number of peers in a card.
+const PEERS_MAX: usize = 24;
+/// Height of an arrow in pixels, for each card that it spans, and the space for its label.
+const ARROW_STEP: usize = 26;
+const LABEL_HEIGHT: usize = 22;
+
+/// Requests from the peers of one card to the nodes of another one.
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct Flow {
+    from: usize,
+    to: usize,
+    per_second: f64,
+}
+
+/// Draws the cluster. `regions` are those that have nodes.
+pub(crate) fn cluster_map(list: &PeerList<'_>, regions: &[NodeGroup], traffic: Option<&LiveTraffic>) -> Markup {
+    let of_peers = list.peers.iter().filter_map(|peer| peer.region.as_ref()).map(RegionName::as_str);
+    let names: BTreeSet<&str> = of_peers.chain(regions.iter().map(|region| region.name.as_str())).collect();
+    let (left_out, names) =
+        (names.len().saturating_sub(REGIONS_MAX), Vec::from_iter(names.into_iter().take(REGIONS_MAX)));
+    let place = |region: &RegionName| names.iter().position(|name| *name == region.as_str());
+    let flows = traffic.iter().flat_map(|traffic| &traffic.flows).filter(|(_, rate)| **rate > 0.0);
+    let flows =
+        flows.filter_map(|((from, to), rate)| Some(Flow { from: place(from)?, to: place(to)?, per_second: *rate }));
+    let flows: Vec<Flow> = flows.collect();
+    let unheld = traffic.iter().flat_map(|traffic| &traffic.addresses).filter(|of| of.holder.is_none());
+    html! {
+        section.map.row[names.len() <= ROW_MAX] aria-labelledby="cluster" data-pending[traffic.is_none()] {
+            h2 #cluster { "Cluster" }
+            (arrows(&flows, names.len(), true))
+            ul.regions {
+                @for (at, name) in names.iter().enumerate() {
+                    li data-key=(name) {
+                        div.region {
+                            (region_head(name, regions.iter().find(|region| region.name == *name)))
+                            (peer_chips(list, name, traffic))
+                            (flow_lines(&flows, at, &names))
+                        }
+                    }
+                }
+            }
+            (arrows(&flows, names.len(), false))
+            @if left_out > 0 { p.quiet { "And " (left_out) " more regions." } }
+            @if list.leader.leader.is_none() { p.warning { "! There is no leader." } }
+            @for of in unheld { p.critical { "\u{2715} No peer holds " (of.address) "." } }
+        }
+    }
+}
+
+fn region_head(name: &str, nodes: Option<&NodeGroup>) -> Markup {
+    html! {
+        div.region-head {
+            @match nodes {
+                Some(nodes) => {
+                    h3 { a href=(SubjectKind::Region.page_path(name)) { (name) } }
+                    span { (usable_nodes(nodes.usable, nodes.total)) " nodes" @for state in &nodes.state { ", " (state) } }
+                }
+                None => { h3 { (name) } span.quiet { "no nodes" } }
+            }
+        }
+    }
+}
+
+/// Shows the peers of a region. The leader, the holders of addresses and missing peers are never left out.
+fn peer_chips(list: &PeerList<'_>, region: &str, traffic: Option<&LiveTraffic>) -> Markup {
+    let addresses = |peer: &PeerResponse| {
+        let all = traffic.iter().flat_map(|traffic| &traffic.addresses);
+        Vec::from_iter(all.filter(|of| of.holder.is_some() && of.holder == peer.id).map(|of| of.address))
+    };
+    let mut peers =
+        Vec::from_iter(list.peers.iter().filter(|of| of.region.as_ref().is_some_and(|of| of.as_str() == region)));
+    let is_plain =
+        |peer: &PeerResponse| peer.state == PeerState::Alive && !list.is_leader(peer) && addresses(peer).is_empty();
+    peers.sort_by_key(|peer| (is_plain(peer), &peer.id));
+    html! {
+        ul.peers {
+            @for peer in peers.iter().take(PEERS_MAX) {
+                @let (class, symbol, word) = peer.class_symbol_word();
+                li data-key=(peer.page_key()) {
+                    span.(class) aria-hidden="true" { (symbol) } " "
+                    a href=(format!("/ui/peers#peer-{}", peer.page_key())) { (peer.page_key()) }
+                    " " span.(if class == "ok" { "hidden" } else { class }) { (word) }
+                    @if list.is_leader(peer) { " " span.badge.empty { "leader" } }
+                    @for address in addresses(peer) { " " span.badge.healthy { span.hidden { "holds " } (address) } }
+                }
+            }
+            @if peers.len() > PEERS_MAX { li.quiet { "and " (peers.len() - PEERS_MAX) " more" } }
+            @if peers.is_empty() { li.quiet { "no peers" } }
+        }
+    }
+}
+
+/// Says where the peers of a card send their requests.
+fn flow_lines(flows: &[Flow], at: usize, names: &[&str]) -> Markup {
+    let mut own = Vec::from_iter(flows.iter().filter(|flow| flow.from == at));
+    own.sort_by_key(|flow| flow.to != at);
+    html! {
+        p.quiet {
+            @for (number, flow) in own.iter().enumerate() {
+                @if number > 0 { ", " }
+                span.one-line {
+                    strong { (format_measurement(Some(flow.per_second), "/s")) }
+                    @if flow.to == at { " served here" } @else { " to " (names[flow.to]) }
+                }
+            }
+        }
+    }
+}
+
+/// Draws the flows to the right above the cards, or those to the left below them. Positions are percentages, so that
+/// they follow the cards at any width while the labels keep their size.
+fn arrows(flows: &[Flow], cards: usize, is_above: bool) -> Markup {
+    let is_drawn = |flow: &&Flow| cards <= ROW_MAX && flow.from != flow.to && (flow.from < flow.to) == is_above;
+    let drawn = Vec::from_iter(flows.iter().filter(is_drawn));
+    let height_of = |flow: &Flow| flow.from.abs_diff(flow.to) * ARROW_STEP;
+    let height = drawn.iter().map(|flow| height_of(flow) + LABEL_HEIGHT).max().unwrap_or_default();
+    html! {
+        svg.arrows width="100%" height=(height) aria-hidden="true" {
+            @for flow in drawn {
+                // Longer arrows end nearer to the middle of a card, so that no two of them meet.
+                @let inset = 0.3 / flow.from.abs_diff(flow.to) as f64;
+                @let percent = |position: f64| 100.0 * position / cards as f64;
+                @let left = percent(flow.from.min(flow.to) as f64 + 0.5 + inset);
+                @let right = percent(flow.from.max(flow.to) as f64 + 0.5 - inset);
+                @let (top, label) = match is_above {
+                    true => (height - height_of(flow), height - height_of(flow) - 7),
+                    false => (0, height_of(flow) + 16),
+                };
+                svg x=(format!("{left:.1}%")) y=(top) width=(format!("{:.1}%", right - left)) height=(height_of(flow))
+                    viewBox="0 0 100 30" preserveAspectRatio="none" {
+                    path.flow d=(if is_above { "M0 30C0 -10 100 -10 100 30" } else { "M100 0C100 40 0 40 0 0" }) {}
+                }
+                svg x=(format!("{:.1}%", if is_above { right } else { left })) y=(if is_above { height } else { 0 }) {
+                    path d=(if is_above { "M1 0l-9 -6l9 -5z" } else { "M-1 0l9 6l-9 5z" }) {}
+                }
+                text x=(format!("{:.1}%", (left + right) / 2.0)) y=(label) { (format_measurement(Some(flow.per_second), "/s")) }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_arrow_ends_at_the_card_whose_nodes_get_the_requests() {
+        let flows = [(0, 0, 9.0), (0, 1, 5.0), (1, 0, 2.0)].map(|(from, to, per_second)| Flow { from, to, per_second });
+        let [above, below] = [true, false].map(|is_above| arrows(&flows, 2, is_above).into_string());
+        assert!(above.contains("<svg x=\"60.0%\" y=\"48\">") && above.contains(">5\u{a0}/s<"), "{above}");
+        assert!(below.contains("<svg x=\"40.0%\" y=\"0\">") && below.contains(">2\u{a0}/s<"), "{below}");
+        assert_eq!((above.matches("<text").count(), below.matches("<text").count()), (1, 1));
+        assert!(!arrows(&flows, ROW_MAX + 1, true).into_string().contains("<text"));
+    }
+}

@@ -1,0 +1,96 @@
+//! `evenkeel requests`: the latest failed and slow requests, or new ones as they happen.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use clap::Args;
+use evenkeel_core::telemetry::failed_requests::FailedRequest;
+use serde_json::Value;
+use tokio::time::sleep;
+
+use super::{ListRequests, RequestResponse, describe_attempt};
+use crate::api::client::{CliError, OperationArgs, Reply, RequestArgs, missing_peers_text, or_dash, report_progress};
+use crate::api::operation::{ListResponse, join_values};
+use crate::peer::requests::REQUESTS_MAX;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Number of requests that `--follow` remembers, so that it prints each one once.
+const REMEMBERED_MAX: usize = 20_000;
+
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "\
+Lists responses with 5xx, requests that a peer refused, requests that needed another node, and responses that came \
+later than `response_ms` of the alerts (500 ms). Each peer keeps up to 2,048 in memory, until it restarts.
+
+Examples:
+  evenkeel requests --site shop.example.com --status 5xx
+  evenkeel requests 3f9a1c07be42               # the id on an error page")]
+pub(crate) struct RequestsArgs {
+    /// Print new requests as they happen, until Ctrl-C
+    #[arg(long)]
+    follow: bool,
+    #[command(flatten)]
+    list: OperationArgs<ListRequests>,
+}
+
+/// Runs `evenkeel requests`.
+pub(crate) async fn requests(RequestsArgs { follow, list }: &RequestsArgs) -> Result<(), CliError> {
+    if *follow {
+        return print_new_requests(&list.request, &list.operation).await;
+    }
+    list.show(|filter, ListResponse { items, missing_peers, .. }| {
+        let text = match (&filter.id, items.is_empty()) {
+            (_, false) => items.iter().rev().map(request_text).collect::<Vec<_>>().join("\n"),
+            (None, true) => "No failed or slow request is known\n".to_owned(),
+            (Some(_), true) => {
+                "No request has this id. Newer ones have replaced it, or its peer has restarted.\n".into()
+            }
+        };
+        text + &missing_peers_text(&missing_peers)
+    })
+    .await
+}
+
+/// Prints the latest requests, and then each new one. With `--json`, each is one line.
+async fn print_new_requests(args: &RequestArgs, latest: &ListRequests) -> Result<(), CliError> {
+    let all = ListRequests { count: Some(REQUESTS_MAX), ..latest.clone() };
+    let (earlier, mut reply) = (args.api.call(&all).await?, args.api.call(latest).await?);
+    let key = |item: &Value| (item["at_ms"].as_u64(), item["id"].to_string());
+    let items = |reply: &Reply<_>| reply.json["items"].as_array().cloned().unwrap_or_default();
+    let mut seen: BTreeSet<_> = items(&earlier).iter().map(key).collect();
+    for item in items(&reply) {
+        seen.remove(&key(&item));
+    }
+    let mut warning = None;
+    let mut warn = |now: Option<String>| {
+        now.iter().filter(|_| now != warning).for_each(|text| report_progress(format_args!("warning: {text}")));
+        warning = now;
+    };
+    loop {
+        for item in items(&reply).into_iter().rev().filter(|item| seen.insert(key(item))) {
+            args.print_reply(&Reply::new(item), |request| request_text(&request))?;
+        }
+        while seen.len() > REMEMBERED_MAX {
+            seen.pop_first();
+        }
+        sleep(POLL_INTERVAL).await;
+        match args.api.call(&all).await {
+            Ok(next) => {
+                let missing = Some(join_values(next.read()?.missing_peers)).filter(|peers| !peers.is_empty());
+                warn(missing.map(|peers| format!("no response from {peers}")));
+                reply = next;
+            }
+            Err(error) => warn(Some(format!("{error}; trying again"))),
+        }
+    }
+}
+
+/// Formats a request: one line that names it, its cause, and a line for each attempt.
+fn request_text(listed: &RequestResponse) -> String {
+    let FailedRequest { id, client, method, host, path, status, duration_ms, attempts, .. } = &listed.request;
+    let (at, peer, status) = (&listed.at, &listed.peer, or_dash(*status));
+    let target = if method.is_empty() { "(unreadable)".to_owned() } else { format!("{method} {host}{path}") };
+    let head = format!("{at}  {status}  {target}  {duration_ms:.0} ms  client {client}  peer {peer}  id {id}\n");
+    let lines = [listed.describe_cause()].into_iter().chain(attempts.iter().map(describe_attempt));
+    lines.fold(head, |text, line| format!("{text}  {line}\n"))
+}

@@ -1,0 +1,49 @@
+//! Serves the requests that workers pass on for sites that show the dashboard.
+
+use axum::Router;
+use axum::body::{Body, to_bytes};
+use axum::http::Response;
+use axum::middleware::from_fn;
+use evenkeel_proxy::DashboardRequest;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tower::ServiceExt;
+
+use super::router::finish_response;
+use crate::api::access::Authenticator;
+use crate::api::dashboard::visitor::Visitor;
+use crate::api::dashboard::{Dashboard, pages_of_site};
+use crate::api::operation::ApiState;
+use crate::api::pages;
+
+/// Maximum number of requests that are served at the same time, and of those that wait.
+const REQUESTS_MAX: usize = 64;
+const PAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// Takes the requests of the workers until it is dropped.
+pub(super) async fn serve_sites(api: ApiState, gate: Authenticator) {
+    let (queue, mut requests) = mpsc::channel(REQUESTS_MAX);
+    api.problems.handles().dashboard.store(Some(queue.into()));
+    let (mut router, mut running) = (None, JoinSet::new());
+    while let Some(DashboardRequest { request, user, reply }) = requests.recv().await {
+        while running.try_join_next().is_some() {}
+        if running.len() >= REQUESTS_MAX {
+            running.join_next().await;
+        }
+        // Most peers have no such site.
+        let router: &Router = router.get_or_insert_with(|| {
+            let dashboard = Dashboard::new(api.clone(), gate.clone(), &pages::ACTIONS);
+            pages_of_site(pages::pages(), dashboard).layer(from_fn(finish_response))
+        });
+        let mut request = request.map(Body::from);
+        request.extensions_mut().insert(Visitor::from_site(user, &gate));
+        let responding = router.clone().oneshot(request);
+        running.spawn(async move {
+            let Ok(response) = responding.await;
+            let (head, body) = response.into_parts();
+            // Without a response, the worker sends 503. It no longer waits if its client has disconnected.
+            let _ =
+                to_bytes(body, PAGE_BYTES_MAX).await.map(|body| reply.send(Response::from_parts(head, body)).is_ok());
+        });
+    }
+}

@@ -1,0 +1,102 @@
+//! The sites of the catalog, each put together from the routes that were made for it.
+
+#[cfg(feature = "cli")]
+pub(crate) mod command;
+#[cfg(feature = "dashboard")]
+pub(crate) mod page;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use evenkeel_core::model::{FinalAction, Forward, ForwardTarget, HostPattern, PoolName, Route};
+use evenkeel_core::view::View;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::certificates::{CertificateResponse, all_certificates};
+use super::maintenance::MaintenanceResponse;
+use super::nodes::counts::VerdictCounts;
+use super::operation::{ApiError, ApiRoute, Call, Endpoint, ListResponse, Operation, endpoints_of};
+use crate::peer::Handles;
+
+pub(crate) fn endpoints() -> Vec<Endpoint> {
+    endpoints_of![ListSites]
+}
+
+/// A `[[site]]` of the catalog.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[schemars(rename = "Site")]
+pub(crate) struct SiteResponse {
+    /// The first host.
+    pub(crate) name: String,
+    pub(crate) hosts: BTreeSet<String>,
+    /// What its requests get: `nodes`, `files`, `redirect` or `dashboard`.
+    pub(crate) serves: BTreeSet<String>,
+    pub(crate) pools: BTreeSet<PoolName>,
+    /// The nodes of these pools.
+    pub(crate) nodes: VerdictCounts,
+    /// True if the site or one of its paths has a login.
+    pub(crate) login: bool,
+    /// The certificate for its first host, which is ordered or in a file of the peer that responds.
+    pub(crate) certificate: Option<CertificateResponse>,
+    pub(crate) maintenance: Option<MaintenanceResponse>,
+}
+
+impl SiteResponse {
+    /// Describes a site by its routes, without certificate and maintenance.
+    fn from_routes(name: &HostPattern, routes: &[&Route], view: &View) -> Self {
+        let serves = routes.iter().filter_map(|route| match (&route.then.end, &route.then.dashboard) {
+            (Some(FinalAction::Forward(_)), _) => Some("nodes"),
+            (Some(FinalAction::Files(_)), _) => Some("files"),
+            // The redirect to HTTPS is no destination.
+            (Some(FinalAction::Redirect(_)), _) if route.priority > 0 => Some("redirect"),
+            (_, dashboard) => dashboard.as_ref().map(|_| "dashboard"),
+        });
+        let pools = routes.iter().filter_map(|route| match &route.then.end {
+            Some(FinalAction::Forward(Forward { to: ForwardTarget::Pool(pool), .. })) => Some(pool.clone()),
+            _ => None,
+        });
+        let pools: BTreeSet<PoolName> = pools.collect();
+        Self {
+            name: name.to_string(),
+            hosts: routes.iter().flat_map(|route| &route.when.hosts).map(ToString::to_string).collect(),
+            serves: serves.map(str::to_owned).collect(),
+            nodes: VerdictCounts::from_nodes(pools.iter().filter_map(|pool| view.pool(pool)).flat_map(|of| &of.nodes)),
+            pools,
+            login: routes.iter().any(|route| route.then.login.is_some()),
+            certificate: None,
+            maintenance: None,
+        }
+    }
+}
+
+/// Returns all sites, sorted by name.
+pub(crate) fn all_sites(handles: &Handles) -> Vec<SiteResponse> {
+    let (view, certificates, periods) = (handles.view.load(), all_certificates(handles), handles.maintenance.active());
+    let mut by_site: BTreeMap<&HostPattern, Vec<&Route>> = BTreeMap::new();
+    for route in view.routes().entries().iter().map(|entry| &entry.route) {
+        route.site.iter().for_each(|site| by_site.entry(site).or_default().push(route));
+    }
+    let by_name: BTreeMap<&str, &CertificateResponse> =
+        certificates.iter().rev().flat_map(|of| of.names.iter().map(move |name| (name.as_str(), of))).collect();
+    let describe = |(name, routes): (&HostPattern, Vec<&Route>)| {
+        let wildcard = || by_name.get(format!("*.{}", name.as_str().split_once('.')?.1).as_str());
+        SiteResponse {
+            certificate: by_name.get(name.as_str()).or_else(wildcard).map(|of| CertificateResponse::clone(of)),
+            maintenance: periods.iter().find(|period| period.host == name.as_str()).cloned().map(Into::into),
+            ..SiteResponse::from_routes(name, &routes, &view)
+        }
+    };
+    by_site.into_iter().map(describe).collect()
+}
+
+#[derive(Deserialize, JsonSchema, Serialize)]
+struct ListSites {}
+
+impl Operation for ListSites {
+    const ROUTE: ApiRoute = ApiRoute::list("/api/v1/sites", "List sites with their nodes, certificate and maintenance");
+    type Response = ListResponse<SiteResponse>;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        Ok(call.paginate(all_sites(&call.handles), |site| site.name.clone(), |site| site))
+    }
+}
