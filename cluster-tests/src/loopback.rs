@@ -32,6 +32,8 @@ pub struct Loopback {
     /// Further lines of the section `[peer]`.
     peer_lines: &'static str,
     preset: &'static str,
+    /// The number of peers, from the first one, that are seeds.
+    seeds: usize,
 }
 
 impl Loopback {
@@ -49,7 +51,14 @@ impl Loopback {
             announce: "0s",
             peer_lines: "workers = 2\n",
             preset: "wan",
+            seeds: peers,
         }
+    }
+
+    /// Makes only the first peers seeds, and so electors.
+    #[must_use]
+    pub fn with_seeds(self, seeds: usize) -> Self {
+        Self { seeds, ..self }
     }
 
     /// Sets the ID and the region of each peer.
@@ -128,7 +137,7 @@ impl Loopback {
             self.data_folder(peer),
             self.peer_lines,
             self.addresses[peer],
-            self.addresses.iter().map(ToString::to_string).collect::<Vec<_>>(),
+            self.addresses.iter().take(self.seeds).map(ToString::to_string).collect::<Vec<_>>(),
             self.preset,
             self.folder.path().join("cluster.key"),
         )

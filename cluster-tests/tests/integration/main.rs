@@ -16,6 +16,7 @@ mod damaged;
 mod docker_driver;
 mod drain;
 mod embedding;
+mod every_day;
 mod example_responses;
 mod examples;
 mod failing_nodes;

@@ -51,7 +51,9 @@ impl Help {
         let mut section = "";
         while let Some(line) = lines.next() {
             if !line.starts_with(' ') {
-                section = line;
+                // The help of the program has its commands in groups with other titles.
+                let is_group = line.ends_with(':') && text.contains("\nEvery day:\n");
+                section = if is_group && !["Options:", "Examples:"].contains(&line) { "Commands:" } else { line };
                 continue;
             }
             let entry = line.trim_start();

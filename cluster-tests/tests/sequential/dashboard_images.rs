@@ -1,16 +1,21 @@
 //! Makes the images of the manual: `EVENKEEL_SCREENSHOTS=docs/images`. Without this variable, it does nothing.
 
+use std::net::Ipv4Addr;
 use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
 
+use cluster_tests::certificates::Authority;
 use cluster_tests::chromium::Chromium;
 use cluster_tests::environment::variable;
 use cluster_tests::load::{Load, Plan};
 use cluster_tests::loopback::Loopback;
 use cluster_tests::network;
-use cluster_tests::node::{Behavior, NodeProcess};
+use cluster_tests::node::{Behavior, NodeProcess, Then};
 use cluster_tests::past_traffic::{PastNode, write_last_hour};
+use cluster_tests::raw::RawClient;
 use cluster_tests::turns::run_alone;
-use serde_json::json;
+use cluster_tests::wait::pause;
 
 use super::dashboard_setup::DashboardCluster;
 
@@ -20,13 +25,14 @@ const PEERS: [(&str, &str); 3] = [("ams-1", "eu-west"), ("fra-1", "eu-central"),
 /// The pools, with the region of each node and its requests per second.
 const POOLS: [(&str, &[&str], f64); 3] = [
     ("shop", &["eu-west", "eu-west", "eu-central", "eu-central", "us-east", "us-east"], 14.0),
-    ("api", &["eu-west", "eu-central", "us-east"], 9.0),
-    ("images", &["eu-west", "us-east"], 4.0),
+    ("api", &["eu-west", "eu-west", "eu-west"], 9.0),
+    ("images", &["us-east", "us-east"], 6.0),
 ];
 
 /// The images: name, page, width, and whether the colors are dark.
-const IMAGES: [(&str, &str, u32, bool); 4] = [
+const IMAGES: [(&str, &str, u32, bool); 5] = [
     ("dashboard-overview.png", "/ui/", 1_280, false),
+    ("dashboard-requests.png", "/ui/requests", 1_280, false),
     ("dashboard-node.png", "/ui/nodes/shop-3", 1_280, true),
     ("dashboard-pool.png", "/ui/pools/shop", 1_024, false),
     ("dashboard-phone.png", "/ui/", 390, false),
@@ -43,13 +49,15 @@ fn nodes() -> Vec<PastNode> {
     nodes
 }
 
-/// Returns the catalog: a listener for each pool, the pools with their nodes, and the capacity of a region.
-fn catalog(nodes: &[PastNode], processes: &[NodeProcess]) -> String {
-    let mut text = "[[region]]\nname = \"us-east\"\ncapacity = \"200/s\"\n".to_owned();
+/// Returns the settings: a listener with its certificate, a floating address, and a site for each pool.
+fn catalog(nodes: &[PastNode], processes: &[NodeProcess], certificate: &Path) -> String {
+    let mut text = format!(
+        "[[listener]]\nname = 'web'\nlisten = '0.0.0.0:0'\n[[address]]\naddress = '203.0.113.10/24'\n\
+         [[listener]]\nname = 'https'\nlisten = '127.0.0.1:0'\ntls.certificates.certificate_file = {certificate:?}\n"
+    );
     for (pool, ..) in POOLS {
         text.push_str(&format!(
-            "[[listener]]\nname = {pool:?}\nlisten = \"127.0.0.1:0\"\nprotocol = \"http\"\npool = {pool:?}\n\
-             [[pool]]\nname = {pool:?}\n\
+            "[[site]]\nhost = '{pool}.example.com'\npool = {pool:?}\n[[pool]]\nname = {pool:?}\n\
              health = {{ type = \"http\", path = \"/health\", interval = \"500ms\", timeout = \"400ms\" }}\n"
         ));
         for (node, process) in nodes.iter().zip(processes).filter(|(node, _)| node.pool == pool) {
@@ -74,27 +82,47 @@ fn soak_images_of_the_manual_are_made() {
         processes.iter().for_each(|process| process.set_behavior("*", Behavior::delayed(20)));
         let shared = Loopback::new(3).with_short_timers().with_members(&PEERS);
         write_last_hour(&shared.data_folder(0), PEERS[0].0, &nodes);
-        let sections = catalog(&nodes, &processes);
-        let mut cluster = DashboardCluster::start_peers(shared, processes, sections);
+        for line in
+            ["link add wire up type veth peer name far", "link set far up", "address add 203.0.113.2/24 dev wire"]
+        {
+            assert!(Command::new("ip").args(line.split(' ')).status().expect("ip runs").success(), "{line}");
+        }
+        let files = tempfile::tempdir().expect("a temporary folder");
+        let certificate = files.path().join("sites.pem");
+        std::fs::write(&certificate, Authority::new().issue_for_days(&["*.example.com"], 80)).expect("it is written");
+        let sections = catalog(&nodes, &processes, &certificate);
+        let cluster = DashboardCluster::start_peers(shared, processes, sections);
         cluster.leader();
-        let loads: Vec<Load> = POOLS
-            .iter()
-            .map(|(pool, regions, per_second)| {
-                #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the rate is small")]
-                let rate = (*per_second * regions.len() as f64) as u32;
-                Load::start(&Plan::get(cluster.peer(0).listener(pool), rate))
-            })
-            .collect();
-        cluster.change("/api/v1/nodes/api-3/drain", "otto", &json!({}));
-        let shift = json!({ "reason": "maintenance of the network", "percent": 50, "duration": "1h" });
-        cluster.change("/api/v1/regions/eu-central/shift", "ada", &shift);
-        cluster.nodes[2].kill();
+        let plan = |peer: usize, place: &str, path: &str, rate: u32| Plan {
+            request: format!("GET {path} HTTP/1.1\r\nHost: {place}.example.com\r\n\r\n"),
+            ..Plan::get((Ipv4Addr::LOCALHOST, cluster.peer(peer).listener("web").port()).into(), rate)
+        };
+        let mut loads = Vec::new();
+        for (pool, regions, per_second) in POOLS {
+            #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the rate is small")]
+            let rate = (per_second * regions.len() as f64 / 3.0) as u32;
+            loads.extend((0..3).map(|peer| Load::start(&plan(peer, pool, "/", rate))));
+        }
         let tab = browser.open(&cluster.page(0, "/ui/"));
-        tab.wait_for_text("is down: shop-3");
+        tab.wait_for_text("203.0.113.10");
+        for node in &cluster.nodes {
+            node.set_behavior("/checkout", Behavior::raw("", Then::Reset));
+            node.set_behavior("/search", Behavior::delayed(640));
+        }
+        for (peer, place, path) in [(1, "api", "/search"), (0, "blog", "/"), (2, "shop", "/checkout")] {
+            let Plan { to, request, .. } = plan(peer, place, path, 1);
+            RawClient::connect(to).request(request).expect("the peer responds");
+        }
+        // The averages of the pools cover the last minute.
+        pause(Duration::from_secs(75));
         for (name, page, width, is_dark) in IMAGES {
             tab.resize(width, is_dark);
             tab.go_to(&cluster.page(0, page));
-            tab.wait_for_script("the plots", "document.querySelector('.plot path[d^=M]')");
+            tab.wait_for_script(
+                "the data",
+                "document.querySelector('main') && !document.querySelector('[data-pending]')",
+            );
+            pause(Duration::from_secs(5));
             tab.save_screenshot(&folder.join(name));
         }
         loads.into_iter().for_each(|load| drop(load.stop()));

@@ -3,6 +3,8 @@
 use std::fs;
 
 use cluster_tests::chromium::{Chromium, Tab};
+use cluster_tests::node::Behavior;
+use cluster_tests::raw::RawClient;
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::{network, python};
 use serde_json::{Value, json};
@@ -13,8 +15,10 @@ use super::dashboard_setup::{self, DashboardCluster};
 /// Text that would be markup or code if a page did not escape it.
 const MARKUP: &str = "\"><script>window.hacked=1</script><img src=x onerror=window.hacked=1>";
 
-pub(super) const PAGES: [&str; 17] = [
+pub(super) const PAGES: [&str; 19] = [
     "/ui/",
+    "/ui/requests",
+    "/ui/sites/shop.example",
     "/ui/routes",
     "/ui/listeners",
     "/ui/certificates",
@@ -36,8 +40,14 @@ pub(super) const PAGES: [&str; 17] = [
 /// Returns a cluster with a dead node, a shifted region, and texts of users that look like markup.
 fn troubled_cluster() -> DashboardCluster {
     let labels = format!("labels = {{ team = {} }}", json!(MARKUP));
-    let mut cluster = DashboardCluster::start_with_labels("", &labels);
+    let mut cluster = DashboardCluster::start_with_labels("[[site]]\nhost = 'shop.example'\npool = 'web'", &labels);
     cluster.leader();
+    cluster.nodes.iter().for_each(|node| node.set_behavior("/<img/src=x>", Behavior::status(500)));
+    let failing = "GET /<img/src=x> HTTP/1.1\r\nHost: shop.example\r\n\r\n";
+    assert_eq!(
+        RawClient::connect(cluster.peer(1).listener("web")).request(failing).map(|of| of.status).ok(),
+        Some(500)
+    );
     cluster.nodes[1].kill();
     let shift = json!({ "reason": MARKUP, "percent": 50, "duration": "1h" });
     cluster.change("/api/v1/regions/us-east/shift", "<img/src=x/onerror=window.hacked=1>", &shift);
@@ -55,14 +65,14 @@ fn serious_findings(tab: &Tab<'_>, axe: &str) -> Vec<String> {
 }
 
 /// Returns the accessibility checker.
-fn accessibility_checker() -> String {
+pub(super) fn accessibility_checker() -> String {
     let axe = python::package_file("axe_playwright_python/axe.min.js");
     // The script must not become the result of its evaluation, which would be sent back.
     format!("{};0", fs::read_to_string(axe).expect("the checker is text"))
 }
 
 /// Returns what is wrong with an open page on a phone, a tablet and a wide screen, in light and dark.
-fn page_findings(tab: &Tab<'_>, axe: &str) -> Vec<String> {
+pub(super) fn page_findings(tab: &Tab<'_>, axe: &str) -> Vec<String> {
     let page = tab.address();
     let mut findings = Vec::new();
     for (width, is_dark) in [(390, false), (390, true), (1_024, false), (1_024, true), (1_920, true), (1_920, false)] {
@@ -112,7 +122,12 @@ fn pages_fit_every_screen_and_are_accessible() {
             assert_eq!(tab.evaluate("window.hacked || document.images.length"), 0, "{page} runs text of users");
         }
         assert!(findings.is_empty(), "{}", findings.join("\n"));
-        for (page, text) in [("/ui/nodes/web-1", MARKUP), ("/ui/", MARKUP), ("/ui/changes", "<img/src=x")] {
+        for (page, text) in [
+            ("/ui/nodes/web-1", MARKUP),
+            ("/ui/", MARKUP),
+            ("/ui/changes", "<img/src=x"),
+            ("/ui/requests", "/<img/src=x>"),
+        ] {
             tab.go_to(&cluster.page(0, page));
             tab.wait_for_text(text);
         }

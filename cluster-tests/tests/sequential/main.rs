@@ -18,6 +18,7 @@ mod containers;
 mod dashboard;
 mod dashboard_causes;
 mod dashboard_images;
+mod dashboard_map;
 mod dashboard_pages;
 mod dashboard_setup;
 mod dashboard_size;

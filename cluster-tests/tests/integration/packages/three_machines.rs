@@ -106,4 +106,27 @@ fn three_machines_serve_two_sites_over_https_after_nine_commands_and_any_one_may
         machine.sh("systemctl start evenkeel");
         wait_until("both sites", || serves_both_sites(machine));
     }
+
+    let certificates =
+        |machine: &Machine<'_>| machine.sh("evenkeel certificates --json | grep -o '\"expires\":\"[^\"]*'");
+    let (backup, before) =
+        (machines[1].sh("evenkeel backup /root/b >/dev/null; cat /root/b"), certificates(&machines[1]));
+    // A new order would fail.
+    others.sh("systemctl stop 'run-*'");
+    for machine in &machines {
+        machine.sh("dpkg --purge evenkeel; rm -rf /etc/evenkeel /var/lib/evenkeel /var/lib/private/evenkeel");
+    }
+    write(&machines[2], "/root/b", backup.trim_end());
+    // These are seven commands.
+    machines.iter().for_each(|machine| drop(machine.sh("dpkg --install /root/evenkeel.deb")));
+    let invitation = machines[0].sh("evenkeel invite");
+    machines[1..].iter().for_each(|machine| drop(machine.sh(&format!("evenkeel join <<'END'\n{invitation}END"))));
+    let restored = machines[2].sh("evenkeel restore /root/b");
+
+    assert!(restored.contains("+ users: ada\n+ certificates: 2\n"), "{restored}");
+    for machine in &machines {
+        wait_until("both sites", || serves_both_sites(machine));
+        let list = machine.sh("evenkeel certificates");
+        assert!(certificates(machine) == before && list.matches(" renew").count() == 2, "{list}");
+    }
 }

@@ -1,5 +1,6 @@
 //! Logins in front of sites: passwords, OpenID Connect, JSON Web Tokens, and servers for forward authentication.
 
+mod dashboard;
 mod forward_auth;
 mod openid;
 mod passwords;

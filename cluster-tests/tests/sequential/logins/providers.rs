@@ -87,6 +87,20 @@ fn cookie_of(response: &Response) -> String {
 }
 
 #[test]
+fn with_a_provider_the_roles_of_the_dashboard_name_groups() {
+    let provider = Provider::start();
+    let site = "[[site]]\nhost = 'wiki.test'\nhttps = true\nlogin.oidc = 'id'\n\
+        dashboard = { admins = 'ops', viewers = ['staff', 'ada'] }\n";
+    let site = provider.site(("", ""), site);
+    let many = (0..600).map(|number| format!("group-{number}")).chain(["ops".to_owned()]).collect();
+    for (groups, expected) in [(json!(["staff"]), "(viewer)"), (many, "(admin)"), (json!(["guests"]), "has no role")] {
+        let session = provider.log_in(&site, &json!({ "sub": "ada", "groups": groups }));
+        let page = site.get(0, "/ui/peers", &(session + PAGE)).text();
+        assert!(page.contains(expected), "{expected}: {page}");
+    }
+}
+
+#[test]
 fn only_verified_addresses_are_names_and_refusals_say_why() {
     let provider = Provider::start();
     let keys = ("user_claim = 'email'", "user_claim = 'email'\ntrust_email = true");

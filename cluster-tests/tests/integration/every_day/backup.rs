@@ -1,0 +1,78 @@
+//! `evenkeel backup` and `restore` at single peers. `packages/three_machines.rs` restores a cluster with certificates.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+
+use cluster_tests::node::TestNode;
+use cluster_tests::peer::{CommandOutput, Peer, evenkeel};
+use tempfile::TempDir;
+
+use super::{PORTS, get, output, run};
+
+/// The header with `ada:correct horse`.
+const ADA: &str = "Authorization: Basic YWRhOmNvcnJlY3QgaG9yc2U=\r\n";
+
+/// A peer with a command socket.
+struct Machine(Peer, TempDir);
+
+impl Machine {
+    fn start(settings: &str) -> Self {
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let path = folder.path().to_string_lossy();
+        let settings = format!("peer.data_dir = '{path}/data'\ncatalog.follow_file = false\n{settings}");
+        let peer = Peer::start_file(&settings, &[("RUNTIME_DIRECTORY", &path)]);
+        peer.wait_for_first_commit();
+        Self(peer, folder)
+    }
+
+    fn sudo(&self, line: &str) -> CommandOutput {
+        let socket = format!("unix:{}", self.1.path().join("commands.sock").display());
+        evenkeel(&Vec::from_iter(line.split(' ')), &[("EVENKEEL_API", &socket)])
+    }
+
+    fn status(&self, fields: &str) -> u16 {
+        get(self.0.listener("web"), "wiki.test", fields).status
+    }
+}
+
+#[test]
+fn a_backup_is_restored_whole_or_not_at_all_and_names_the_users_that_it_brings_back() {
+    let node = TestNode::start("wiki");
+    let site =
+        format!("[[site]]\nhost = 'wiki.test'\nnodes = ['{}']\nhttps = true\nlogin.users = '*'\n", node.address());
+    let (old, new) = (Machine::start(&format!("{PORTS}{site}")), Machine::start(PORTS));
+    assert!(old.0.users(&["set", "ada"], "correct horse").status.success());
+    output(&old.0, "bans add 203.0.113.0/24");
+    let file = old.1.path().join("backup").display().to_string();
+    assert!(run(&old.0, &format!("backup {file}")).err.contains("only at the command socket"));
+    let saved = old.sudo(&format!("backup {file}")).out;
+    for expected in ["1 user, 0 certificates and 1 ban", "private keys", "/evenkeel.toml\n"] {
+        assert!(saved.contains(expected), "{saved}");
+    }
+    assert!(old.sudo(&format!("backup {file}")).err.contains("--force"));
+    assert!(old.sudo(&format!("backup {file} --force")).status.success());
+    assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
+
+    let text = fs::read_to_string(&file).unwrap();
+    for damaged in [&text[..text.len() - 9], &text.replace("wiki.test", "wika.test"), ""] {
+        fs::write(format!("{file}.bad"), damaged).unwrap();
+        assert!(new.sudo(&format!("restore {file}.bad --yes")).err.contains("Nothing was changed"));
+    }
+    assert_eq!((new.status(ADA), new.0.json("/api/v1/site-users")["items"].to_string()), (404, "[]".to_owned()));
+    let restored = new.sudo(&format!("restore {file}"));
+    assert!(restored.out.contains("+ users: ada\n+ bans: 1\n"), "{}{}", restored.out, restored.err);
+    assert_eq!([ADA, "", "X-Forwarded-For: 203.0.113.7\r\n"].map(|fields| new.status(fields)), [200, 401, 403]);
+    assert!(new.sudo(&format!("restore {file}")).out.contains("No changes"));
+
+    output(&new.0, "users remove ada");
+    let asked = new.sudo(&format!("restore {file}"));
+    assert!(asked.out.contains("removed, and can log in again: ada") && asked.err.contains("--yes"), "{}", asked.out);
+    assert_eq!(new.status(ADA), 401);
+    assert!(new.sudo(&format!("restore {file} --yes")).status.success());
+    assert_eq!(new.status(ADA), 200);
+
+    let witness = Machine::start("[api]\nlisten = '127.0.0.1:0'\n");
+    for line in [format!("backup {file}.new"), format!("restore {file}")] {
+        assert!(witness.sudo(&line).err.contains("keeps no users and certificates"), "{line}");
+    }
+}
