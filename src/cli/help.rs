@@ -5,11 +5,11 @@ use clap::Command;
 /// The commands by their job. The first group has those of every day.
 const GROUPS: [(&str, &str); 6] = [
     ("Every day", "health sites requests top apply deploy maintenance drain undrain users backup"),
-    ("Find a cause", "status nodes pools explain check-node events alerts history report speed-test forecast"),
+    ("Find a cause", "status nodes pools explain check-node events alerts history report speed-test"),
     ("Change", "catalog restore certificates bans addresses failover rebalance"),
     ("Cluster", "invite join leave peers leader electors restart"),
     ("Set up", "demo run check keygen passwd token dashboard-setup context completions man"),
-    ("Programs", "api register endpoints"),
+    ("Programs", "api register endpoints forecast"),
 ];
 
 /// Words that people guess, each with the command for it.

@@ -13,10 +13,11 @@ use evenkeel_core::model::{Cidr, PoolName, UserName};
 pub enum UserRole {
     /// Only register instances in one pool
     Register,
-    /// Read everything, except passwords in the catalog
+    /// Read everything, except passwords in the catalog and failed requests
     Viewer,
-    /// Also drain, check and move nodes, scale pools, shift traffic away from regions, run failover drills, blacklist
-    /// servers, close plans, rebalance connections, run speed tests, silence alerts and test their receivers
+    /// Also read failed requests, begin a maintenance, drain, check and move nodes, scale pools, shift traffic away
+    /// from regions, run failover drills, blacklist servers, close plans, rebalance connections, run speed tests,
+    /// silence alerts and test their receivers
     Operator,
     /// Also change the catalog, read the passwords in it, change the users of sites and proxies, change the electors,
     /// and restart peers

@@ -94,7 +94,8 @@ pub(super) fn warn_of_hosts(reader: &mut DocumentReader, peer: &PeerSettings, ta
 impl<'p> Hosts<'p> {
     /// Describes a way on which requests for another host reach a pool that the route at this position protects.
     fn describe_open_pool(&self, search: &EndSearch<'p>, position: usize) -> Option<String> {
-        let when = &self.routes[position].when;
+        // The requests for a dashboard reach no pool.
+        let when = &Some(&self.routes[position]).filter(|route| route.then.dashboard.is_none())?.when;
         let own = named_hosts(when);
         // A route before the login ends the search for routes, so the login is not meant for its pool.
         let is_behind =

@@ -22,6 +22,7 @@ mod carried;
 mod client_disconnect;
 mod connect;
 mod copy;
+mod dashboard_request;
 mod deadline_timer;
 mod drains;
 pub mod explain;
@@ -52,8 +53,8 @@ mod upstream_target;
 mod worker;
 mod worker_thread;
 
+pub use dashboard_request::{DashboardQueue, DashboardRequest, DashboardRole, DashboardUser};
 pub use http::compress::{Compression, CompressionAlgorithm, MediaPattern};
-pub use http::dashboard::{DashboardQueue, DashboardRequest, DashboardRole, DashboardUser};
 pub use http::error_pages::{ErrorPage, ErrorPages};
 pub use listen::{BindError, Listeners, ListenersError, OpenListener, bind, bind_inherited, retire};
 pub use listener_counters::{FailureCounts, ListenerCounts};

@@ -293,7 +293,7 @@ fn a_websocket_request_over_http_2_without_a_handshake_is_logged_as_502() {
         assert_eq!((&record["status"], &record["end"]), (&502.into(), &"whole".into()), "{record}");
         assert_eq!(
             (&record["own"], &record["bytes_out"]),
-            (&"the response is not a WebSocket handshake".into(), &59.into())
+            (&"the response is not a WebSocket handshake".into(), &84.into())
         );
     }
     assert_eq!(peer.json("/api/health/detailed")["counts"]["clients_gone"], 0);

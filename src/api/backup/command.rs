@@ -40,6 +40,11 @@ pub(crate) struct BackupArgs {
 pub(crate) async fn backup(BackupArgs { file, force, request }: &BackupArgs) -> Result<(), CliError> {
     let BackupResponse { backup, warnings } =
         request.api.call_at_command_socket(&GetBackup {}).await?.read_verbatim()?;
+    let doubt = warnings.first().map(String::as_str).or(backup.catalog.is_empty().then_some("The catalog is empty."));
+    if let Some(doubt) = doubt.filter(|_| *force && file.exists()) {
+        let message = format!("{} is not replaced, because it may be the better backup. {doubt}", file.display());
+        return Err(CliError::new(message, "Choose another name."));
+    }
     write_file(file, &file::encode(&backup), *force).map_err(|error| {
         let hint = secret_file::hint(&error, "Choose another name, or add --force to replace the file.");
         CliError::new(format_args!("Cannot write {}: {error}", file.display()), hint)
@@ -105,7 +110,7 @@ pub(crate) struct RestoreArgs {
 pub(crate) async fn restore(RestoreArgs { file, yes, dry_run, request }: &RestoreArgs) -> Result<(), CliError> {
     let (backup, api) = (read_file(file)?, &request.api);
     let current = api.call_at_command_socket(&GetBackup {}).await?.read_verbatim()?.backup;
-    let etag = api.call(&GetCatalog {}).await?.read()?.etag;
+    let in_use = api.call(&GetCatalog {}).await?.read()?;
     let diff = DiffCatalog { body: CatalogRequest::new(backup.catalog.clone()) };
     let DiffResponse { difference, warnings } = api.call(&diff).await?.read_verbatim()?;
     let plan = RestorePlan::new(&backup, &current, sys::wall_now_ms());
@@ -116,25 +121,34 @@ pub(crate) async fn restore(RestoreArgs { file, yes, dry_run, request }: &Restor
         return request
             .print(&result, &(preview + if is_same { "No changes: the cluster has all of it\n" } else { "" }));
     }
+    if !difference.is_empty() && in_use.file.follow {
+        return Err(CliError::new(
+            "Nothing was changed: this peer follows its settings file, which would replace the restored catalog",
+            "Put your earlier settings file back, or set `catalog.follow_file = false`. Then restart the peer.",
+        ));
+    }
     if !difference.is_empty() && api.call(&GetLeader {}).await?.read()?.leader.is_none() {
         return Err(CliError::new("Nothing was changed, because there is no leader", "`evenkeel leader` says why."));
     }
-    if !request.json {
-        write!(io::stdout(), "{preview}")?;
-    }
     // This includes a cluster in which a restore was interrupted.
     let loses_nothing = current.catalog.is_empty() && plan.only_adds();
+    if !request.json {
+        // The whole catalog would say little, and the headers in its routes may have tokens.
+        let preview = if loses_nothing { format!("+ the catalog\n{}", plan.describe()) } else { preview };
+        write!(io::stdout(), "{preview}")?;
+    }
     if !yes && !loses_nothing {
         confirm(request, &format!("Restore the backup of {}?", backup.at.replace(char::is_control, "?")))?;
     }
     // With the catalog first, the cluster would order its certificates again, and refuse its users.
     write_entries(request, &plan).await?;
     if !difference.is_empty() {
-        result["written"] = api.call_if_match(&PutCatalog { body: diff.body }, etag).await?.json;
+        result["written"] = api.call_if_match(&PutCatalog { body: diff.body }, in_use.etag).await?.json;
     }
     result["changed"] = true.into();
+    let later = if loses_nothing { format_warnings(&warnings) } else { String::new() };
     let files = describe_files(&format!("It does not have these files of {}", backup.peer), &backup);
-    request.print(&result, &format!("Restored the backup.\n{files}"))
+    request.print(&result, &format!("Restored the backup.\n{files}{later}"))
 }
 
 fn read_file(path: &Path) -> Result<Backup, CliError> {

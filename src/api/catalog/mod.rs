@@ -93,7 +93,7 @@ pub(crate) struct CatalogResponse {
     managed: Value,
     behind: Option<UnusableRevision>,
     warnings: Vec<String>,
-    file: CatalogFileResponse,
+    pub(crate) file: CatalogFileResponse,
     as_of: String,
 }
 
@@ -111,9 +111,9 @@ pub(crate) fn unusable_revision(applied: &AppliedCatalog) -> Option<UnusableRevi
 /// State of the catalog in this peer's own settings file.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "CatalogFile")]
-struct CatalogFileResponse {
+pub(crate) struct CatalogFileResponse {
     /// True if the catalog in the file is applied each time this peer starts.
-    follow: bool,
+    pub(crate) follow: bool,
     /// True if the catalog in the file differs from the one in use.
     differs: bool,
 }

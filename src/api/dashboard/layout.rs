@@ -87,6 +87,7 @@ impl ShownHealth {
 /// Puts the content of a page into its frame.
 pub(crate) fn wrap_in_frame(frame: &PageFrame, title: &str, content: &Markup) -> Markup {
     let (class, symbol, word) = frame.health.map_or(("empty", "i", "No servers yet"), ShownHealth::class_symbol_word);
+    let pages = NAVIGATION.into_iter().filter(|(path, _)| frame.sees_requests || *path != REQUESTS);
     let place = frame.cluster.as_deref().unwrap_or(&frame.peer);
     document(
         &format!("{title} \u{2013} {place}"),
@@ -114,7 +115,7 @@ pub(crate) fn wrap_in_frame(frame: &PageFrame, title: &str, content: &Markup) ->
                 }
                 nav aria-label="Pages" {
                     ul {
-                        @for (path, name) in NAVIGATION.into_iter().filter(|of| frame.sees_requests || of.0 != REQUESTS) {
+                        @for (path, name) in pages {
                             li { a href=(path) aria-current=[(path == frame.path).then_some("page")] { (name) } }
                         }
                     }

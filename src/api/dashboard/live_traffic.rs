@@ -8,14 +8,13 @@ use evenkeel_core::model::RegionName;
 use evenkeel_core::sys;
 use tokio::time::sleep;
 
-use super::Dashboard;
 use crate::api::addresses::{FloatingAddressResponse, describe_addresses};
 use crate::api::requests::counters::{PeerCounters, rates, read_counters};
 use crate::peer::Handles;
 use crate::peer::requests::{CounterSelection, RequestCounters};
 
 /// Time after which the counters are read again.
-const MAX_AGE: Duration = Duration::from_secs(1);
+pub(super) const MAX_AGE: Duration = Duration::from_secs(1);
 /// Rates are averages over this time, or up to twice as much.
 const WINDOW: Duration = Duration::from_secs(15);
 /// The time for the first rates after a page was opened.
@@ -43,14 +42,8 @@ impl LiveTraffic {
     }
 }
 
-impl Dashboard {
-    /// Returns the current traffic; `None` while it is read for the first time.
-    pub(crate) async fn live_traffic_if_loaded(&self) -> Option<Arc<LiveTraffic>> {
-        self.live_traffic.get("", (MAX_AGE, Self::PATIENCE), |previous| load(self.handles.clone(), previous)).await
-    }
-}
-
-async fn load(handles: Handles, previous: Option<Arc<LiveTraffic>>) -> LiveTraffic {
+/// Reads the counters of all peers, and compares them with those of an earlier result.
+pub(super) async fn load(handles: Handles, previous: Option<Arc<LiveTraffic>>) -> LiveTraffic {
     let read = async || (sys::now(), read_counters(&handles, CounterSelection::default()).await.items.into());
     let recent = previous.map(|of| of.starts.clone()).filter(|[_, next]| sys::now() < next.0 + 2 * WINDOW);
     let [start, next] = match recent {

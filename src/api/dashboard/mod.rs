@@ -32,6 +32,7 @@ pub(crate) mod time_range;
 pub(crate) mod visitor;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::{HeaderValue, StatusCode, header};
@@ -102,6 +103,12 @@ impl Dashboard {
             revisions: QueryCache::default(),
             runs: ActionRuns::default(),
         }
+    }
+
+    /// Returns the current traffic; `None` while it is read for the first time.
+    pub(crate) async fn live_traffic_if_loaded(&self) -> Option<Arc<LiveTraffic>> {
+        let load = |previous| live_traffic::load(self.handles.clone(), previous);
+        self.live_traffic.get("", (live_traffic::MAX_AGE, Self::PATIENCE), load).await
     }
 
     /// Runs an operation with the rights of the visitor. With an ETag, a write fails unless the target still has it.

@@ -174,7 +174,10 @@ mod tests {
     fn a_plot_says_its_values_in_words() {
         let shown = draw(&plot(&[(4, Some(1_500.0)), (5, Some(12.0))])).into_string();
         assert!(shown.contains("aria-label=\"Requests: latest 12\u{a0}/s, highest 1,500\u{a0}/s\""), "{shown}");
-        assert!(shown.contains("2,000\u{a0}/s") && shown.contains("There is no data before"), "{shown}");
+        assert!(
+            shown.contains("<span>2,000</span><span>1,000</span>") && shown.contains("There is no data before"),
+            "{shown}"
+        );
         assert!(draw(&plot(&[])).into_string().contains("There is no data for this period."));
     }
 

@@ -5,6 +5,7 @@ pub(crate) mod actions;
 #[cfg(feature = "cli")]
 pub(crate) mod command;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use axum::http::StatusCode;
@@ -45,7 +46,7 @@ pub(crate) struct MaintenanceResponse {
 }
 
 impl From<Maintenance> for MaintenanceResponse {
-    fn from(Maintenance { host, since_ms, until_ms, allow, by }: Maintenance) -> Self {
+    fn from(Maintenance { host, since_ms, until_ms, allow, by, .. }: Maintenance) -> Self {
         let allow = allow.iter().map(ToString::to_string).collect();
         Self { host, since: rfc3339_from_ms(since_ms), until: rfc3339_from_ms(until_ms), allow, by }
     }
@@ -109,10 +110,16 @@ impl Operation for BeginMaintenance {
         let (host, mut warnings) = resolve_host(handles, &self.host)?;
         let since_ms = sys::wall_now_ms();
         let until_ms = since_ms + duration.map_or(0, whole_ms);
-        let period = Maintenance { host, since_ms, until_ms, allow: self.allow, by };
+        let hosts = hosts_of_site(&handles.catalog.applied().catalog, &host);
+        let period = Maintenance { host, hosts, since_ms, until_ms, allow: self.allow, by };
         let delivery = handles.maintenance.begin(&period).await.map_err(|error| {
             ApiError::new(StatusCode::CONFLICT, "too_many_hosts", error.to_string(), "Use a route with then.answer.")
         })?;
+        for earlier in handles.maintenance.active().iter().filter(|of| of.host != period.host) {
+            if earlier.hosts.iter().all(|host| period.hosts.contains(host)) {
+                handles.maintenance.end(&earlier.host).await;
+            }
+        }
         tracing::info!(by = period.by, host = period.host, duration = self.duration, "A maintenance has begun");
         let state = handles.state();
         let living = state.peers.iter().filter(|row| row.state != PeerState::Dead);
@@ -154,6 +161,13 @@ fn canonical_host(catalog: &Catalog, text: &str) -> Option<String> {
     Some(of_sites.find_map(|route| route.site.as_ref()).unwrap_or(&host).to_string())
 }
 
+/// Returns all hosts of the site with this first host, or else only this host.
+fn hosts_of_site(catalog: &Catalog, host: &str) -> Vec<String> {
+    let routes = catalog.routes().iter().filter(|route| route.site.as_ref().is_some_and(|site| site.as_str() == host));
+    let hosts = routes.flat_map(|route| &route.when.hosts).map(HostPattern::as_str).chain([host]);
+    BTreeSet::from_iter(hosts).into_iter().map(str::to_owned).collect()
+}
+
 #[derive(Deserialize, JsonSchema, Serialize)]
 struct EndMaintenance {
     host: String,
@@ -165,15 +179,17 @@ impl Operation for EndMaintenance {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let (by, handles) = (call.author()?, &call.handles);
-        // The hosts of the site may have changed since the beginning.
-        let site = canonical_host(&handles.catalog.applied().catalog, &self.host);
-        let is_meant = |of: &Maintenance| of.host.eq_ignore_ascii_case(&self.host) || Some(&of.host) == site.as_ref();
-        let Some(period) = handles.maintenance.active().into_iter().find(is_meant) else {
+        let catalog = &handles.catalog.applied().catalog;
+        let hosts = hosts_of_site(catalog, &canonical_host(catalog, &self.host).unwrap_or_default());
+        let mut ended = None;
+        for period in handles.maintenance.active().into_iter().filter(|period| period.is_for_any(&hosts)) {
+            ended = Some((handles.maintenance.end(&period.host).await, period));
+        }
+        let Some((delivery, period)) = ended else {
             let message = format!("{:?} is not in maintenance", evenkeel_core::settings::shorten(&self.host));
             let hint = "`evenkeel maintenance` or GET /api/v1/maintenance lists the hosts that are.";
             return Err(ApiError::new(StatusCode::NOT_FOUND, "not_in_maintenance", message, hint));
         };
-        let delivery = handles.maintenance.end(&period.host).await;
         tracing::info!(by = by.as_str(), host = period.host, "A maintenance was ended");
         MaintenanceChangeResponse::new(Maintenance { until_ms: sys::wall_now_ms(), ..period }, &delivery, Vec::new())
     }

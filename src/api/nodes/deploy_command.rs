@@ -67,8 +67,9 @@ fn parse_timeout(text: &str) -> Result<Duration, String> {
 struct Deployment {
     deployed: Vec<NodeId>,
     skipped: Vec<NodeId>,
-    /// The node that the deployment has drained, and has not brought back.
-    drained: Option<NodeId>,
+    /// The nodes that the deployment has drained, and has not brought back: its current one, and those of other pools
+    /// that have the same address.
+    drained: Vec<NodeId>,
 }
 
 /// Runs `evenkeel deploy`.
@@ -87,13 +88,14 @@ pub(crate) async fn deploy(args: &DeployArgs) -> Result<(), CliError> {
     let mut json = json!(deployment);
     json["error"] = json!(result.as_ref().err().map(ToString::to_string));
     args.request.print(&json, if result.is_ok() || !deployed.is_empty() { &text } else { "" })?;
-    result.map_err(|error| match drained {
+    result.map_err(|error| match drained.first() {
         None => error,
         Some(node) => CliError::new(
             error,
             format_args!(
-                "Node {node} stays drained. Repeat the command with --node {node}, or run `evenkeel undrain {node}`. \
-                 Then deploy the other nodes."
+                "Node {node} stays drained. Repeat the command with --node {node}, and then for the other nodes. \
+                 Or bring it back as it is, with `evenkeel undrain` for {}.",
+                join_values(drained)
             ),
         ),
     })
@@ -101,7 +103,7 @@ pub(crate) async fn deploy(args: &DeployArgs) -> Result<(), CliError> {
 
 impl DeployArgs {
     async fn deploy_all(&self, deployment: &mut Deployment) -> Result<(), CliError> {
-        let mut nodes = self.list_nodes().await?;
+        let mut nodes = self.request.api.call(&ListNodes { pool: Some(self.pool.clone().into()) }).await?.read()?.items;
         if let Some(unknown) = self.nodes.iter().find(|id| nodes.iter().all(|node| node.id.as_str() != *id)) {
             let hint = format!("`evenkeel nodes --pool {}` lists its nodes.", self.pool);
             return Err(CliError::new(format_args!("Pool {} has no node {unknown:?}", self.pool), hint));
@@ -120,7 +122,7 @@ impl DeployArgs {
             report("running the command");
             self.run_command(&node, deployment).await?;
             report("waiting for health checks");
-            self.wait_until_healthy(id, has_checks).await?;
+            self.wait_until_healthy(&deployment.drained, has_checks).await?;
             self.undrain(deployment).await?;
             report("back in service");
             deployment.deployed.push(id.clone());
@@ -135,8 +137,9 @@ impl DeployArgs {
         self.nodes.iter().any(|id| id == node.id.as_str())
     }
 
+    /// Returns the nodes of all pools.
     async fn list_nodes(&self) -> Result<Vec<NodeResponse>, CliError> {
-        Ok(self.request.api.call(&ListNodes { pool: Some(self.pool.clone().into()) }).await?.read()?.items)
+        Ok(self.request.api.call(&ListNodes { pool: None }).await?.read()?.items)
     }
 
     /// Warns if the health checks cannot tell a broken version from a good one. Returns false if there are none.
@@ -156,7 +159,8 @@ impl DeployArgs {
         Ok(has_checks)
     }
 
-    /// Drains a node at all peers, and returns it; `None`: it is skipped.
+    /// Drains a node at all peers, together with the nodes of other pools that have its address. Returns the node;
+    /// `None`: it is skipped.
     async fn drain(
         &self,
         id: &NodeId,
@@ -164,45 +168,63 @@ impl DeployArgs {
         report: &impl Fn(&str),
     ) -> Result<Option<NodeResponse>, CliError> {
         let nodes = self.list_nodes().await?;
-        let is_wanted = |node: &&NodeResponse| node.state.admin.as_str() == "enabled" || self.is_named(node);
-        let node = nodes.iter().find(|node| node.id == *id && node.state.run == RunState::Running).filter(is_wanted);
-        let Some(node) = node.cloned() else { return Ok(None) };
-        let keep_last = |nodes: &[NodeResponse]| {
-            let hint = "Repair or undrain another node, or add --force: then requests fail until this one is back.";
-            let is_last = is_usable(&node) && nodes.iter().all(|other| other.id == *id || !is_usable(other));
-            let message = format!("Node {id} is the last usable node of pool {}", self.pool);
-            if is_last && !self.force { Err(CliError::new(message, hint)) } else { Ok(()) }
+        let node = nodes.iter().find(|node| node.id == *id && node.state.run == RunState::Running);
+        let Some(node) = node.filter(|node| is_enabled(node) || self.is_named(node)) else { return Ok(None) };
+        // After a failure, these are still drained too.
+        let is_same_server = |other: &&NodeResponse| {
+            other.pool != node.pool
+                && other.address.as_str() == node.address.as_str()
+                && (is_enabled(other) || !is_enabled(node))
         };
-        keep_last(&nodes)?;
-        report("draining");
-        let timeout = Some(format!("{}ms", self.drain_timeout.as_millis()));
-        deployment.drained = Some(id.clone());
-        let written = self.request.api.call(&DrainNode { node: id.to_string(), timeout }).await;
-        let written = written.inspect_err(|_| deployment.drained = None)?.read()?;
-        // Somebody else may have drained this node, or the other ones, at the same moment.
-        if !written.changed && !self.is_named(&node) {
-            deployment.drained = None;
-            return Ok(None);
+        let taken = Vec::from_iter([node].into_iter().chain(nodes.iter().filter(is_same_server)));
+        self.keep_last_nodes(&taken, &nodes)?;
+        let (timeout, mut are_applied) = (Some(format!("{}ms", self.drain_timeout.as_millis())), true);
+        for NodeResponse { id: taken, pool, .. } in &taken {
+            report(&if taken == id { "draining".to_owned() } else { format!("draining it in pool {pool} too") });
+            let drain = DrainNode { node: taken.to_string(), timeout: timeout.clone() };
+            deployment.drained.push(taken.clone());
+            let written =
+                self.request.api.call(&drain).await.inspect_err(|_| drop(deployment.drained.pop()))?.read()?;
+            are_applied &= written.applied;
+            // Somebody else may have drained this node, or the other ones, at the same moment.
+            if taken == id && !written.changed && !self.is_named(node) {
+                deployment.drained.clear();
+                return Ok(None);
+            }
         }
-        if let Err(error) = keep_last(&self.list_nodes().await?) {
+        if let Err(error) = self.keep_last_nodes(&taken, &self.list_nodes().await?) {
             return self.undrain(deployment).await.and(Err(error));
         }
-        let (progress, _) = wait_until_drained(&self.request, id.as_str(), written.applied).await?;
-        if progress.cut > 0 {
-            report(&format!("closed {} at the timeout", format_count(progress.cut, "connection", "connections")));
+        for id in &deployment.drained {
+            let (progress, _) = wait_until_drained(&self.request, id.as_str(), are_applied).await?;
+            if progress.cut > 0 {
+                report(&format!("closed {} at the timeout", format_count(progress.cut, "connection", "connections")));
+            }
+            let silent = join_values(progress.missing_peers.iter().filter(|peer| !progress.dead_peers.contains(peer)));
+            if !silent.is_empty() {
+                return Err(CliError::new(format_args!("Node {id} may still get requests from {silent}"), ""));
+            }
         }
-        let silent = join_values(progress.missing_peers.iter().filter(|peer| !progress.dead_peers.contains(peer)));
-        if !silent.is_empty() {
-            return Err(CliError::new(format_args!("Node {id} may still get requests from {silent}"), ""));
-        }
-        Ok(Some(node))
+        Ok(Some(node.clone()))
+    }
+
+    /// Returns an error if a pool has no usable node without those that are `taken`.
+    fn keep_last_nodes(&self, taken: &[&NodeResponse], all: &[NodeResponse]) -> Result<(), CliError> {
+        let is_left = |other: &NodeResponse| is_usable(other) && taken.iter().all(|node| node.id != other.id);
+        let is_last =
+            |node: &&&NodeResponse| is_usable(node) && !all.iter().any(|of| of.pool == node.pool && is_left(of));
+        let Some(NodeResponse { id, pool, .. }) = taken.iter().find(is_last).filter(|_| !self.force) else {
+            return Ok(());
+        };
+        let hint = "Repair or undrain another node, or add --force: then requests fail until this one is back.";
+        Err(CliError::new(format_args!("Node {id} is the last usable node of pool {pool}"), hint))
     }
 
     async fn undrain(&self, deployment: &mut Deployment) -> Result<(), CliError> {
-        if let Some(node) = &deployment.drained {
+        while let Some(node) = deployment.drained.last() {
             self.request.api.call(&UndrainNode { node: node.to_string() }).await?;
+            deployment.drained.pop();
         }
-        deployment.drained = None;
         Ok(())
     }
 
@@ -217,7 +239,7 @@ impl DeployArgs {
             Ok(status) => Err(CliError::new(format_args!("The command has failed for node {}: {status}", node.id), "")),
             Err(error) => {
                 // The node is as it was.
-                if node.state.admin.as_str() == "enabled" {
+                if is_enabled(node) {
                     self.undrain(deployment).await?;
                 }
                 let hint = "Write a program and its arguments after --, or sh -c 'COMMANDS'.";
@@ -226,16 +248,19 @@ impl DeployArgs {
         }
     }
 
-    /// Waits until checks that begin from now on pass, and the cluster counts the node as healthy.
-    async fn wait_until_healthy(&self, id: &NodeId, has_checks: bool) -> Result<(), CliError> {
+    /// Waits until checks that begin from now on pass, and the cluster counts all of these nodes as healthy. The
+    /// first one is the node of this pool.
+    async fn wait_until_healthy(&self, ids: &[NodeId], has_checks: bool) -> Result<(), CliError> {
+        let Some(id) = ids.first() else { return Ok(()) };
         let checks = CheckNodes { node: Some(id.to_string()), from: Some(EVERY.to_owned()), ..CheckNodes::default() };
         let (deadline, mut good_rounds) = (sys::now() + self.check_timeout, 0);
         loop {
             // A discovered node is unknown while its container restarts, and the peer may restart too.
             let round = async {
                 let results = self.request.api.call(&checks).await?.read()?.items;
-                let is_up = self.list_nodes().await?.iter().any(|node| node.id == *id && is_healthy(node));
-                let not_up = (!is_up).then(|| "the regular checks have not found it up yet".to_owned());
+                let nodes = self.list_nodes().await?;
+                let not_up = ids.iter().find(|id| !nodes.iter().any(|node| node.id == **id && is_healthy(node)));
+                let not_up = not_up.map(|id| format!("the regular checks have not found {id} up yet"));
                 Ok(find_failure(&results).filter(|_| has_checks).or(not_up))
             };
             let failure = round.await.unwrap_or_else(|error: CliError| Some(error.to_string()));
@@ -256,8 +281,12 @@ fn is_healthy(node: &NodeResponse) -> bool {
     node.state.verdict == Verdict::Up || node.state.verdict == Verdict::Degraded
 }
 
+fn is_enabled(node: &NodeResponse) -> bool {
+    node.state.admin.as_str() == "enabled"
+}
+
 fn is_usable(node: &NodeResponse) -> bool {
-    is_healthy(node) && node.state.admin.as_str() == "enabled" && node.state.run == RunState::Running
+    is_healthy(node) && is_enabled(node) && node.state.run == RunState::Running
 }
 
 /// Returns the reason why a round of checks has failed; `None`: most of the peers that could check have no failure.

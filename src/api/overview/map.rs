@@ -17,8 +17,9 @@ const ROW_MAX: usize = 5;
 const REGIONS_MAX: usize = 40;
 /// Maximum number of peers in a card.
 const PEERS_MAX: usize = 24;
-/// Height of an arrow in pixels, for each card that it spans, and the space for its label.
-const ARROW_STEP: usize = 26;
+/// Heights in pixels: of an arrow to the next card, of each further card that it spans, and of its label.
+const ARROW_HEIGHT: usize = 20;
+const ARROW_STEP: usize = 42;
 const LABEL_HEIGHT: usize = 22;
 
 /// Requests from the peers of one card to the nodes of another one.
@@ -27,6 +28,13 @@ struct Flow {
     from: usize,
     to: usize,
     per_second: f64,
+}
+
+impl Flow {
+    fn rate_text(&self) -> String {
+        let rounded = (self.per_second * 10.0).round() / 10.0;
+        format_measurement(Some(if self.per_second < 1.0 { self.per_second } else { rounded }), "/s")
+    }
 }
 
 /// Draws the cluster. `regions` are those that have nodes.
@@ -70,7 +78,10 @@ fn region_head(name: &str, nodes: Option<&NodeGroup>) -> Markup {
             @match nodes {
                 Some(nodes) => {
                     h3 { a href=(SubjectKind::Region.page_path(name)) { (name) } }
-                    span { (usable_nodes(nodes.usable, nodes.total)) " nodes" @for state in &nodes.state { ", " (state) } }
+                    span {
+                        (usable_nodes(nodes.usable, nodes.total)) (if nodes.total == 1 { " node" } else { " nodes" })
+                        @for state in &nodes.state { ", " (state) }
+                    }
                 }
                 None => { h3 { (name) } span.quiet { "no nodes" } }
             }
@@ -88,7 +99,7 @@ fn peer_chips(list: &PeerList<'_>, region: &str, traffic: Option<&LiveTraffic>) 
         Vec::from_iter(list.peers.iter().filter(|of| of.region.as_ref().is_some_and(|of| of.as_str() == region)));
     let is_plain =
         |peer: &PeerResponse| peer.state == PeerState::Alive && !list.is_leader(peer) && addresses(peer).is_empty();
-    peers.sort_by_key(|peer| (is_plain(peer), &peer.id));
+    peers.sort_by_key(|peer| (is_plain(peer), peer.page_key().len(), &peer.id));
     html! {
         ul.peers {
             @for peer in peers.iter().take(PEERS_MAX) {
@@ -116,7 +127,7 @@ fn flow_lines(flows: &[Flow], at: usize, names: &[&str]) -> Markup {
             @for (number, flow) in own.iter().enumerate() {
                 @if number > 0 { ", " }
                 span.one-line {
-                    strong { (format_measurement(Some(flow.per_second), "/s")) }
+                    strong { (flow.rate_text()) }
                     @if flow.to == at { " served here" } @else { " to " (names[flow.to]) }
                 }
             }
@@ -129,7 +140,7 @@ fn flow_lines(flows: &[Flow], at: usize, names: &[&str]) -> Markup {
 fn arrows(flows: &[Flow], cards: usize, is_above: bool) -> Markup {
     let is_drawn = |flow: &&Flow| cards <= ROW_MAX && flow.from != flow.to && (flow.from < flow.to) == is_above;
     let drawn = Vec::from_iter(flows.iter().filter(is_drawn));
-    let height_of = |flow: &Flow| flow.from.abs_diff(flow.to) * ARROW_STEP;
+    let height_of = |flow: &Flow| ARROW_HEIGHT + (flow.from.abs_diff(flow.to) - 1) * ARROW_STEP;
     let height = drawn.iter().map(|flow| height_of(flow) + LABEL_HEIGHT).max().unwrap_or_default();
     html! {
         svg.arrows width="100%" height=(height) aria-hidden="true" {
@@ -150,7 +161,7 @@ fn arrows(flows: &[Flow], cards: usize, is_above: bool) -> Markup {
                 svg x=(format!("{:.1}%", if is_above { right } else { left })) y=(if is_above { height } else { 0 }) {
                     path d=(if is_above { "M1 0l-9 -6l9 -5z" } else { "M-1 0l9 6l-9 5z" }) {}
                 }
-                text x=(format!("{:.1}%", (left + right) / 2.0)) y=(label) { (format_measurement(Some(flow.per_second), "/s")) }
+                text x=(format!("{:.1}%", (left + right) / 2.0)) y=(label) { (flow.rate_text()) }
             }
         }
     }
@@ -164,7 +175,7 @@ mod tests {
     fn an_arrow_ends_at_the_card_whose_nodes_get_the_requests() {
         let flows = [(0, 0, 9.0), (0, 1, 5.0), (1, 0, 2.0)].map(|(from, to, per_second)| Flow { from, to, per_second });
         let [above, below] = [true, false].map(|is_above| arrows(&flows, 2, is_above).into_string());
-        assert!(above.contains("<svg x=\"60.0%\" y=\"48\">") && above.contains(">5\u{a0}/s<"), "{above}");
+        assert!(above.contains("<svg x=\"60.0%\" y=\"42\">") && above.contains(">5\u{a0}/s<"), "{above}");
         assert!(below.contains("<svg x=\"40.0%\" y=\"0\">") && below.contains(">2\u{a0}/s<"), "{below}");
         assert_eq!((above.matches("<text").count(), below.matches("<text").count()), (1, 1));
         assert!(!arrows(&flows, ROW_MAX + 1, true).into_string().contains("<text"));

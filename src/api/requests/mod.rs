@@ -42,7 +42,7 @@ impl RequestResponse {
         let FailedRequest { cause, route, duration_ms, attempts, .. } = &self.request;
         let at_nodes: f64 = attempts.iter().map(|of| of.connect_ms + of.send_ms + of.wait_ms).sum();
         let route = route.iter().map(|route| format!("route {route}"));
-        let here = describe_time("in this peer", duration_ms - at_nodes);
+        let here = describe_time("in queues, logins and pauses", duration_ms - at_nodes);
         with_details(cause, route.chain(here))
     }
 }

@@ -38,7 +38,7 @@ pub(crate) async fn show(page: PageContext) -> Result<Response, PageError> {
             button { "Filter" }
         }
         div { (table) }
-        p.quiet { "Each peer keeps its latest ones in memory, until it restarts. Frequent causes do not hide rare ones." }
+        p.quiet { "Each peer keeps its latest ones until it restarts. Frequent causes do not hide rare ones." }
     };
     Ok(page.respond_with_live_page("Requests", &content))
 }
@@ -88,8 +88,9 @@ fn request_row(listed: &RequestResponse) -> Markup {
         tr data-key=(id) {
             td.wide.one-line { (time_element(*at_ms, TimeStyle::Full)) }
             td { span.badge.(class) { @match status { Some(status) => (status), None => "none" } } }
-            td {
-                span.line { @if method.is_empty() { "unreadable" } @else { (method) " " (host) strong { (path) } } }
+            td.request {
+                strong.line { @if method.is_empty() { "unreadable" } @else { (method) " " (path) } }
+                span.line { (host) }
                 span.line.quiet { "id " (id) }
             }
             td {

@@ -80,10 +80,11 @@ pub(crate) fn all_sites(handles: &Handles) -> Vec<SiteResponse> {
         certificates.iter().rev().flat_map(|of| of.names.iter().map(move |name| (name.as_str(), of))).collect();
     let describe = |(name, routes): (&HostPattern, Vec<&Route>)| {
         let wildcard = || by_name.get(format!("*.{}", name.as_str().split_once('.')?.1).as_str());
+        let site = SiteResponse::from_routes(name, &routes, &view);
         SiteResponse {
             certificate: by_name.get(name.as_str()).or_else(wildcard).map(|of| CertificateResponse::clone(of)),
-            maintenance: periods.iter().find(|period| period.host == name.as_str()).cloned().map(Into::into),
-            ..SiteResponse::from_routes(name, &routes, &view)
+            maintenance: periods.iter().find(|period| period.is_for_any(&site.hosts)).cloned().map(Into::into),
+            ..site
         }
     };
     by_site.into_iter().map(describe).collect()

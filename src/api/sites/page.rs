@@ -57,7 +57,9 @@ pub(crate) fn site_table(mut sites: Vec<SiteResponse>, traffic: Option<&LiveTraf
                     }
                 }
             }
-            @if sites.len() > ROWS_MAX { p.quiet { "And " (sites.len() - ROWS_MAX) " more: see " code { "evenkeel sites" } "." } }
+            @if sites.len() > ROWS_MAX {
+                p.quiet { "And " (sites.len() - ROWS_MAX) " more: see " code { "evenkeel sites" } "." }
+            }
         }
     }
 }
@@ -89,7 +91,8 @@ pub(crate) async fn show(page: PageContext, Path(name): Path<String>) -> Result<
     let (dashboard, range) = (&page.dashboard, page.range());
     let sites = all_sites(&dashboard.handles);
     let site = sites.iter().find(|site| site.name == name);
-    let period = dashboard.handles.maintenance.active().into_iter().find(|period| period.host == name);
+    let of_host = || dashboard.handles.maintenance.active().into_iter().find(|period| period.host == name);
+    let period = site.map_or_else(|| of_host().map(Into::into), |site| site.maintenance.clone());
     if site.is_none() && period.is_none() {
         return Err(ApiError::unknown("site", &name, sites.iter().map(|site| site.name.as_str())).into());
     }
@@ -107,7 +110,7 @@ pub(crate) async fn show(page: PageContext, Path(name): Path<String>) -> Result<
     let switch = page.action_buttons(&[(actions::BEGIN, may_begin), (actions::END, period.is_some())], &name);
     let content = html! {
         h1 { "Site " (name) }
-        div { @if let Some(period) = period { (maintenance_notice(&period.into())) } }
+        div { @if let Some(period) = period { (maintenance_notice(&period)) } }
         @if let Some(site) = site { (site_facts(site, traffic.as_deref())) }
         (switch)
         @if let Some(requests) = requests {
@@ -126,7 +129,8 @@ pub(crate) async fn show(page: PageContext, Path(name): Path<String>) -> Result<
 fn maintenance_notice(MaintenanceResponse { until, allow, by, .. }: &MaintenanceResponse) -> Markup {
     html! {
         p.banner.empty {
-            strong { "In maintenance" } " until " (time_element(parse_time(until, 0).unwrap_or_default(), TimeStyle::Full))
+            strong { "In maintenance" } " until "
+            (time_element(parse_time(until, 0).unwrap_or_default(), TimeStyle::Full))
             ", started by " (by) "." @if !allow.is_empty() { " These clients pass: " (allow.join(", ")) "." }
         }
     }

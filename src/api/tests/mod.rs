@@ -328,9 +328,9 @@ async fn pools_and_observations_have_the_expected_json() {
     let idle = json!({"primary": null, "in_flight": 0, "waiting": 0, "retries_total": 0, "retries_refused_total": 0});
     let mut expected = json!({
         "items": [
-            {"name": "api", "strategy": "health_score", "check": "tcp", "listeners": [],
+            {"name": "api", "strategy": "health_score", "check": "tcp", "checks": ["tcp"], "listeners": [],
              "nodes": {"total": 1, "usable": 1, "up": 1, "degraded": 0, "down": 0, "unknown": 0}},
-            {"name": "web", "strategy": "health_score", "check": "tcp", "listeners": ["front"],
+            {"name": "web", "strategy": "health_score", "check": "tcp", "checks": ["tcp"], "listeners": ["front"],
              "nodes": {"total": 3, "usable": 1, "up": 1, "degraded": 0, "down": 1, "unknown": 1}},
         ],
         "next": null, "as_of": "now", "missing_peers": []

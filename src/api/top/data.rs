@@ -30,7 +30,9 @@ pub(crate) async fn fetch_snapshot(api: &ApiConnection) -> Result<(ClusterSnapsh
     let nodes = api.call(&ListNodes { pool: None }).await?;
     let (all_alerts, all_nodes) = (alerts.json_of("items"), nodes.json_of("items"));
     let counters = api.list_if_supported(&ListCounters {}).await;
-    let json = json!({ "cluster": cluster.json, "leader": leader.json, "alerts": all_alerts, "nodes": all_nodes, "counters": counters });
+    let json = json!({
+        "cluster": cluster.json, "leader": leader.json, "alerts": all_alerts, "nodes": all_nodes, "counters": counters,
+    });
     let (alerts, nodes) = (alerts.read()?.items, nodes.read()?.items);
     Ok((ClusterSnapshot { cluster: cluster.read()?, leader: leader.read()?, alerts, nodes, counters }, json))
 }

@@ -62,7 +62,7 @@ impl MaintenanceHandle {
 
     /// Returns a notice for each active period.
     pub fn problems(&self) -> Vec<Problem> {
-        let describe = |Maintenance { host, since_ms, until_ms, allow, by }| {
+        let describe = |Maintenance { host, since_ms, until_ms, allow, by, .. }| {
             let except =
                 if allow.is_empty() { String::new() } else { format!(", except {}", join_names(&allow, allow.len())) };
             let message = format!("{host} is in maintenance, started by {by}: all clients get 503{except}.");

@@ -14,6 +14,8 @@ use crate::model::Cidr;
 pub struct Maintenance {
     /// The first host of a site, which stands for all of its hosts, or a host that belongs to no site.
     pub host: String,
+    /// All hosts of the site at the beginning. A written route may take a request before any route of the site.
+    pub hosts: Vec<String>,
     /// The beginning, in milliseconds since 1970.
     pub since_ms: u64,
     /// The end, in milliseconds since 1970.
@@ -22,6 +24,13 @@ pub struct Maintenance {
     pub allow: Vec<Cidr>,
     /// The user who has begun it.
     pub by: String,
+}
+
+impl Maintenance {
+    /// Returns true if the period is for one of these hosts, as they are written. The hosts of a site may have changed.
+    pub fn is_for_any<'h>(&self, hosts: impl IntoIterator<Item = &'h String>) -> bool {
+        hosts.into_iter().any(|host| self.hosts.contains(host))
+    }
 }
 
 /// The periods of maintenance, including some that have just ended. All clones share them.
@@ -42,13 +51,17 @@ impl MaintenanceCell {
         decision: &RouteDecision,
         now_ms: impl Fn() -> u64,
     ) -> Option<u64> {
-        let concerns = |period: &&Maintenance| match decision.site() {
-            // A wildcard leaves out the hosts of other sites.
-            Some((site, _)) if site.as_str() == period.host => true,
-            Some(_) if period.host.contains('*') => false,
-            _ => matches_pattern(period.host.as_bytes(), host_of(authority), true),
-        };
         let periods = self.0.load();
+        if periods.is_empty() {
+            return None;
+        }
+        let site = decision.site().map(|(site, _)| site.as_str());
+        // A wildcard leaves out the hosts of other sites.
+        let is_meant = |host: &String| {
+            Some(host.as_str()) == site
+                || (site.is_none() || !host.contains('*')) && matches_pattern(host.as_bytes(), host_of(authority), true)
+        };
+        let concerns = |period: &&Maintenance| period.hosts.iter().any(is_meant);
         let closed = periods.iter().filter(concerns).filter(|of| !of.allow.iter().any(|range| range.contains(client)));
         let left_ms = closed.map(|period| period.until_ms.saturating_sub(now_ms())).max()?;
         (left_ms > 0 && decision.dashboard().is_none()).then_some(left_ms)

@@ -154,7 +154,6 @@ mod tests {
 
     use super::*;
     use crate::model::{AlertLimits, AlertPolicy};
-    use crate::sys;
 
     fn request(status: u16, at_ms: u64) -> FailedRequest {
         let fields = json!({
@@ -165,8 +164,9 @@ mod tests {
     }
 
     #[test]
+    #[expect(clippy::disallowed_methods, reason = "`sys` is in the same layer, and any instant will do")]
     fn a_flood_keeps_its_latest_requests_and_leaves_the_others() {
-        let (requests, start) = (FailedRequests::new(&Catalog::default()), sys::now());
+        let (requests, start) = (FailedRequests::new(&Catalog::default()), Instant::now());
         requests.keep(502, "/cart", start, || request(502, 0));
         let mut described = 0;
         for number in 0..100_000 {

@@ -1,15 +1,11 @@
 //! Passes the requests of a site that shows the dashboard to the API of the same process, together with their user.
 //! No header and no socket is involved, so no client can claim an identity.
 
-use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
-use arc_swap::ArcSwapOption;
-use bytes::Bytes;
 use evenkeel_core::login::{Identity, is_named_in};
 use evenkeel_core::model::{Actions, TextPattern};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::client_connection::ClientConnection;
@@ -19,6 +15,7 @@ use super::login::read_form;
 use super::message::{Length, Method, RequestHead};
 use super::reply::Reply;
 use super::status_reply::StatusReply;
+use crate::dashboard_request::{DashboardRequest, DashboardRole, DashboardUser};
 
 /// The headers that the dashboard gets, beside `Host`. It must not see the credentials of API users.
 const PASSED_FIELDS: [&str; 3] = ["content-type", "origin", "sec-fetch-site"];
@@ -26,42 +23,6 @@ const PASSED_FIELDS: [&str; 3] = ["content-type", "origin", "sec-fetch-site"];
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 const UNAVAILABLE: StatusReply =
     StatusReply { status: 503, reason: "the dashboard is unavailable at this peer", retry_after_s: Some(1) };
-
-/// The queue of the dashboard; empty while the peer has no API.
-pub type DashboardQueue = Arc<ArcSwapOption<mpsc::Sender<DashboardRequest>>>;
-
-/// A request for the dashboard.
-#[derive(Debug)]
-pub struct DashboardRequest {
-    /// The request with its whole body.
-    pub request: http::Request<Vec<u8>>,
-    /// The user who has passed the login of the site.
-    pub user: DashboardUser,
-    /// Receives the whole response.
-    pub reply: oneshot::Sender<http::Response<Bytes>>,
-}
-
-/// A user who may see the dashboard.
-#[derive(Clone, Debug)]
-pub struct DashboardUser {
-    /// The name of the user.
-    pub name: String,
-    /// The highest role of the user.
-    pub role: DashboardRole,
-    /// A token for the forms of this user, which is the same at all peers.
-    pub token: String,
-    /// The address of the browser.
-    pub client: IpAddr,
-}
-
-/// The role of a user in the dashboard.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-#[expect(missing_docs, reason = "these are the roles of the API")]
-pub enum DashboardRole {
-    Admin,
-    Operator,
-    Viewer,
-}
 
 /// Returns the highest role that a route gives to the user of its login.
 pub(super) fn find_role(then: &Actions, user: &Identity) -> Option<DashboardRole> {

@@ -19,8 +19,9 @@ const WAKING_PAGE: &str = "<!doctype html>\n<html lang=\"en\"><meta name=\"viewp
     <title>Starting</title><h1>The service is starting</h1><p>This page reloads itself until it is ready.</p></html>\n";
 
 /// The page for browsers while a host is in maintenance, if the listener has no error page for 503.
-const MAINTENANCE_PAGE: &str = "<!doctype html>\n<html lang=\"en\"><meta name=\"viewport\" content=\"width=device-width\">\
-    <title>Maintenance</title><style>:root{color-scheme:light dark;font:16px/1.5 system-ui,sans-serif}\
+const MAINTENANCE_PAGE: &str = "<!doctype html>\n<html lang=\"en\">\
+    <meta name=\"viewport\" content=\"width=device-width\"><title>Maintenance</title>\
+    <style>:root{color-scheme:light dark;font:16px/1.5 system-ui,sans-serif}\
     main{max-width:28rem;margin:15vh auto;padding:0 1rem}</style>\
     <main><h1>Down for maintenance</h1><p>This site will be back soon. Please try again later.</p></main></html>\n";
 

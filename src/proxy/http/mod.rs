@@ -29,7 +29,7 @@ mod body_memory;
 mod body_reader;
 pub(crate) mod client_connection;
 pub(crate) mod compress;
-pub(crate) mod dashboard;
+mod dashboard;
 pub(crate) mod encoded_message;
 pub(crate) mod error_pages;
 pub(crate) mod exchange;

@@ -13,7 +13,7 @@ use evenkeel_core::tls::{NodeTlsCell, SharedTls};
 use evenkeel_core::view::ViewCell;
 use tokio::sync::{mpsc, watch};
 
-use crate::http::dashboard::DashboardQueue;
+use crate::dashboard_request::DashboardQueue;
 use crate::listen::Listeners;
 use crate::request_limits::ProcessConnectionLimit;
 use crate::settings::ProxySettings;

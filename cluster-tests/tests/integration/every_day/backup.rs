@@ -19,7 +19,7 @@ impl Machine {
     fn start(settings: &str) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let path = folder.path().to_string_lossy();
-        let settings = format!("peer.data_dir = '{path}/data'\ncatalog.follow_file = false\n{settings}");
+        let settings = format!("peer.data_dir = '{path}/data'\n{settings}");
         let peer = Peer::start_file(&settings, &[("RUNTIME_DIRECTORY", &path)]);
         peer.wait_for_first_commit();
         Self(peer, folder)
@@ -40,7 +40,8 @@ fn a_backup_is_restored_whole_or_not_at_all_and_names_the_users_that_it_brings_b
     let node = TestNode::start("wiki");
     let site =
         format!("[[site]]\nhost = 'wiki.test'\nnodes = ['{}']\nhttps = true\nlogin.users = '*'\n", node.address());
-    let (old, new) = (Machine::start(&format!("{PORTS}{site}")), Machine::start(PORTS));
+    let (old, new) =
+        (Machine::start(&format!("{PORTS}{site}")), Machine::start(&format!("catalog.follow_file = false\n{PORTS}")));
     assert!(old.0.users(&["set", "ada"], "correct horse").status.success());
     output(&old.0, "bans add 203.0.113.0/24");
     let file = old.1.path().join("backup").display().to_string();
@@ -52,6 +53,9 @@ fn a_backup_is_restored_whole_or_not_at_all_and_names_the_users_that_it_brings_b
     assert!(old.sudo(&format!("backup {file}")).err.contains("--force"));
     assert!(old.sudo(&format!("backup {file} --force")).status.success());
     assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
+
+    assert!(new.sudo(&format!("backup {file} --force")).err.contains("The catalog is empty"));
+    assert!(Machine::start(PORTS).sudo(&format!("restore {file}")).err.contains("follows its settings file"));
 
     let text = fs::read_to_string(&file).unwrap();
     for damaged in [&text[..text.len() - 9], &text.replace("wiki.test", "wika.test"), ""] {

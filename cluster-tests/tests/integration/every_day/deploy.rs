@@ -17,14 +17,23 @@ const SCRIPT: &str =
 
 fn start(health: &str) -> (Vec<NodeProcess>, Loopback, Vec<Peer>) {
     let nodes = Vec::from_iter((0..3).map(|node| NodeProcess::start(&format!("web-{node}"))));
-    let written =
-        nodes.iter().enumerate().map(|(at, of)| format!("{{ id = 'web-{at}', address = '{}' }},", of.address()));
-    let (cluster, peers) = start_three_peers(&format!(
-        "[alerts]\nresponse_ms = 30000\n[[route]]\nname = 'all'\nthen.pool = 'web'\n\
-         [[pool]]\nname = 'web'\navoid_silent_nodes = false\nhealth = {{ {health}, interval = '500ms', timeout = '3s' }}\nnode = [{}]",
-        written.collect::<String>()
-    ));
-    wait_until("usable nodes", || peers.iter().all(|peer| peer.json("/api/v1/pools/web")["nodes"]["usable"] == 3));
+    let written = |pool: &str| -> String {
+        nodes
+            .iter()
+            .enumerate()
+            .map(|(at, of)| format!("{{ id = '{pool}-{at}', address = '{}' }},", of.address()))
+            .collect()
+    };
+    let pool = |name: &str| {
+        let keys = format!("avoid_silent_nodes = false\nhealth = {{ {health}, interval = '500ms', timeout = '3s' }}");
+        format!("[[pool]]\nname = '{name}'\n{keys}\nnode = [{}]\n", written(name))
+    };
+    // The pool `admin` has the same servers, and gets a part of the requests.
+    let routes = "[[route]]\nname = 'admin'\nwhen.path = '/admin'\nthen.pool = 'admin'\n\
+        [[route]]\nname = 'all'\nthen.pool = 'web'\n";
+    let (cluster, peers) =
+        start_three_peers(&format!("[alerts]\nresponse_ms = 30000\n{routes}{}{}", pool("web"), pool("admin")));
+    wait_until("usable nodes", || peers.iter().all(|peer| peer.json("/api/v1/cluster")["nodes"]["usable"] == 6));
     (nodes, cluster, peers)
 }
 
@@ -63,17 +72,19 @@ fn deploy_version(peer: &Peer, nodes: &mut [NodeProcess], options: &str, status:
 #[test]
 fn a_deployment_under_load_fails_no_request_and_a_broken_version_stops_after_one_node() {
     let (mut nodes, _cluster, peers) = start("type = 'http', path = '/health'");
-    let request = "POST /order HTTP/1.1\r\nHost: shop.test\r\nContent-Length: 1\r\n\r\nx";
-    let load = |peer: &Peer| Load::start(&Plan { request: request.to_owned(), ..Plan::get(peer.listener("web"), 20) });
-    let loads: Vec<Load> = peers.iter().map(load).collect();
+    let load = |(peer, path): (&Peer, &str)| {
+        let request = format!("POST {path} HTTP/1.1\r\nHost: shop.test\r\nContent-Length: 1\r\n\r\nx");
+        Load::start(&Plan { request, ..Plan::get(peer.listener("web"), 20) })
+    };
+    let loads: Vec<Load> = peers.iter().zip(["/order", "/order", "/admin"]).map(load).collect();
 
     let good = deploy_version(&peers[1], &mut nodes, "--json", 200);
-    assert_eq!(good, json!({ "deployed": ["web-0", "web-1", "web-2"], "skipped": [], "drained": null, "error": null }));
+    assert_eq!(good, json!({ "deployed": ["web-0", "web-1", "web-2"], "skipped": [], "drained": [], "error": null }));
     let broken = deploy_version(&peers[2], &mut nodes, "--json --check-timeout 3s", 500);
-    assert_eq!((&broken["deployed"], &broken["drained"]), (&json!([]), &json!("web-0")));
+    assert_eq!((&broken["deployed"], &broken["drained"]), (&json!([]), &json!(["web-0", "admin-0"])));
     assert!(broken["error"].as_str().unwrap().contains("web-0 is not healthy after 3 s: "), "{broken}");
     let repaired = deploy_version(&peers[0], &mut nodes, "--json --node web-0", 200);
-    assert_eq!((&repaired["deployed"], &repaired["drained"]), (&json!(["web-0"]), &Value::Null));
+    assert_eq!((&repaired["deployed"], &repaired["drained"]), (&json!(["web-0"]), &json!([])));
 
     let outcomes: Vec<_> = loads.into_iter().flat_map(Load::stop).collect();
     assert!(outcomes.len() > 500 && failures(&outcomes, 3).is_empty(), "{:?}", failures(&outcomes, 3));
@@ -94,5 +105,5 @@ fn drained_nodes_are_skipped_and_the_last_usable_one_needs_force() {
     let last = deploy(&peers[0], "--json", &["/bin/true"]);
     assert!(last.err.contains("Node web-2 is the last usable node"), "{}", last.err);
     let forced = deploy(&peers[0], "--force", &["/bin/true"]);
-    assert_eq!((forced.out.as_str(), drained()), ("Deployed 1 node of pool web; skipped web-0, web-1\n", 2));
+    assert_eq!((forced.out.as_str(), drained()), ("Deployed 1 node of pool web; skipped web-0, web-1\n", 3));
 }

@@ -11,7 +11,8 @@ use super::{PORTS, get, output, run, start_three_peers};
 fn maintenance_applies_at_all_peers_outlasts_apply_and_a_restart_and_ends() {
     let (node, folder) = (TestNode::start("app"), tempfile::tempdir().unwrap());
     let site = |hosts: &str| format!("[[site]]\nhost = {hosts}\nnodes = ['{}']\n", node.address());
-    let catalog = site("['shop.test', 'www.shop.test']") + &site("'*.test'");
+    let rest = site("'*.test'") + "[[route]]\nname = 'api'\nwhen.path = '/api'\nthen.answer.body = 'api'\n";
+    let catalog = site("['shop.test', 'www.shop.test']") + &rest;
     let (cluster, mut peers) = start_three_peers(&catalog);
     let statuses =
         |peers: &[Peer], host: &str| Vec::from_iter(peers.iter().map(|of| get(of.listener("web"), host, "").status));
@@ -25,22 +26,22 @@ fn maintenance_applies_at_all_peers_outlasts_apply_and_a_restart_and_ends() {
     let retry_after: u32 = page.field("retry-after").unwrap().parse().unwrap();
     assert!((540..=600).contains(&retry_after) && page.text().contains("<h1>Down for maintenance"), "{}", page.text());
     assert_eq!(get(peers[2].listener("web"), "shop.test", "X-Forwarded-For: 10.1.2.3\r\n").status, 200);
-    assert_eq!(statuses(&peers, "wiki.test"), [200; 3]);
+    assert_eq!([statuses(&peers, "wiki.test"), statuses(&peers, "www.shop.test/api")], [[200; 3], [503; 3]]);
     assert!(output(&peers[2], "explain http://shop.test/").contains("in maintenance"));
     let problems = peers[2].json("/api/v1/problems")["items"].clone();
     assert!(problems.as_array().unwrap().iter().any(|of| of["code"] == "maintenance" && of["severity"] == "notice"));
 
     let file = folder.path().join("catalog.toml");
-    std::fs::write(&file, catalog.clone() + &site("'new.example'")).unwrap();
+    std::fs::write(&file, site("['www.shop.test', 'shop.test']") + &rest).unwrap();
     output(&peers[1], &format!("apply --yes {}", file.display()));
     // The long form of the sites is the same catalog.
     std::fs::write(&file, output(&peers[1], "catalog show --toml")).unwrap();
     assert!(output(&peers[1], &format!("apply {}", file.display())).contains("No changes"));
     peers[2].process().kill();
     peers[2] = Peer::await_ready_of(cluster.spawn(2, &binary::evenkeel(), &format!("{PORTS}{catalog}")));
-    assert_eq!(statuses(&peers, "shop.test"), [503; 3]);
+    assert_eq!([statuses(&peers, "shop.test"), statuses(&peers, "www.shop.test")], [[503; 3]; 2]);
     let sites = output(&peers[2], "sites");
-    assert!(sites.lines().any(|line| line.starts_with("shop.test ") && line.contains("Z ")), "{sites}");
+    assert!(sites.lines().any(|line| line.starts_with("www.shop.test ") && line.contains("Z ")), "{sites}");
 
     output(&peers[1], "maintenance shop.test --end");
     wait_until("the end at all peers", || statuses(&peers, "shop.test") == [200; 3]);

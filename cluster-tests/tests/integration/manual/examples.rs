@@ -17,7 +17,7 @@ use super::pages;
 use super::{SOURCE, toml_blocks};
 
 /// The sections that continue with the files of the section before, each with its page.
-const CONTINUING: [(&str, &str); 10] = [
+const CONTINUING: [(&str, &str); 9] = [
     ("changes.md", "Undo a change"),
     ("changes.md", "Take a node out for maintenance"),
     ("failover.md", "Move a node yourself, or exclude a server"),
@@ -26,7 +26,6 @@ const CONTINUING: [(&str, &str); 10] = [
     ("regions.md", "Shift traffic away for maintenance"),
     ("start.md", "Serve the shop"),
     ("start.md", "Add a second site"),
-    ("upgrade.md", "Restore"),
     ("vpn-exits.md", "Rules by domain"),
 ];
 
@@ -35,18 +34,16 @@ const CONTINUING: [(&str, &str); 10] = [
 const WITH_SITES_ONLY: [&str; 6] = ["start.md", "cluster.md", "cluster-changes.md", "sites.md", "https.md", "login.md"];
 
 /// The beginnings of commands that are not run, each with the reason.
-const NOT_RUN: [(&str, &str); 11] = [
+const NOT_RUN: [(&str, &str); 9] = [
     ("evenkeel deploy", "it needs machines with an app; `every_day/` has it"),
     ("evenkeel restore", "it needs the backup of another cluster; `packages/three_machines.rs` has it"),
     ("evenkeel leave", "it restarts the peer; `membership/` has it"),
     ("evenkeel drain shop", "its node is in a file of `deploy/examples`, whose test drains it"),
     ("evenkeel certificates check", "it needs an authority and public names"),
-    ("evenkeel check-node mqtt", "it needs a broker"),
     ("evenkeel electors forget", "it needs machines that are lost"),
     ("evenkeel register", "it runs on another machine, until its app ends"),
     ("evenkeel restart", "the new process would outlive the test"),
     ("evenkeel top", "it needs a terminal"),
-    ("evenkeel speed-test run", "it needs servers on the internet"),
 ];
 
 /// The commands that print a section, which the reader adds to the settings.

@@ -37,7 +37,7 @@ impl Site {
     fn start(peers: usize, sections: &str) -> Self {
         let (app, folder) = (TestNode::start("the wiki"), tempfile::tempdir().expect("a temporary folder"));
         std::fs::write(folder.path().join("secret"), "client/secret+1\r\n").expect("can write the secret");
-        let certificate = Authority::new().issue_in_one(folder.path(), &["127.0.0.1"]);
+        let certificate = Authority::new().issue_in_one(folder.path(), &["127.0.0.1", "localhost"]);
         let sections = format!(
             "[api]\nlisten = '127.0.0.1:0'\n\
              [[listener]]\nname = 'web'\nlisten = '127.0.0.1:0'\npool = 'wiki'\ntrusted_proxies = ['127.0.0.1']\n\

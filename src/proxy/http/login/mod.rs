@@ -24,13 +24,14 @@ use evenkeel_core::route::path::without_query;
 
 use self::visit::{OWN_PATHS, Visit};
 use super::client_connection::{ClientConnection, ConnectionContext};
-use super::dashboard::{DashboardUser, find_role};
+use super::dashboard::find_role;
 use super::exchange::Exchange;
 use super::fields::Fields;
 use super::message::RequestHead;
 use super::reply::Reply;
 use super::route_request::route_request;
 use super::status_reply::StatusReply;
+use crate::dashboard_request::DashboardUser;
 use crate::listener_counters::increment;
 
 pub(super) use cookies::remove_own_cookies;
