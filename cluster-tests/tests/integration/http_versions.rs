@@ -84,7 +84,8 @@ fn each_kind_of_body_and_failure_has_the_same_result_in_all_versions() {
     let outer =
         Peer::start(&Settings::default().serve("http", pool().line("http2 = true").nodes([inner.listener("web")])));
     let plain = |status, bytes| Some((status, bytes, None));
-    let error = |text: &str| plain(text[..3].parse().expect("a status"), text.len() + "\nRequest id: 3f9a1c07be42\n".len());
+    let error =
+        |text: &str| plain(text[..3].parse().expect("a status"), text.len() + "\nRequest id: 3f9a1c07be42\n".len());
     // The request, the result, and the `Content-Length` at the node if that is certain.
     for (method, path, body, expected, length) in [
         ("GET", "/bytes/300000", Body::None, plain(200, 300_000), Some(None)),
