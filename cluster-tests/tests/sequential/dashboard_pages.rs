@@ -162,3 +162,23 @@ fn lists_are_filtered_and_sorted_in_the_address() {
         tab.wait_for_script("the time in the reader's zone", &format!("{shown} === {expected}"));
     });
 }
+
+#[test]
+#[ignore = "system: needs chromium"]
+fn a_plot_shows_the_value_under_the_pointer_and_a_change_says_what_it_changed() {
+    run_beside_others(|| {
+        let _isolation = network::isolate();
+        let (browser, cluster) = (Chromium::start(), DashboardCluster::start(""));
+        cluster.leader();
+        let tab = browser.open(&cluster.page(0, "/ui/pools/web"));
+        tab.wait_for_script("a value", "document.querySelector('.plot-area')?.dataset.points");
+        tab.click(".plot-area");
+        tab.wait_for_script("the value", "document.querySelector('#cursor').innerText.startsWith('0 /s at ')");
+        tab.go_to(&cluster.page(0, "/ui/actions/weight?node=web-1"));
+        tab.evaluate("document.querySelector('[name=weight]').value = 7");
+        tab.click("main form button");
+        tab.wait_for_text("Done");
+        tab.go_to(&cluster.page(0, "/ui/changes"));
+        tab.wait_for_text("changed weight of node web-1");
+    });
+}

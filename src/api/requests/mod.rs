@@ -67,9 +67,11 @@ fn with_details(text: &str, details: impl Iterator<Item = String>) -> String {
 #[cfg_attr(feature = "cli", derive(clap::Args))]
 pub(crate) struct ListRequests {
     /// Only the request with this id, which its error page has shown.
+    #[schemars(length(min = 1))]
     pub(crate) id: Option<String>,
     /// Only this site or host.
     #[cfg_attr(feature = "cli", arg(long, value_name = "HOST"))]
+    #[schemars(length(min = 1))]
     pub(crate) site: Option<String>,
     /// Only this address, or a range such as 203.0.113.0/24.
     #[cfg_attr(feature = "cli", arg(long, value_name = "ADDRESS"))]
@@ -77,7 +79,7 @@ pub(crate) struct ListRequests {
     pub(crate) client: Option<Cidr>,
     /// Only this status, such as 502 or 5xx.
     #[cfg_attr(feature = "cli", arg(long))]
-    #[schemars(pattern("^[1-5]([0-9][0-9]|xx)$"))]
+    #[schemars(pattern("^[1-5]([0-9][0-9]|[xX][xX])$"))]
     pub(crate) status: Option<String>,
     /// Number of requests, from 1 to 500; default: 20. If there are more, each cause gets its share.
     #[cfg_attr(feature = "cli", arg(long))]
@@ -115,7 +117,7 @@ impl Operation for ListRequests {
 /// Returns the lowest and the highest status that `502` or `5xx` stands for.
 fn parse_statuses(text: &str) -> Option<(u16, u16)> {
     let [low, high] = ["00", "99"].map(|digits| text.to_ascii_lowercase().replace("xx", digits).parse().ok());
-    low.zip(high).filter(|(low, high)| *low >= 100 && *high <= 599)
+    low.zip(high).filter(|(low, high)| text.len() == 3 && *low >= 100 && *high <= 599)
 }
 
 #[cfg(test)]
@@ -130,6 +132,7 @@ mod tests {
             ("xx", None),
             ("50x", None),
             ("600", None),
+            ("0502", None),
             ("xx5", None),
         ] {
             assert_eq!(parse_statuses(text), expected, "{text}");
