@@ -52,7 +52,8 @@ impl Peer {
 impl Pool {
     /// Picks a node by the strategy of the pool and the region of the peer. If there is none, waits for up to
     /// `queue_timeout` of the pool, by default 5 s. A node that has failed is picked only after a second without a
-    /// better one, so a loop that tries again needs no pause.
+    /// better one, so a loop that tries again needs no pause. A node in a private region counts as none until this peer
+    /// has a path to it.
     pub async fn pick(&self) -> Result<Node, CallError> {
         self.target.pick().await
     }

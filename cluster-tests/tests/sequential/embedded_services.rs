@@ -142,6 +142,23 @@ fn a_rolling_restart_of_all_services_fails_no_call() {
 
 #[test]
 #[ignore = "system: needs root and network namespaces"]
+fn a_call_waits_for_a_path_as_long_as_for_a_node() {
+    run_beside_others(|| {
+        let mut shop = Shop::start();
+        shop.regions.block_sent_traffic("us-1");
+        let mut nearby = shop.services.remove("us-2").unwrap();
+        nearby.signal(Signal::TERM);
+        assert!(nearby.wait(WAIT_TIMEOUT).success());
+        pause(Duration::from_secs(3));
+        let (_there, began) = (shop.regions.visit("us-1"), sys::now());
+        let response = get_once(ORDERS, "/stock").unwrap();
+        assert!(response.text().contains("there is no path"), "{}", response.text());
+        assert!(began.elapsed() >= Duration::from_secs(5), "{:?}", began.elapsed());
+    });
+}
+
+#[test]
+#[ignore = "system: needs root and network namespaces"]
 fn the_first_example_joins_a_cluster_and_connects_to_a_service() {
     run_beside_others(|| {
         let example = binary::build_example("first_service");

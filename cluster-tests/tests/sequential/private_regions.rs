@@ -347,7 +347,9 @@ fn two_peers_behind_nat_serve_a_site_through_the_others() {
         wait_until("both paths", || regions.paths("us-1").len() == 2);
         let (gets, mut tunnel) = (load(&regions, "us-1", "GET /", 40), open_tunnel(&regions, "us-1"));
         regions.forget_mappings("ap");
-        wait_until("the loss of the links", || regions.peer("us-1").log().contains("lost the link"));
+        // The side that notices first replaces the link, and then the other side logs no loss.
+        let mut has_lost = |id: &str| regions.peer(id).log().contains("lost the link");
+        wait_until("the loss of the links", || ["us-1", "ap-1", "ap-2"].into_iter().any(&mut has_lost));
         assert_open(&mut tunnel);
         // The paths of the old process have arrived at its port.
         regions.restart("us-1");

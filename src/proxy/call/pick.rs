@@ -66,7 +66,7 @@ impl CallTarget {
         let began = request.ask.now;
         while !caller.is_stopped.load(Relaxed) {
             match pick_or_queue(caller, &request, &attempted, || false).await {
-                Ok(picked) if waited >= LAST_RESORT_AFTER || !has_failed(picked.node(), &request.ask) => {
+                Ok(picked) if waited >= wait_for_better_node(&picked, &request.ask) => {
                     return Ok(self.move_to_session_node(picked, &request, &attempted));
                 }
                 Ok(_) => {}
@@ -115,6 +115,19 @@ impl CallTarget {
 
 fn has_session_tables(pool: &Pool) -> bool {
     matches!(pool.sticky_by(), Some(Sticky::Key(_))) || !pool.sticky_fallback().is_empty()
+}
+
+/// Returns the time for which a call looks for another node before it takes this one.
+fn wait_for_better_node(picked: &PickedNode, ask: &PickContext) -> Duration {
+    let node = picked.node();
+    if !has_failed(node, ask) {
+        Duration::ZERO
+    } else if node.node.is_carried && node.live.best_path().is_none() {
+        // An attempt would fail for certain. A program that has just started gets its paths within seconds.
+        picked.pool().pool.queue_timeout.max(LAST_RESORT_AFTER)
+    } else {
+        LAST_RESORT_AFTER
+    }
 }
 
 /// Returns whether a node was picked only as a last resort.
