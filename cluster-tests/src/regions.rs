@@ -129,10 +129,10 @@ impl Regions {
         );
     }
 
-    /// Makes a host drop the packets that its peer or its service sends from the port for traffic.
+    /// Makes a host drop the packets that its peer or its service sends from or to a port for traffic.
     pub fn block_sent_traffic(&self, id: &str) {
-        let rules =
-            "table ip filter {\nchain out { type filter hook output priority 0; udp sport { 7941, 7951 } drop; }\n}\n";
+        let rules = "table ip filter {\nchain out {\ntype filter hook output priority 0\n\
+            udp sport { 7941, 7951 } drop\nudp dport { 7941, 7951 } drop\n}\n}\n";
         self.hosts[id].run("nft", &["-f", "-"], rules).expect("the host accepts the rules");
     }
 
