@@ -29,7 +29,7 @@ pub(crate) struct LiveTraffic {
     starts: [CounterReading; 2],
     sites: BTreeMap<String, f64>,
     site_errors: BTreeMap<String, f64>,
-    /// By the region of the peer, and that of the node.
+    /// The rate of traffic from the peers of one region to the nodes of one region.
     pub(crate) flows: BTreeMap<(RegionName, RegionName), f64>,
     pub(crate) addresses: Vec<FloatingAddressResponse>,
 }

@@ -29,7 +29,7 @@ pub(crate) struct SiteResponse {
     /// The first host.
     pub(crate) name: String,
     pub(crate) hosts: BTreeSet<String>,
-    /// What its requests get: `nodes`, `files`, `redirect` or `dashboard`.
+    /// The kinds of destination of the site: `nodes`, `files`, `redirect` or `dashboard`.
     pub(crate) serves: BTreeSet<String>,
     pub(crate) pools: BTreeSet<PoolName>,
     /// The nodes of these pools.

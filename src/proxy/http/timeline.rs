@@ -10,7 +10,7 @@ use evenkeel_core::view::PickedNode;
 /// Maximum number of attempts that are kept. The last one replaces the one before it.
 const ATTEMPTS_MAX: usize = 8;
 
-/// What has happened to a request so far.
+/// The attempts of one request, with their times and failures.
 #[derive(Default)]
 pub(crate) struct Timeline {
     /// The times of the attempt that has not failed yet.
