@@ -1,4 +1,4 @@
-//! The changes of one user or ban, and the values that may result from them. It knows only what clients have seen.
+//! The changes of one user, ban or maintenance, and the values that may result from them. It knows only what clients have seen.
 
 use std::fmt;
 use std::time::Duration;

@@ -140,6 +140,7 @@ pub(super) fn simulate(plan: &Plan, trace: &mut Trace) -> Result<u64, Violation>
     let subjects: Vec<Box<dyn Subject>> = vec![
         Box::new(registers::Registers::new(registers::Kind::Users)),
         Box::new(registers::Registers::new(registers::Kind::Bans { are_short: world.rng.below(2) == 0 })),
+        Box::new(registers::Registers::new(registers::Kind::Maintenance)),
         Box::<instances::Instances>::default(),
         Box::<limits::RateLimit>::default(),
         Box::new(limits::List::new(&world)),

@@ -1,8 +1,11 @@
-//! Clients that set and remove users or bans at random peers. `changes.rs` says which results are right.
+//! Clients that set and remove users, bans or maintenance at random peers. `changes.rs` says which results are right.
 
+use std::net::Ipv6Addr;
 use std::time::Duration;
 
+use evenkeel::sys;
 use evenkeel_core::login::UserKind;
+use evenkeel_core::route::RouteDecision;
 use serde_json::{Value, json};
 use tokio::sync::oneshot::error::TryRecvError;
 
@@ -11,7 +14,7 @@ use super::{Subject, World};
 use crate::simulation::process::{PendingResponse, Process};
 use crate::simulation::setup::{peer_id, peer_number};
 
-/// Number of users, and of banned clients.
+/// Number of users, of banned clients, and of hosts in maintenance.
 const KEYS: usize = 3;
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -21,23 +24,39 @@ pub(super) enum Kind {
     Bans {
         are_short: bool,
     },
+    Maintenance,
 }
 
 impl Kind {
+    fn is_ban(self) -> bool {
+        matches!(self, Self::Bans { .. })
+    }
+
     fn key(self, number: usize) -> String {
         match self {
             Self::Users => format!("user{number}"),
             Self::Bans { .. } => format!("203.0.113.{number}"),
+            Self::Maintenance => format!("site{number}.test"),
         }
     }
 
-    /// Returns the number in the password of a user, or in the reason of a ban, as requests at this peer meet it.
+    /// Returns the number in the password of a user, in the reason of a ban, or in the address that may pass a
+    /// maintenance, as requests at this peer meet it.
     fn read(self, process: &Process, key: &str) -> Option<u32> {
         let text = match self {
             Self::Users => process.parts.logins.password_hash(UserKind::Site, key)?.to_string(),
             Self::Bans { .. } => {
                 let bans = process.enter(|parts| parts.limits.bans());
                 bans.into_iter().find(|ban| ban.client.to_string() == key)?.reason
+            }
+            Self::Maintenance => {
+                let (request, routes) = ((key.as_bytes(), [192, 0, 2, 1].into()), RouteDecision::default());
+                process.enter(|parts| parts.context.maintenance.time_left_ms(request, &routes, sys::wall_now_ms))?;
+                let (_, list) = process.call("GET", "/api/v1/maintenance", &Value::Null).try_recv().ok()?;
+                let listed = list["items"].as_array()?.iter().find(|period| period["host"] == key);
+                let allowed = listed.and_then(|period| period["allow"][0].as_str()?.parse::<Ipv6Addr>().ok());
+                // No change has the number 0, so a refusal without a listed period is a wrong result.
+                allowed.map_or(0, Ipv6Addr::to_bits).to_string()
             }
         };
         text.rsplit(['$', ' ']).next()?.parse().ok()
@@ -57,6 +76,11 @@ impl Kind {
                 process.call("POST", "/api/v1/bans", &ban)
             }
             (Self::Bans { .. }, None) => process.call("DELETE", &format!("/api/v1/bans?client={key}"), &Value::Null),
+            (Self::Maintenance, Some(value)) => {
+                let period = json!({ "duration": "24h", "allow": [Ipv6Addr::from_bits(value.into())] });
+                process.call("PUT", &format!("/api/v1/maintenance/{key}"), &period)
+            }
+            (Self::Maintenance, None) => process.call("DELETE", &format!("/api/v1/maintenance/{key}"), &Value::Null),
         }
     }
 }
@@ -90,7 +114,7 @@ impl Registers {
         self.pending.push((number, changes.len(), self.kind.write(process, &key, value)));
         let clock_ms = world.peers.machine(peer).clock_ms(began);
         // The response to a ban names no other peer.
-        let holders = if self.kind == Kind::Users { members } else { vec![peer] };
+        let holders = if self.kind.is_ban() { vec![peer] } else { members };
         changes.push(Change { value, peer, shown, began, ended: None, clock_ms, holders });
         world.note(&format_args!("p{peer:02}: change {key} from {shown:?} to {value:?}"));
     }
@@ -101,6 +125,7 @@ impl Subject for Registers {
         match self.kind {
             Kind::Users => "users",
             Kind::Bans { .. } => "bans",
+            Kind::Maintenance => "maintenance",
         }
     }
 
@@ -110,12 +135,11 @@ impl Subject for Registers {
         }
         self.pending.retain_mut(|(number, position, response)| match response.try_recv() {
             Ok((status, body)) => {
-                let (change, unreached) = (&mut self.changes[*number].0[*position], &body["unreached"]);
+                let change = &mut self.changes[*number].0[*position];
+                let unreached = body[if self.kind == Kind::Maintenance { "warnings" } else { "unreached" }].to_string();
                 let (key, peer, value) = (self.kind.key(*number), change.peer, change.value);
                 world.note(&format_args!("p{peer:02}: {key} to {value:?}: {status}, unreached: {unreached}"));
-                let is_unreached =
-                    |peer: usize| unreached.as_array().is_some_and(|ids| ids.contains(&json!(peer_id(peer))));
-                change.holders.retain(|peer| !is_unreached(*peer));
+                change.holders.retain(|peer| !unreached.contains(peer_id(*peer).as_str()));
                 change.ended = (status == 200).then(|| world.peers.elapsed());
                 false
             }
@@ -131,7 +155,7 @@ impl Subject for Registers {
         let rules = Rules {
             removal_wins: self.kind == Kind::Users,
             // Once a clock was ahead, the bans that follow its ban have later times than any clock shows.
-            later_wins: self.kind == Kind::Users || !world.faults.has_set_clock,
+            later_wins: !self.kind.is_ban() || !world.faults.has_set_clock,
             is_connected: &|peer| connected.contains(&peer),
             was_wiped_since: &|peer, since| {
                 world.peers.was_wiped_since(peer, since) || may_expire && world.peers.has_started_since(peer, since)
