@@ -31,7 +31,9 @@ const DRAIN: Action = Action {
         if_empty: Some("no limit"),
     }],
     route: &DrainNode::ROUTE,
-    perform: |input| Box::pin(input.write(DrainNode { node: input.subject(), timeout: input.text("timeout") })),
+    perform: |input| {
+        Box::pin(input.write(DrainNode { node: input.subject(), timeout: input.text("timeout"), deployment: false }))
+    },
 };
 
 const UNDRAIN: Action = Action {

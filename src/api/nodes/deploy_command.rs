@@ -1,4 +1,7 @@
 //! `evenkeel deploy`: drains one node after the other, runs a command for it, and brings it back when it is healthy.
+//!
+//! Deployments see each other only in the drains that they have started. Such a drain has a timeout while its
+//! deployment runs, and none after a failure.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -16,9 +19,9 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
 use super::checks::{CheckNodes, EVERY, NodeCheckResponse};
-use super::drain::{DrainNode, UndrainNode};
+use super::drain::{DEPLOYMENT_AUTHOR, DrainNode, UndrainNode};
 use super::drain_command::wait_until_drained;
-use super::{ListNodes, NodeResponse};
+use super::{GetNode, ListNodes, NodeResponse};
 use crate::api::client::{CliError, RequestArgs, format_count, format_duration, report_progress};
 use crate::api::operation::join_values;
 use crate::api::pools::ListPools;
@@ -31,11 +34,12 @@ const GOOD_ROUNDS: u32 = 3;
 #[command(after_help = "\
 The command runs on this machine, once for each node, without a shell. Its environment has EVENKEEL_NODE, \
 EVENKEEL_HOST, EVENKEEL_PORT, EVENKEEL_NODE_REGION and EVENKEEL_POOL. When it ends, the old version must have stopped.
-The first failure ends the deployment, and its node stays drained. Nodes that are drained already are skipped.
+The first failure ends the deployment, and its node stays drained. The next deployment takes that node first, and \
+skips other drained nodes.
 
 Examples:
   evenkeel deploy web -- sh -c 'ssh $EVENKEEL_HOST sudo systemctl restart shop'
-  evenkeel deploy web --node web-2 -- ./update.sh       # repeat it for a node that has failed")]
+  evenkeel deploy web --node web-2 -- ./update.sh       # only one node")]
 pub(crate) struct DeployArgs {
     /// The pool; that of a site has the name of the site
     pool: String,
@@ -83,6 +87,10 @@ pub(crate) async fn deploy(args: &DeployArgs) -> Result<(), CliError> {
         _ = terminated.recv() => canceled(),
     };
     let Deployment { deployed, skipped, drained } = &deployment;
+    for node in drained {
+        // If this fails too, the next deployment refuses to start, and says how to go on.
+        let _ = args.request.api.call(&DrainNode { node: node.to_string(), timeout: None, deployment: true }).await;
+    }
     let skipped = if skipped.is_empty() { String::new() } else { format!("; skipped {}", join_values(skipped)) };
     let text = format!("Deployed {} of pool {pool}{skipped}\n", format_count(deployed.len() as u64, "node", "nodes"));
     let mut json = json!(deployment);
@@ -93,8 +101,8 @@ pub(crate) async fn deploy(args: &DeployArgs) -> Result<(), CliError> {
         Some(node) => CliError::new(
             error,
             format_args!(
-                "Node {node} stays drained. Repeat the command with --node {node}, and then for the other nodes. \
-                 Or bring it back as it is, with `evenkeel undrain` for {}.",
+                "Node {node} stays drained. Repair the version, and run the same command again. Or bring the node back \
+                 as it is, with `evenkeel undrain` for {}.",
                 join_values(drained)
             ),
         ),
@@ -168,8 +176,11 @@ impl DeployArgs {
         report: &impl Fn(&str),
     ) -> Result<Option<NodeResponse>, CliError> {
         let nodes = self.list_nodes().await?;
+        let has_failed = self.find_failed_nodes(&nodes, deployment).await?.contains(id);
         let node = nodes.iter().find(|node| node.id == *id && node.state.run == RunState::Running);
-        let Some(node) = node.filter(|node| is_enabled(node) || self.is_named(node)) else { return Ok(None) };
+        let Some(node) = node.filter(|node| is_enabled(node) || has_failed || self.is_named(node)) else {
+            return Ok(None);
+        };
         // After a failure, these are still drained too.
         let is_same_server = |other: &&NodeResponse| {
             other.pool != node.pool
@@ -181,7 +192,7 @@ impl DeployArgs {
         let (timeout, mut are_applied) = (Some(format!("{}ms", self.drain_timeout.as_millis())), true);
         for NodeResponse { id: taken, pool, .. } in &taken {
             report(&if taken == id { "draining".to_owned() } else { format!("draining it in pool {pool} too") });
-            let drain = DrainNode { node: taken.to_string(), timeout: timeout.clone() };
+            let drain = DrainNode { node: taken.to_string(), timeout: timeout.clone(), deployment: true };
             deployment.drained.push(taken.clone());
             let written =
                 self.request.api.call(&drain).await.inspect_err(|_| drop(deployment.drained.pop()))?.read()?;
@@ -189,7 +200,7 @@ impl DeployArgs {
             // Somebody else may have drained this node, or the other ones, at the same moment.
             if taken == id && !written.changed && !self.is_named(node) {
                 deployment.drained.clear();
-                return Ok(None);
+                return Err(self.other_deployment_error(id));
             }
         }
         if let Err(error) = self.keep_last_nodes(&taken, &self.list_nodes().await?) {
@@ -206,6 +217,29 @@ impl DeployArgs {
             }
         }
         Ok(Some(node.clone()))
+    }
+
+    /// Returns the nodes of the pool at which earlier deployments have failed, or an error if another one is running.
+    async fn find_failed_nodes(&self, nodes: &[NodeResponse], own: &Deployment) -> Result<Vec<NodeId>, CliError> {
+        let mut failed = Vec::new();
+        let drained = nodes.iter().filter(|of| of.pool.as_str() == self.pool && !is_enabled(of));
+        // The peer may still show the last drain of this deployment.
+        for node in drained.filter(|of| !self.is_named(of) && !own.deployed.contains(&of.id)) {
+            let drain = self.request.api.call(&GetNode { node: node.id.to_string() }).await?.read()?.shown.drain;
+            match drain.filter(|drain| drain.by.starts_with(DEPLOYMENT_AUTHOR)).map(|drain| drain.timeout_ms) {
+                Some(Some(_)) => return Err(self.other_deployment_error(&node.id)),
+                Some(None) => failed.push(node.id.clone()),
+                None => {}
+            }
+        }
+        Ok(failed)
+    }
+
+    fn other_deployment_error(&self, node: &NodeId) -> CliError {
+        CliError::new(
+            format_args!("Another deployment of pool {} is at node {node}", self.pool),
+            format_args!("Wait for its end. If it was killed, deploy that node first, with --node {node}."),
+        )
     }
 
     /// Returns an error if a pool has no usable node without those that are `taken`.

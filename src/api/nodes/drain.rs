@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use evenkeel_cluster::catalog::{CatalogChange, CatalogSource, WriteReceipt};
+use evenkeel_cluster::catalog::{Author, CatalogChange, CatalogSource, WriteReceipt};
 use evenkeel_cluster::drains::PeerDrain;
 use evenkeel_core::model::{DrainProgress, NodeId, PeerId};
 use evenkeel_core::sys;
@@ -15,6 +15,9 @@ use crate::api::operation::{
 };
 use crate::peer::Handles;
 
+/// The beginning of the author of a drain that belongs to a deployment. The user follows in parentheses.
+pub(super) const DEPLOYMENT_AUTHOR: &str = "deploy (";
+
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[cfg_attr(feature = "cli", derive(clap::Args))]
 #[serde(deny_unknown_fields)]
@@ -25,6 +28,10 @@ pub(super) struct DrainNode {
     /// Time for active requests to finish, such as 30s; then their connections are closed. Default: no limit.
     #[cfg_attr(feature = "cli", arg(long, value_name = "TIME"))]
     pub(super) timeout: Option<String>,
+    /// Set by `evenkeel deploy`, so that later deployments recognize the drain.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[cfg_attr(feature = "cli", arg(skip))]
+    pub(super) deployment: bool,
 }
 
 impl Operation for DrainNode {
@@ -40,7 +47,11 @@ impl Operation for DrainNode {
         let within = Duration::ZERO..=Duration::from_secs(7 * 24 * 3_600);
         let timeout_ms = parse_duration_field("timeout", self.timeout.as_deref(), within)?.map(whole_ms);
         let node = parse_node_id(&call.handles, &self.node)?;
-        let mut written = call.write(CatalogChange::Drain { node: node.clone(), timeout_ms }).await?;
+        let mut headers = call.write_headers()?;
+        if self.deployment {
+            headers.by = Author::new(&format!("{DEPLOYMENT_AUTHOR}{})", headers.by.as_str()));
+        }
+        let mut written = headers.write(&call.handles, CatalogChange::Drain { node: node.clone(), timeout_ms }).await?;
         // This check follows the write, because other requests may drain other nodes of the pool at the same time.
         written.warnings.extend(outage_warning(&call.handles.view.load(), &node));
         Ok(written)
@@ -111,7 +122,7 @@ pub(crate) async fn drain_progress(handles: &Handles, id: &NodeId) -> Option<Dra
 pub(crate) struct DrainResponse {
     since: String,
     pub(super) by: String,
-    timeout_ms: Option<u64>,
+    pub(super) timeout_ms: Option<u64>,
     /// The time until the remaining connections are closed.
     pub(super) cut_in_ms: Option<u64>,
     pub(super) in_flight: u64,

@@ -43,7 +43,7 @@ const VIEW_WAIT: Duration = Duration::from_secs(1);
 /// Author, conditions and idempotency key of a write, from the headers of the request.
 #[derive(Debug)]
 pub(crate) struct WriteHeaders {
-    by: Author,
+    pub(crate) by: Author,
     id: IdempotencyId,
     /// True if the client sent the idempotency key.
     pub(crate) is_keyed: bool,

@@ -83,8 +83,10 @@ fn a_deployment_under_load_fails_no_request_and_a_broken_version_stops_after_one
     let broken = deploy_version(&peers[2], &mut nodes, "--json --check-timeout 3s", 500);
     assert_eq!((&broken["deployed"], &broken["drained"]), (&json!([]), &json!(["web-0", "admin-0"])));
     assert!(broken["error"].as_str().unwrap().contains("web-0 is not healthy after 3 s: "), "{broken}");
-    let repaired = deploy_version(&peers[0], &mut nodes, "--json --node web-0", 200);
-    assert_eq!((&repaired["deployed"], &repaired["drained"]), (&json!(["web-0"]), &json!([])));
+    let repeated = deploy_version(&peers[1], &mut nodes, "--json --check-timeout 3s", 500);
+    assert_eq!(repeated["drained"], broken["drained"], "a repetition harms no further node");
+    assert!(peers[0].json("/api/v1/problems").to_string().contains("started by deploy ("));
+    assert_eq!(deploy_version(&peers[0], &mut nodes, "--json", 200), good);
 
     let outcomes: Vec<_> = loads.into_iter().flat_map(Load::stop).collect();
     assert!(outcomes.len() > 500 && failures(&outcomes, 3).is_empty(), "{:?}", failures(&outcomes, 3));
@@ -102,8 +104,27 @@ fn drained_nodes_are_skipped_and_the_last_usable_one_needs_force() {
     output(&peers[0], "drain web-0 --no-wait");
     let failed = deploy(&peers[0], "--json", &["/bin/false"]);
     assert!(failed.status.code() == Some(1) && failed.err.contains("Node web-1 stays drained"), "{}", failed.err);
+    assert_eq!(deploy(&peers[0], "--node web-1", &["/bin/true"]).out, "Deployed 1 node of pool web\n");
+    output(&peers[0], "drain web-1 --no-wait");
     let last = deploy(&peers[0], "--json", &["/bin/true"]);
     assert!(last.err.contains("Node web-2 is the last usable node"), "{}", last.err);
     let forced = deploy(&peers[0], "--force", &["/bin/true"]);
-    assert_eq!((forced.out.as_str(), drained()), ("Deployed 1 node of pool web; skipped web-0, web-1\n", 3));
+    assert_eq!((forced.out.as_str(), drained()), ("Deployed 1 node of pool web; skipped web-0, web-1\n", 2));
+}
+
+#[test]
+fn a_deployment_is_refused_while_another_one_runs() {
+    let (_nodes, _cluster, peers) = start("type = 'tcp'");
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("node");
+    thread::scope(|scope| {
+        let first =
+            scope.spawn(|| deploy(&peers[0], "--node web-1", &["/bin/sh", "-c", SCRIPT, &file.to_string_lossy()]));
+        wait_until("the command", || file.exists());
+        let second = deploy(&peers[1], "--force", &["/bin/true"]);
+        fs::remove_file(&file).unwrap();
+        assert!(second.err.contains("Another deployment of pool web is at node web-1"), "{second:?}");
+        assert_eq!((second.status.code(), second.out.as_str()), (Some(1), ""));
+        assert!(first.join().unwrap().status.success());
+    });
 }
