@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::time::Duration;
 
 use serde_json::json;
 
@@ -9,10 +10,12 @@ use super::proxy::PROXY_PORT;
 use crate::certificates::Authority;
 use crate::process::{Process, Spawn};
 use crate::raw::{RawClient, TlsClient};
-use crate::wait::{WAIT_TIMEOUT, wait_for};
+use crate::wait::wait_for;
 
 pub(super) const SERVER: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 14_000));
 const PEBBLE_MANAGEMENT: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 15_000));
+/// Pebble first searches for RSA keys. That takes a random time, and over 20 s on a busy machine.
+const START_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The id and the key with which [`ServerKind::PebbleWithBinding`] binds accounts.
 pub const BINDING_KEY: [&str; 2] = ["kid-1", "c2VjcmV0IG9mIHRoZSBhY2NvdW50IGJpbmRpbmcgaW4gdGVzdHM"];
@@ -74,7 +77,7 @@ impl AcmeServer {
         fs::write(&file, settings).expect("can write to the temporary folder");
         let process = spawn.arg(file).start(folder);
         let client = authority.client("localhost");
-        let (root, _) = wait_for("the ACME server", WAIT_TIMEOUT, || {
+        let (root, _) = wait_for("the ACME server", START_TIMEOUT, || {
             RawClient::try_connect_tls(SERVER, &client).ok()?;
             match kind {
                 ServerKind::Caddy => fs::read(storage.join("pki/authorities/local/root.crt")).ok(),

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use cluster_tests::cluster::{Cluster, ClusterOptions, Shape};
-use cluster_tests::turns::run_beside_others;
+use cluster_tests::turns::run_alone;
 use cluster_tests::wait::{pause, wait_for};
 use cluster_tests::{assert_in_time, need, procfs, report};
 use evenkeel::sys;
@@ -86,7 +86,8 @@ fn wait_for_all_peers(cluster: &Cluster, what: &str, condition: impl Fn(usize) -
 #[test]
 #[ignore = "system: needs thousands of open files"]
 fn many_peers_agree_on_many_nodes_quickly_at_low_cost() {
-    run_beside_others(|| {
+    // The peers and nodes take most of a core, and the peers lose their links with less.
+    run_alone(|| {
         need::open_files(8_192);
         let (count, nodes) = size();
         let shape = Shape { peers: count, nodes: 1, preset: "lan", health: None };
