@@ -59,7 +59,7 @@ pub(crate) async fn backup(BackupArgs { file, force, request }: &BackupArgs) -> 
         format_count(certificates as u64, "certificate", "certificates"),
         format_count(backup.bans.len() as u64, "ban", "bans"),
         file.display(),
-        describe_files("Also keep these files of each machine, and its static files", &backup),
+        describe_files("Also keep your catalog.toml, your static files, and these files of each machine", &backup),
         format_warnings(&warnings),
     );
     let result = json!({

@@ -112,11 +112,15 @@ impl Operation for BeginMaintenance {
         let until_ms = since_ms + duration.map_or(0, whole_ms);
         let hosts = hosts_of_site(&handles.catalog.applied().catalog, &host);
         let period = Maintenance { host, hosts, since_ms, until_ms, allow: self.allow, by };
+        let is_replaced = |earlier: &Maintenance| earlier.hosts.iter().all(|host| period.hosts.contains(host));
+        let replaced = Vec::from_iter(handles.maintenance.active().into_iter().filter(is_replaced));
         let delivery = handles.maintenance.begin(&period).await.map_err(|error| {
             ApiError::new(StatusCode::CONFLICT, "too_many_hosts", error.to_string(), "Use a route with then.answer.")
         })?;
-        for earlier in handles.maintenance.active().iter().filter(|of| of.host != period.host) {
-            if earlier.hosts.iter().all(|host| period.hosts.contains(host)) {
+        for earlier in replaced {
+            let refused = earlier.allow.iter().filter(|range| !period.allow.contains(range));
+            warnings.extend(refused.map(|range| format!("{range} is no longer in the list of allowed clients.")));
+            if earlier.host != period.host {
                 handles.maintenance.end(&earlier.host).await;
             }
         }

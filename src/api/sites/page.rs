@@ -79,10 +79,10 @@ fn destination(site: &SiteResponse) -> Markup {
 
 fn certificate(site: &SiteResponse) -> Markup {
     let Some(certificate) = &site.certificate else { return html! { span.quiet { "none" } } };
-    let expires = certificate.expires.as_ref().and_then(|time| parse_time(time, 0).ok());
+    let expires = certificate.expires.as_ref().and_then(|time| time.split_once('T'));
     html! {
         (state_mark(&certificate.state))
-        @if let Some(at_ms) = expires { span.quiet { " until " (time_element(at_ms, TimeStyle::Date)) } }
+        @if let Some((date, _)) = expires { span.quiet.one-line { " until " (date) } }
     }
 }
 

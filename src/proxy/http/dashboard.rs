@@ -59,7 +59,8 @@ pub(super) async fn show(connection: &mut ClientConnection<'_>, user: DashboardU
         fields.push(name.as_str().as_bytes(), value.as_bytes());
     }
     let (status, body) = (response.status().as_u16(), response.body().to_vec());
-    Reply::Local(LocalReply::Checked(AuthorizationResponse { status, fields, body, reason: "page of the dashboard" }))
+    let reason = if status == 403 { "refused by the dashboard" } else { "page of the dashboard" };
+    Reply::Local(LocalReply::Checked(AuthorizationResponse { status, fields, body, reason }))
 }
 
 fn convert_request(head: &RequestHead, body: Vec<u8>) -> http::Result<http::Request<Vec<u8>>> {

@@ -43,6 +43,8 @@ fn maintenance_applies_at_all_peers_outlasts_apply_and_a_restart_and_ends() {
     let sites = output(&peers[2], "sites");
     assert!(sites.lines().any(|line| line.starts_with("www.shop.test ") && line.contains("Z ")), "{sites}");
 
+    let extended = output(&peers[1], "maintenance shop.test --for 20m");
+    assert!(extended.contains("10.0.0.0/8 is no longer in the list of allowed clients"), "{extended}");
     output(&peers[1], "maintenance shop.test --end");
     wait_until("the end at all peers", || statuses(&peers, "shop.test") == [200; 3]);
     assert!(run(&peers[1], "maintenance shop.test --end").err.contains("is not in maintenance"));

@@ -421,7 +421,12 @@ fn use_a_floating_address(machine: &Machine<'_>) {
     machine.sh(restart);
     let drop_in = "/usr/share/doc/evenkeel/examples/addresses.conf";
     wait_until("the hint", || machine.sh("journalctl --quiet --unit evenkeel").contains(drop_in));
-    machine.sh(&format!("install -D -m 644 -t /etc/systemd/system/evenkeel.service.d {drop_in}; {restart}"));
+    let (page, lines) =
+        (include_str!("../../../../docs/manual/floating-address.md"), format!("grep -v '^#' {drop_in}"));
+    assert!(page.contains(&machine.sh(&lines)), "the manual has the lines of the drop-in");
+    let edit =
+        format!("SYSTEMD_EDITOR='cp {drop_in}' script --quiet --return --command 'systemctl edit evenkeel' /dev/null");
+    machine.sh(&format!("{edit}; systemctl restart evenkeel"));
     let has_address = || machine.sh("ip address show near").contains("10.77.8.10/32");
     wait_until("the address", has_address);
     machine
