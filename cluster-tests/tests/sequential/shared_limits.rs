@@ -151,14 +151,16 @@ fn the_places_of_a_node_go_to_the_peers_with_demand() {
     });
 }
 
-/// Starts a server that serves one connection at a time, for as long as its client keeps it open.
-fn start_small_server() -> SocketAddr {
+/// Starts a server that serves one connection at a time, for as long as its client keeps it open. Its first
+/// response comes after this delay.
+fn start_small_server(mut delay: Duration) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("can listen on loopback");
     let address = listener.local_addr().expect("it has an address");
     thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             let lines = BufReader::new(stream.try_clone().expect("can clone a socket")).lines().map_while(Result::ok);
             for _ in lines.filter(String::is_empty) {
+                pause(std::mem::take(&mut delay));
                 // The peer may have closed the connection.
                 let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n");
             }
@@ -171,8 +173,10 @@ fn start_small_server() -> SocketAddr {
 #[ignore = "system: measures time"]
 fn a_server_with_one_connection_answers_all_requests() {
     run_beside_others(|| {
-        for (count, key) in [(3, ", max_connections_total = 1"), (1, "")] {
-            let node = format!("node = [{{ id = \"a\", address = \"{}\"{key} }}]", start_small_server());
+        // After the delay, the first connection becomes idle while the node is already suspected.
+        for (count, key, delay_ms) in [(3, ", max_connections_total = 1", 0), (1, "", 0), (1, "", 1_000)] {
+            let server = start_small_server(Duration::from_millis(delay_ms));
+            let node = format!("node = [{{ id = \"a\", address = \"{server}\"{key} }}]");
             let (loopback, program) = (Loopback::new(count).with_peer_lines("workers = 4\n"), binary::evenkeel());
             let sections = format!("{LISTENER}[[pool]]\nname = \"web\"\n{node}\n");
             let peers = loopback.start(&vec![&*program; count], &sections);

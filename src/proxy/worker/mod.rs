@@ -290,7 +290,8 @@ impl Worker {
         may_receive_more: bool,
     ) {
         let node = picked.node();
-        if !self.is_draining() && !node.live.take_close() {
+        // The idle connections to a silent node were closed when it became silent, and nothing would close this one.
+        if !self.is_draining() && !node.live.is_silent() && !node.live.take_close() {
             let count_max = self.idle_connections_max(picked.pool(), node);
             self.idle.borrow_mut().keep(&node.live, connection, (now, may_receive_more), count_max);
         }
