@@ -86,8 +86,8 @@ fn wait_for_all_peers(cluster: &Cluster, what: &str, condition: impl Fn(usize) -
 #[test]
 #[ignore = "system: needs thousands of open files"]
 fn many_peers_agree_on_many_nodes_quickly_at_low_cost() {
-    // The peers and nodes take most of a core, and the peers lose their links with less.
     run_alone(|| {
+        // The peers and nodes take most of a core, and the peers lose their links with less.
         need::open_files(8_192);
         let (count, nodes) = size();
         let shape = Shape { peers: count, nodes: 1, preset: "lan", health: None };

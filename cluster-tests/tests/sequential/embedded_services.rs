@@ -118,8 +118,8 @@ fn calls_stay_in_their_region_and_go_to_the_nearest_one_when_its_instances_are_k
 #[test]
 #[ignore = "system: needs root and network namespaces"]
 fn a_rolling_restart_of_all_services_fails_no_call() {
-    // Seven peers under load take most of a core. With less, the queues grow until requests time out.
     run_alone(|| {
+        // Seven peers under load take most of a core. With less, the queues grow until requests time out.
         let mut shop = Shop::start();
         let through_peer = shop.load("eu-1", WEB, "POST");
         for host in ["us-2", "us-1", "ap-2", "ap-1", "eu-2", "eu-1"] {
