@@ -97,7 +97,7 @@ impl DiscoveryHandle {
         // A peer that has just started may call the node before gossip counts it as alive.
         let links = self.context.link.iter().flat_map(|link| link.known().peers);
         let mut linked = links.filter(|link| link.state == LinkState::Up);
-        if !is_local && linked.any(|link| state.peers.iter().all(|row| row.id != link.id)) {
+        if !is_local && linked.any(|link| !state.peers.iter().any(|row| row.id == link.id && is_current(row))) {
             return None;
         }
         // A peer that shuts down still has requests. One of an earlier release has only declared pools.
@@ -120,6 +120,13 @@ impl DiscoveryHandle {
     }
 }
 
+/// Returns whether a row describes the process to which this peer has a link. The row may still be empty, or be that of
+/// an earlier process with the same id: an embedded peer starts again if it takes the preset of its cluster.
+fn is_current(row: &PeerRow) -> bool {
+    let has_shut_down = row.state == PeerState::Dead && row.leaving;
+    row.state == PeerState::Refused || (row.software.is_some() && !has_shut_down)
+}
+
 /// Returns whether an instance may have this address.
 pub(super) fn is_of_machine(ip: IpAddr) -> bool {
     let is_special = match ip {
@@ -127,4 +134,18 @@ pub(super) fn is_of_machine(ip: IpAddr) -> bool {
         IpAddr::V6(ip) => ip.is_unicast_link_local(),
     };
     !is_special && !ip.is_unspecified() && !ip.is_multicast()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_empty_row_and_that_of_a_stopped_process_are_not_current() {
+        let empty = PeerRow::new("a".parse().unwrap(), "192.0.2.1:7940".parse().unwrap(), sys::now());
+        let running = PeerRow { software: Some("evenkeel".to_owned()), ..empty.clone() };
+        let stopping = PeerRow { leaving: true, ..running.clone() };
+        let stopped = PeerRow { state: PeerState::Dead, ..stopping.clone() };
+        assert_eq!([&empty, &running, &stopping, &stopped].map(is_current), [false, true, true, false]);
+    }
 }
