@@ -188,11 +188,13 @@ impl<'e> Machine<'e> {
             ": >/root/errors; : >/root/requests; systemd-run --quiet --collect --unit=clients \
                 sh -c 'while :; do {client}; echo >>/root/requests; done'"
         ));
+        let requests = || self.sh("wc -l </root/requests").trim().parse::<usize>().expect("a number");
+        wait_until("a request before the script", || requests() > 0);
         self.sh(script);
+        let until_now = requests();
+        wait_until("a request after the script", || requests() > until_now);
         self.sh("systemctl stop clients");
         assert_eq!(self.sh("cat /root/errors"), "", "{script}");
-        let requests: usize = self.sh("wc -l </root/requests").trim().parse().expect("a number");
-        assert!(requests > 10, "only {requests} requests");
     }
 
     /// Makes `/root/new.deb`: the package with a later version and with other default settings.

@@ -77,7 +77,9 @@ fn hand_over_under_load(peers: u8, address: IpAddr) {
     let expected = [(first, "start"), (second, "operator")].map(|(peer, cause)| json!([address, site.id(peer), cause]));
     wait_until("the events of the moves", || {
         let events = site.json(first, "/api/v1/events?kind=address_moved");
-        let events = events["items"].as_array().into_iter().flatten();
+        // Peers that get their interfaces at the same moment may both take the address, until they hear of each other.
+        let has_yielded = |of: &&Value| of["cause"] == "start" && of["holder"] != site.id(first);
+        let events = events["items"].as_array().into_iter().flatten().filter(|of| !has_yielded(of));
         events.map(|of| json!([of["address"], of["holder"], of["cause"]])).eq(expected.clone())
     });
 
