@@ -18,7 +18,7 @@ use tokio::sync::Semaphore;
 use tokio::task::block_in_place;
 
 use super::joining::{call_api, wait_for_catalog};
-use super::{WAIT_TIMEOUT, address_of, builder, get, offer, serve, wait_for_nodes, wait_until};
+use super::{WAIT_TIMEOUT, address_of, builder, get, offer, send, serve, wait_for_nodes, wait_until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_closure_that_panics_or_hangs_makes_only_its_service_unready() {
@@ -67,11 +67,15 @@ async fn a_drain_waits_for_the_requests_of_other_peers() {
         drop(gates.1.acquire().await);
         "slow"
     };
-    let registration = peer.register("stock", serve(Router::new().fallback(slow)).await.port()).await.unwrap();
+    // Checks get a response, and a POST cannot leave for another node.
+    let app = Router::new().route("/slow", axum::routing::post(slow));
+    let registration = peer.register("stock", serve(app).await.port()).await.unwrap();
     let (pool, service) = (client.pool("stock"), client.pool("stock").http());
-    let call = tokio::spawn(async move { get(&service, "/").await });
+    let request = http::Request::post("/slow").body(axum::body::Body::empty()).unwrap();
+    let call = tokio::spawn(async move { send(&service, request).await.unwrap().1 });
     drop(arrived.acquire().await);
     let drain = tokio::spawn(registration.drain());
+    wait_for_nodes(&pool, 0, 1).await;
     let _other = offer(&peer, "stock", "other").await;
     wait_for_nodes(&pool, 1, 1).await;
     assert_eq!((get(&pool.http(), "/").await.as_str(), drain.is_finished()), ("other", false));
