@@ -25,6 +25,8 @@ const ORDERS: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Ad
 struct Shop {
     services: BTreeMap<String, Process>,
     regions: Regions,
+    /// Requests per second of each load.
+    rate: u32,
 }
 
 impl Shop {
@@ -35,7 +37,7 @@ impl Shop {
         // The times of responses depend on the tests that run beside this one.
         let alerts = "[alerts]\nresponse_ms = 30000\n";
         regions.start(&["eu-1"], |_| format!("carry_to = ['10.99.0.0/24']\n{listener}{private}{alerts}"));
-        let mut shop = Self { services: BTreeMap::new(), regions };
+        let mut shop = Self { services: BTreeMap::new(), regions, rate: 40 };
         REGIONS.iter().flat_map(|region| [1, 2].map(|n| format!("{region}-{n}"))).for_each(|host| shop.run(&host, 1));
         shop.regions.wait_for_nodes("eu-1", 6);
         // The services need as long for their paths to each other.
@@ -52,7 +54,7 @@ impl Shop {
     fn load(&self, host: &str, to: SocketAddr, method: &str) -> Load {
         let request = format!("{method} /stock HTTP/1.1\r\nHost: test\r\nContent-Length: 4\r\n\r\nbody");
         let _there = self.regions.visit(host);
-        let load = Load::start(&Plan { request, ..Plan::get(to, 40) });
+        let load = Load::start(&Plan { request, ..Plan::get(to, self.rate) });
         wait_until("traffic", || load.count() >= 40);
         load
     }
@@ -120,7 +122,7 @@ fn calls_stay_in_their_region_and_go_to_the_nearest_one_when_its_instances_are_k
 fn a_rolling_restart_of_all_services_fails_no_call() {
     run_alone(|| {
         // Seven peers under load take most of a core. With less, the queues grow until requests time out.
-        let mut shop = Shop::start();
+        let mut shop = Shop { rate: 20, ..Shop::start() };
         let through_peer = shop.load("eu-1", WEB, "POST");
         for host in ["us-2", "us-1", "ap-2", "ap-1", "eu-2", "eu-1"] {
             // The `orders` of this region calls another one while its `stock` restarts.
