@@ -117,8 +117,9 @@ impl DeployArgs {
             return Err(CliError::new(format_args!("Pool {} has no node {unknown:?}", self.pool), hint));
         }
         nodes.retain(|node| self.nodes.is_empty() || self.is_named(node));
-        // A node that is down serves nobody, so a broken version does no harm there.
-        nodes.sort_by_key(is_usable);
+        // The failed node comes first, then those that serve nobody: a broken version does no harm there.
+        let failed = self.find_failed_nodes(&nodes, deployment).await?;
+        nodes.sort_by_key(|node| (!failed.contains(&node.id), is_usable(node)));
         let has_checks = self.warn_about_checks().await?;
         for (number, NodeResponse { id, .. }) in (1..).zip(&nodes) {
             let report = |step: &str| report_progress(format_args!("[{number}/{}] {id}: {step}", nodes.len()));

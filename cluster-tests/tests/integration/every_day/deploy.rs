@@ -128,3 +128,13 @@ fn a_deployment_is_refused_while_another_one_runs() {
         assert!(first.join().unwrap().status.success());
     });
 }
+
+#[test]
+fn a_repeated_deployment_starts_with_the_failed_node_although_another_one_is_down() {
+    let (mut nodes, _cluster, peers) = start("type = 'tcp'");
+    assert_eq!(deploy(&peers[0], "--node web-1", &["/bin/false"]).status.code(), Some(1));
+    nodes[0].kill();
+    wait_until("the node to be down", || peers[0].json("/api/v1/nodes/web-0")["state"]["verdict"] == "down");
+    let repeated = deploy(&peers[0], "--json", &["/bin/false"]);
+    assert!(repeated.err.contains("The command has failed for node web-1"), "{}", repeated.err);
+}
