@@ -160,8 +160,8 @@ impl OtherPeerStates {
         std::mem::take(&mut self.changed)
     }
 
-    /// Records that the timer of this peer was late. Messages that arrived meanwhile may not be read yet, so no peer is
-    /// declared silent until the detection time has passed.
+    /// Records that the timer of this peer was late. Messages that arrived meanwhile may not be read yet, so neither
+    /// silence nor a failed dial makes a peer dead until the detection time has passed.
     pub(super) fn record_late_timer(&mut self, now: Instant) {
         self.stalled_until = Some(now + self.detection);
     }
@@ -311,9 +311,10 @@ impl KnownPeer {
             return (PeerState::Dead, "its heartbeats stopped");
         }
         match self.link {
-            Some(LinkStatus::Failed) if !risen_since => (PeerState::Dead, "its link broke and it cannot be dialed"),
-            Some(LinkStatus::Failed) => (PeerState::Suspect, "only others reach it"),
-            Some(LinkStatus::Lost) => (PeerState::Suspect, "its link broke"),
+            Some(LinkStatus::Failed) if risen_since => (PeerState::Suspect, "only others reach it"),
+            // A dial also times out if this peer is paused during the handshake.
+            Some(LinkStatus::Failed) if !is_excused => (PeerState::Dead, "its link broke and it cannot be dialed"),
+            Some(LinkStatus::Lost | LinkStatus::Failed) => (PeerState::Suspect, "its link broke"),
             Some(LinkStatus::Up | LinkStatus::Closed) | None => (PeerState::Alive, "its heartbeats arrive"),
         }
     }
@@ -464,6 +465,17 @@ mod tests {
         assert_eq!(fixture.receive_sighting(3_000, 1, false), ALIVE);
         assert_eq!(fixture.receive_sighting(3_900, 1, false), ALIVE);
         assert_eq!(fixture.receive_sighting(4_100, 1, false), DEAD);
+    }
+
+    #[test]
+    fn a_dial_that_fails_during_a_pause_of_this_peer_marks_no_peer_dead() {
+        let mut fixture = Fixture::new();
+        fixture.receive_sighting(0, 1, true);
+        fixture.update_link(100, LinkStatus::Lost);
+        fixture.membership.record_late_timer(fixture.start + Duration::from_millis(3_000));
+        assert_eq!(fixture.update_link(3_000, LinkStatus::Failed), SUSPECT);
+        assert_eq!(fixture.receive_sighting(3_900, 1, true), SUSPECT);
+        assert_eq!(fixture.receive_sighting(4_100, 1, true), DEAD);
     }
 
     #[test]
