@@ -3,12 +3,18 @@
 //! `retries` and the retry budget protect nodes from requests that are sent again and again. A node that could not be
 //! connected to had no work, so such an attempt is free while another healthy node is left. The number of free attempts
 //! is still limited: each node is tried for free only once, and only for [`FREE_FOR`].
+//!
+//! A node that dies loses all its requests at once, often more than the budget allows. Their retries add no work to the
+//! pool, so they need no permit. They still count against `retries`, because a request may be what kills nodes.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use evenkeel_core::balance::RetryPermit;
-use evenkeel_core::model::ListenerRole;
-use evenkeel_core::view::{AttemptedNodes, LocalStatus, NodeView, PickRequest, PickedNode, PoolView};
+use evenkeel_core::model::{ListenerRole, NodeKey};
+use evenkeel_core::sys;
+use evenkeel_core::view::{AttemptedNodes, LocalStatus, NodeView, PickRequest, PickedNode, PoolView, View};
+use tokio::time::{sleep, timeout};
 
 use super::http::retry::AttemptError;
 use super::listener_counters::increment;
@@ -20,6 +26,10 @@ use crate::pick_source::PickSource;
 const FREE_FOR: Duration = Duration::from_secs(10);
 /// Minimum time for an attempt that has a time limit, as a multiple of the node's usual response time.
 const USUAL_TIMES: u32 = 4;
+/// Time for which a request without a permit waits for evidence that the node that lost it has failed.
+const EVIDENCE_WAIT: Duration = Duration::from_secs(1);
+/// Interval at which it looks for that evidence.
+const EVIDENCE_LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The attempts of one request or connection at the nodes of one pool.
 #[derive(Debug, Default)]
@@ -116,6 +126,37 @@ impl Attempts {
         }
     }
 
+    /// Like [`Self::record_failure_and_check_retry`], but if the connection broke and the retry budget is used up, it
+    /// waits for the health check of `node`. The retry needs no permit if the node has failed.
+    pub(crate) async fn record_failure_and_wait_for_retry(
+        &mut self,
+        source: &impl PickSource,
+        node: PickedNode,
+        failure: AttemptError,
+        pick_request: &PickRequest<'_>,
+    ) -> bool {
+        if failure != AttemptError::Broken
+            || !self.has_retry_left(node.pool())
+            || !self.has_healthy_alternative(&node, pick_request.role)
+        {
+            return self.record_failure_and_check_retry(&node, failure, pick_request, sys::now());
+        }
+        self.nodes.add(&node);
+        (self.unreachable_since, self.permit) = (None, None);
+        let (pool, key) = (Arc::clone(&node.pool().live), node.node().key);
+        self.permit = pool.try_acquire_retry_uncounted();
+        // Requests that wait here must not count as active, which would raise the budget.
+        drop(node);
+        let evidence = async {
+            while !source.with_view(|view| has_failed(view, key)) {
+                sleep(EVIDENCE_LOOK_INTERVAL).await;
+            }
+        };
+        let may_retry = self.permit.is_some() || timeout(EVIDENCE_WAIT, evidence).await.is_ok();
+        increment(if may_retry { &pool.retries } else { &pool.retries_refused });
+        may_retry
+    }
+
     /// Decides whether to try the node `next`, which was picked after this failure, and counts the attempt.
     pub(crate) fn decide_and_count_retry(
         &mut self,
@@ -200,17 +241,22 @@ pub(crate) fn is_healthy(node: &NodeView) -> bool {
     node.is_usable() && node.local() == LocalStatus::Admitted
 }
 
+/// Returns true if a node is gone or down, or has failed a connection or its latest health check.
+fn has_failed(view: &View, key: NodeKey) -> bool {
+    view.node_by_key(key)
+        .is_none_or(|(_, node)| !node.may_work() || node.observation.streak < 0 || node.live.must_move_sessions())
+}
+
 #[cfg(test)]
 mod tests {
     use std::net::{IpAddr, Ipv4Addr};
-    use std::sync::Arc;
     use std::sync::atomic::Ordering::Relaxed;
 
     use evenkeel_core::model::{
-        Catalog, Health, Instance, Member, Members, Node, NodeKey, Observation, Pool, PoolName, RegionName,
+        Catalog, Health, Instance, Member, Members, Node, Observation, Pool, PoolName, RegionName,
     };
-    use evenkeel_core::sys::{self, Rng};
-    use evenkeel_core::view::{Event, PickContext, View, ViewChanges, first_view};
+    use evenkeel_core::sys::Rng;
+    use evenkeel_core::view::{Event, PickContext, ViewChanges, first_view};
 
     use super::*;
 

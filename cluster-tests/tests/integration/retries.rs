@@ -208,6 +208,47 @@ fn long_responses_do_not_use_up_the_retry_budget() {
     }
 }
 
+/// Sends 40 requests at once, each over a new connection, and calls `meanwhile`. Returns the statuses.
+fn statuses_of_a_burst(peer: &Peer, meanwhile: impl FnOnce()) -> Vec<u16> {
+    let mut clients: Vec<RawClient> = (0..40).map(|_| RawClient::connect(peer.listener("web"))).collect();
+    for client in &mut clients {
+        client.send("GET / HTTP/1.1\r\nHost: test\r\n\r\n").expect("the request is sent");
+    }
+    meanwhile();
+    clients.iter_mut().map(|client| client.head().expect("a response").status().expect("a status")).collect()
+}
+
+#[test]
+fn all_requests_of_a_killed_node_are_retried_beyond_the_retry_budget() {
+    let (mut node, backup) = (NodeProcess::start("node"), TestNode::start("backup"));
+    node.set_behavior("/", Behavior::freeze());
+    let pool = Pool::new("web").checked(RARE_CHECK).line("avoid_silent_nodes = false").nodes([node.address()]);
+    let peer =
+        Peer::start(&Settings::default().serve("http", pool.node(&backup.address().to_string(), &["backup = true"])));
+    let statuses = statuses_of_a_burst(&peer, || {
+        wait_until("all requests at the node", || node.seen().requests_total == 40);
+        node.kill();
+    });
+    assert_eq!(statuses, [200; 40]);
+    let totals = peer.json("/api/v1/pools/web");
+    assert_eq!([&totals["retries_total"], &totals["retries_refused_total"]], [40, 0]);
+}
+
+#[test]
+fn requests_that_a_living_node_drops_are_retried_only_within_the_retry_budget() {
+    let (node, backup) = (TestNode::start("node"), TestNode::start("backup"));
+    node.set_behavior("/", Behavior::raw("", Then::Reset));
+    // The retries keep their permits until all other requests have ended.
+    backup.set_behavior("/", Behavior::delayed(3_000));
+    let pool = Pool::new("web").checked(RARE_CHECK).line("avoid_silent_nodes = false\navoid_failing_nodes = false");
+    let pool = pool.nodes([node.address()]).node(&backup.address().to_string(), &["backup = true"]);
+    let peer = Peer::start(&Settings::default().serve("http", pool));
+    let served = statuses_of_a_burst(&peer, || ()).into_iter().filter(|status| *status == 200).count();
+    assert!((3..=11).contains(&served), "{served}");
+    let totals = peer.json("/api/v1/pools/web");
+    assert_eq!([&totals["retries_total"], &totals["retries_refused_total"]], [served, 40 - served]);
+}
+
 #[test]
 fn no_session_begins_at_a_node_whose_response_was_discarded() {
     let (unavailable, broken) = (TestNode::start("unavailable"), TestNode::start("broken"));

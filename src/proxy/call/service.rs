@@ -149,8 +149,8 @@ impl PendingCall<'_> {
     }
 
     async fn pick_after_failure(&mut self, picked: PickedNode, failure: AttemptError) -> Option<PickedNode> {
-        self.attempts.record_failure_and_check_retry(&picked, failure, &self.pick, sys::now()).then_some(())?;
-        drop(picked);
+        let caller = &*self.service.target.caller;
+        self.attempts.record_failure_and_wait_for_retry(caller, picked, failure, &self.pick).await.then_some(())?;
         let next = self.service.target.pick_next(&self.pick, self.attempts.nodes()).await?;
         match self.attempts.decide_and_count_retry(&next, failure, &self.pick, sys::now()) {
             RetryDecision::No => return None,

@@ -13,10 +13,11 @@ use axum::Router;
 use axum::body::{Body, Bytes};
 use axum::http::{Request, StatusCode};
 use axum::routing::any;
+use cluster_tests::node::{Behavior, NodeProcess};
 use cluster_tests::ports;
-use evenkeel::{CallError, Peer, sys};
+use evenkeel::{CallError, Peer, PoolService, sys};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::sleep;
 use tokio_stream::StreamExt;
 use tonic_health::ServingStatus;
@@ -79,6 +80,19 @@ async fn a_request_whose_connection_breaks_reaches_another_node_only_if_it_is_id
     let peer = with_backup(closing, serve(counting()).await, "").await;
     let error = send(&peer.pool("web").http(), request("POST", "/", Body::empty())).await.unwrap_err();
     assert!(matches!(&error, CallError::Response { node, .. } if node.as_str() == "first"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_calls_of_a_killed_node_reach_another_one() {
+    let (mut node, backup) = (NodeProcess::start("node"), serve(counting()).await);
+    node.set_behavior("/", Behavior::freeze());
+    let peer = with_backup(node.address(), backup, "avoid_silent_nodes = false").await;
+    let call = |service: PoolService| async move { send(&service, request("PUT", "/", Body::from("small"))).await };
+    let calls: JoinSet<_> = (0..40).map(|_| call(peer.pool("web").http())).collect();
+    wait_until("all calls at the node", || node.seen().requests_total == 40).await;
+    node.kill();
+    let responses: Vec<_> = calls.join_all().await.into_iter().map(Result::unwrap).collect();
+    assert_eq!(responses, vec![(200, "5".to_owned()); 40]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -15,6 +15,7 @@ use std::time::Instant;
 use evenkeel_core::model::bounds::EXTERNAL_CHECK_ANSWER_BYTES_MAX;
 use evenkeel_core::model::{ExternalAuth, FieldName};
 use evenkeel_core::sys;
+use tokio::time::timeout_at;
 
 use self::request_head::build_request_head;
 use super::client_connection::{ClientConnection, ConnectionContext};
@@ -108,11 +109,8 @@ async fn send_with_retries(
     let ConnectionContext { worker, listener, .. } = &*context;
     let response = async {
         let mut attempts = Attempts::default();
-        let first = tokio::time::timeout_at(
-            until.into(),
-            pick_or_wait(worker, listener, &pick_request, attempts.nodes(), || false),
-        )
-        .await;
+        let first =
+            timeout_at(until.into(), pick_or_wait(worker, listener, &pick_request, attempts.nodes(), || false)).await;
         let Ok(Ok(mut picked)) = first else { return Err(AttemptError::Connect) };
         let mut fresh_only = false;
         loop {
@@ -130,12 +128,14 @@ async fn send_with_retries(
             match failure.permitted_retry(&message.request.method, true) {
                 RetryTarget::SameNode => fresh_only = true,
                 RetryTarget::OtherNode => {
-                    let now = sys::now();
-                    if now >= until || !attempts.record_failure_and_check_retry(&picked, failure, &pick_request, now) {
+                    // This future is large, and only failed checks need it.
+                    let retry =
+                        Box::pin(attempts.record_failure_and_wait_for_retry(*worker, picked, failure, &pick_request));
+                    if sys::now() >= until || timeout_at(until.into(), retry).await != Ok(true) {
                         return Err(failure);
                     }
                     let Ok(next) = pick_next_now(*worker, &pick_request, attempts.nodes()) else { return Err(failure) };
-                    if attempts.decide_and_count_retry(&next, failure, &pick_request, now) == RetryDecision::No {
+                    if attempts.decide_and_count_retry(&next, failure, &pick_request, sys::now()) == RetryDecision::No {
                         return Err(failure);
                     }
                     fresh_only = false;

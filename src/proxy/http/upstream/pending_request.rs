@@ -219,12 +219,12 @@ impl<'w> PendingRequest<'w> {
             RetryTarget::SameNode => return Continue(self.pick_for_reconnect(&connection.context, picked)),
             RetryTarget::OtherNode => self.fresh_only = false,
         }
-        if !self.attempts.record_failure_and_check_retry(&picked, failure, &self.pick_request, sys::now()) {
+        let worker = connection.context.worker;
+        if !self.attempts.record_failure_and_wait_for_retry(worker, picked, failure, &self.pick_request).await {
             return failed;
         }
-        drop(picked);
         // If there is no other node, the client gets the reply without a pause.
-        let next = match pick_now(connection.context.worker, &self.pick_request, self.attempts.nodes()) {
+        let next = match pick_now(worker, &self.pick_request, self.attempts.nodes()) {
             Err(UnavailableError::Full) => match self.pick_node(connection).await {
                 Some(next) => next.ok(),
                 None => return Break(PoolOutcome::Reply(Reply::ClientGone)),
