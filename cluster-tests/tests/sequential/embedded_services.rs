@@ -95,6 +95,9 @@ fn calls_stay_in_their_region_and_go_to_the_nearest_one_when_its_instances_are_k
         {
             let load = shop.load(from, to, "PUT");
             let killing = sys::now();
+            // A process often stalls before it is killed, and then has more requests than the retry budget allows.
+            shop.services[killed[0]].signal(Signal::STOP);
+            pause(Duration::from_millis(300));
             killed.iter().for_each(|host| shop.services.remove(*host).unwrap().kill());
             let dead = sys::now();
             pause(Duration::from_secs(5));
