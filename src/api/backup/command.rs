@@ -38,6 +38,10 @@ pub(crate) struct BackupArgs {
 
 /// Runs `evenkeel backup`.
 pub(crate) async fn backup(BackupArgs { file, force, request }: &BackupArgs) -> Result<(), CliError> {
+    // `backup - > FILE` would otherwise succeed, and leave only the report in FILE.
+    if file == Path::new("-") {
+        return Err(CliError::new("A backup cannot be written to the standard output", "Name a file, and copy it."));
+    }
     let BackupResponse { backup, warnings } =
         request.api.call_at_command_socket(&GetBackup {}).await?.read_verbatim()?;
     let doubt = warnings.first().map(String::as_str).or(backup.catalog.is_empty().then_some("The catalog is empty."));

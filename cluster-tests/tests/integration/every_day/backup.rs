@@ -46,6 +46,8 @@ fn a_backup_is_restored_whole_or_not_at_all_and_names_the_users_that_it_brings_b
     output(&old.0, "bans add 203.0.113.0/24");
     let file = old.1.path().join("backup").display().to_string();
     assert!(run(&old.0, &format!("backup {file}")).err.contains("only at the command socket"));
+    let piped = old.sudo("backup -");
+    assert!(!piped.status.success() && piped.err.contains("standard output"), "{}{}", piped.out, piped.err);
     let saved = old.sudo(&format!("backup {file}")).out;
     for expected in ["1 user, 0 certificates and 1 ban", "private keys", "/evenkeel.toml\n"] {
         assert!(saved.contains(expected), "{saved}");
