@@ -41,6 +41,9 @@ pub(crate) async fn requests(RequestsArgs { follow, list }: &RequestsArgs) -> Re
     list.show(|filter, ListResponse { items, missing_peers, .. }| {
         let text = match (&filter.id, items.is_empty()) {
             (_, false) => items.iter().rev().map(request_text).collect::<Vec<_>>().join("\n"),
+            (None, true) if filter.site.is_some() || filter.client.is_some() || filter.status.is_some() => {
+                "No failed or slow request matches. Check the filter, or leave it out to see all of them.\n".into()
+            }
             (None, true) => "No failed or slow request is known\n".to_owned(),
             (Some(_), true) => {
                 "No request has this id. Newer ones have replaced it, or its peer has restarted.\n".into()

@@ -71,6 +71,7 @@ fn any_peer_names_the_cause_of_a_crash_a_slow_node_a_limit_and_a_login() {
     assert_eq!(paths("--client 203.0.113.0/24"), json!(["/crash"]));
     assert_eq!(paths("--site SHOP.test --status 5xx"), json!(["/error", "/crash"]));
     assert_eq!(paths("--site wiki.test"), json!([]));
+    assert!(output(&peers[2], "requests --site shop.tset").contains("Check the filter"));
     let slow = &list("--status 200")["items"][1];
     assert!(slow["peer"] == "p2" && slow["attempts"][0]["wait_ms"].as_f64() >= Some(2_250.0), "{slow}");
     assert!(run(&peers[2], "requests --status 50x").err.contains("5xx"));
