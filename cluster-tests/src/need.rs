@@ -6,8 +6,8 @@ use rustix::process::{Resource, Rlimit, geteuid, getrlimit, setrlimit};
 
 /// Folders of system programs, which may be missing in the `PATH` of an ordinary user.
 const SYSTEM_FOLDERS: [&str; 4] = ["/usr/sbin", "/usr/local/sbin", "/sbin", "/usr/bin"];
-/// The packages of Debian that tests use, each with its programs.
-const PACKAGES: &str = include_str!("../../.ci/packages");
+/// The file with the packages of Debian that tests use, each with its programs. `cargo package` does not include it.
+const PACKAGES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../.ci/packages");
 
 /// Fails if the test runs with a plain `cargo test`, also on a machine that has everything. So that command never comes
 /// to depend on the machine.
@@ -31,9 +31,10 @@ pub fn program(name: &str) -> PathBuf {
     })
 }
 
-fn package_of(program: &str) -> &str {
-    let line = PACKAGES.lines().find(|line| !line.starts_with('#') && line.split(' ').any(|word| word == program));
-    line.and_then(|line| line.split(' ').next()).unwrap_or(program)
+fn package_of(program: &str) -> String {
+    let packages = std::fs::read_to_string(PACKAGES).expect("can read the list of packages");
+    let line = packages.lines().find(|line| !line.starts_with('#') && line.split(' ').any(|word| word == program));
+    line.and_then(|line| line.split(' ').next()).unwrap_or(program).to_owned()
 }
 
 /// Finds a program on `PATH` or in the folders of system programs.
