@@ -184,7 +184,10 @@ impl View {
             Event::Catalog(_) | Event::Distances(_) | Event::ClientLists(_) => true,
             Event::Observed { node, observation } => find_node(node).is_some_and(|current| {
                 let before = &current.observation;
+                // Requests that the node has lost wait for its first failed check before they are retried.
+                let begins_to_fail = observation.streak < 0 && before.streak >= 0;
                 observation.vote != before.vote
+                    || begins_to_fail
                     || role_and_timeline(observation.replication) != role_and_timeline(before.replication)
             }),
             Event::DrainKnown { node, begun, since } => {

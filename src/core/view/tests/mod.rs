@@ -560,6 +560,19 @@ fn unchanged_pools_and_nodes_are_not_copied() {
 }
 
 #[test]
+fn only_the_first_failed_check_of_a_node_that_stays_up_is_published_at_once() {
+    let now = sys::now();
+    let view = first_view(&catalog(pool_with(Strategy::ConsistentHash), &[("a", "U")]), single_member(), now);
+    let checked = |streak| Event::Observed {
+        node: key("a"),
+        observation: Observation { vote: Some(Health::Up), streak, ..Observation::default() },
+    };
+    for (before, next, expected) in [(3, -1, true), (3, 4, false), (-1, -2, false)] {
+        assert_eq!(after(&view, checked(before), now).affects_picks(&checked(next)), expected, "{before}, {next}");
+    }
+}
+
+#[test]
 fn a_node_has_a_local_status_and_a_health_score() {
     let view = with_latencies(pool_with(Strategy::Random), &[150]);
     let node = &view.pools[0].nodes[0];
