@@ -1,6 +1,8 @@
-//! Tests of how views are built and how nodes are picked, with small pools.
+//! Tests of how nodes are picked, with small pools.
 
 mod across_regions;
+mod building;
+mod unavailable;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -491,88 +493,6 @@ fn only_a_recovered_node_has_a_slow_start() {
 }
 
 #[test]
-fn the_first_view_has_only_literal_addresses() {
-    let catalog = catalog(pool_with(Strategy::Random), &[("a", "?"), ("b", "n")]);
-    let now = sys::now();
-    let view = first_view(&catalog, single_member(), now);
-    let states: Vec<(Verdict, usize)> =
-        view.pools[0].nodes.iter().map(|node| (node.state.verdict, node.addresses.len())).collect();
-    assert_eq!(states, [(Verdict::Unknown, 1), (Verdict::Unknown, 0)]);
-    assert_eq!(
-        picked_ids(&view, &AttemptedNodes::default()).as_deref(),
-        Ok("a"),
-        "an unchecked node is the last resort"
-    );
-
-    let address: SocketAddr = "192.0.2.9:80".parse().unwrap();
-    let resolved = Event::Resolved { node: at("b", "no.such.name:80"), addresses: vec![address; 99] };
-    assert!(view.affects_picks(&resolved));
-    let view = after(&view, resolved, now);
-    assert_eq!(view.node(&id("b")).unwrap().1.addresses, [address; 64]);
-    assert!(view.pool(&"p".parse::<PoolName>().unwrap()).is_some() && view.node(&id("c")).is_none());
-}
-
-#[test]
-fn nodes_without_checks_are_up_at_once() {
-    let mut settings = pool_with(Strategy::Random);
-    settings.checks = Check::of(CheckKind::None).into();
-    let view = first_view(&catalog(settings, &[("a", "U"), ("b", "n")]), single_member(), sys::now());
-    assert!(view.pools[0].nodes.iter().all(|node| node.state.verdict == Verdict::Up));
-    assert_eq!(picked_ids(&view, &AttemptedNodes::default()).as_deref(), Ok("a"));
-}
-
-#[test]
-fn the_last_verdict_expires_30_seconds_after_the_last_vote() {
-    let now = sys::now();
-    let at = |seconds| now + Duration::from_secs(seconds);
-    let verdict = |view: &View| view.pools[0].nodes[0].state.verdict;
-    let up = view_of(pool_with(Strategy::Random), &[("a", "U")]);
-    let silent = after(&up, observed(&id("a"), None), at(100));
-    assert_eq!((verdict(&silent), silent.due()), (Verdict::Up, Some(at(130))));
-    let gone = silent.with_changes(ViewChanges::default(), at(130));
-    assert_eq!((verdict(&gone), gone.due()), (Verdict::Unknown, None));
-}
-
-#[test]
-fn unchanged_pools_and_nodes_are_not_copied() {
-    let mut other_pool = pool_with(Strategy::ConsistentHash);
-    other_pool.name = "q".parse().unwrap();
-    let pools = [
-        catalog(pool_with(Strategy::ConsistentHash), &[("a", "U"), ("b", "U")]).pools()[0].clone(),
-        catalog(other_pool, &[("c", "U")]).pools()[0].clone(),
-    ];
-    let now = sys::now();
-    let view = first_view(&Catalog::new(pools.to_vec()).unwrap(), single_member(), now);
-    let mut observation = Observation { vote: Some(Health::Up), ..Observation::default() };
-    let up = after(&view, Event::Observed { node: key("a"), observation: observation.clone() }, now);
-    assert!(Arc::ptr_eq(&view.pools[1], &up.pools[1]) && !Arc::ptr_eq(&view.pools[0], &up.pools[0]));
-    assert!(!up.pools[0].picks_like(&view.pools[0]));
-
-    // A new latency changes the node, but not the hash table of the pool.
-    observation.latency = Some(Duration::from_millis(3));
-    let event = Event::Observed { node: key("a"), observation };
-    assert!(!up.affects_picks(&event));
-    let shown = after(&up, event, now);
-    assert_eq!(shown.node(&id("a")).unwrap().1.latency, Some(Duration::from_millis(3)));
-    assert!(shown.pools[0].picks_like(&up.pools[0]));
-    assert!(Arc::ptr_eq(&shown.pools[0].nodes[1], &up.pools[0].nodes[1]));
-    assert!(Arc::ptr_eq(&shown.pools[0].nodes[0].live, &view.pools[0].nodes[0].live), "the counters are kept");
-}
-
-#[test]
-fn only_the_first_failed_check_of_a_node_that_stays_up_is_published_at_once() {
-    let now = sys::now();
-    let view = first_view(&catalog(pool_with(Strategy::ConsistentHash), &[("a", "U")]), single_member(), now);
-    let checked = |streak| Event::Observed {
-        node: key("a"),
-        observation: Observation { vote: Some(Health::Up), streak, ..Observation::default() },
-    };
-    for (before, next, expected) in [(3, -1, true), (3, 4, false), (-1, -2, false)] {
-        assert_eq!(after(&view, checked(before), now).affects_picks(&checked(next)), expected, "{before}, {next}");
-    }
-}
-
-#[test]
 fn a_node_has_a_local_status_and_a_health_score() {
     let view = with_latencies(pool_with(Strategy::Random), &[150]);
     let node = &view.pools[0].nodes[0];
@@ -657,85 +577,4 @@ fn a_preferred_node_that_is_excluded_is_replaced_unless_it_is_strict() {
         let picked = view.pick_node(&request, &AttemptedNodes::default(), &mut Rng::from_seed(1)).unwrap();
         assert_eq!(picked.node().node.id, id(expected), "strict: {strict}");
     }
-}
-
-#[test]
-fn a_silent_node_has_another_reason_than_one_with_failed_connections() {
-    let view = view_of(pool_with(Strategy::RoundRobin), &[("frozen", "U"), ("refused", "U!"), ("well", "U")]);
-    view.node(&"frozen".parse().unwrap()).unwrap().1.live.suspect_silent();
-    let reasons = |id: &str| -> Vec<&'static str> {
-        let chances = view.rank_nodes(&view.pools[0], None);
-        let chance = chances.into_iter().find(|chance| chance.node.node.id.as_str() == id).unwrap();
-        chance.against.iter().map(|reason| reason.reason).collect()
-    };
-    assert_eq!(reasons("frozen"), ["not_responding"]);
-    assert_eq!(reasons("refused"), ["connection_failed"]);
-    assert!(reasons("well").is_empty());
-    view.node(&"refused".parse().unwrap()).unwrap().1.live.clear_suspicion();
-    let ranks: Vec<NodeRank> = view.rank_nodes(&view.pools[0], None).iter().map(|chance| chance.rank).collect();
-    assert_eq!(ranks, [NodeRank::OutOfReach, NodeRank::Usable, NodeRank::Usable]);
-}
-
-#[test]
-fn the_text_about_a_pool_without_usable_nodes_agrees_with_the_picks() {
-    const TRIED: &str = "Requests are still sent to its nodes, and fail if none of them responds.";
-    const REJECTED: &str = "New requests are rejected.";
-    for (panic, nodes, expected) in [
-        (PanicMode::Open, &[("a", "D"), ("b", "x")][..], TRIED),
-        (PanicMode::Open, &[("a", "?")], TRIED),
-        (PanicMode::Open, &[("a", "x"), ("b", "o"), ("c", "n")], REJECTED),
-        (PanicMode::Open, &[], REJECTED),
-        (PanicMode::Closed, &[("a", "D"), ("b", "?")], REJECTED),
-    ] {
-        let view = view_of(Pool { panic, ..pool_with(Strategy::RoundRobin) }, nodes);
-        assert_eq!(view.outage_handling(&view.pools[0]).to_string(), expected, "{panic:?} {nodes:?}");
-        let is_tried = picked_ids(&view, &AttemptedNodes::default()).is_ok();
-        assert_eq!(is_tried, expected == TRIED, "{panic:?} {nodes:?}");
-    }
-}
-
-#[test]
-fn the_text_about_a_pool_without_usable_nodes_names_pools_that_take_over() {
-    let pool = |name: &str, panic: PanicMode| {
-        let nodes = vec![Node::new(id(&format!("{name}-1")), "192.0.2.1:80".parse().unwrap())];
-        Pool { nodes, panic, ..Pool::new(name.parse().unwrap()) }
-    };
-    let text = |panic: PanicMode, spare: Health, status: u16| {
-        let statuses = vec![StatusRange::new(status, status).unwrap()];
-        let fallback = Some(Fallback { pool: "spare".parse().unwrap(), statuses });
-        let forward =
-            Forward { to: ForwardTarget::Pool("web".parse().unwrap()), regions: None, fallback, passthrough: false };
-        let then = Actions { end: Some(FinalAction::Forward(forward)), ..Actions::default() };
-        let (name, when) = ("all".parse().unwrap(), Conditions::default());
-        let routes = vec![Route { name, site: None, priority: 1, enabled: true, when, then }];
-        let pools = vec![pool("web", panic), pool("spare", PanicMode::Open)];
-        let catalog = Catalog::of(CatalogParts { pools, routes, ..CatalogParts::default() }).unwrap();
-        let view = first_view(&catalog, single_member(), sys::now());
-        let view = after(&view, observed(&id("web-1"), Some(Health::Down)), sys::now());
-        let view = after(&view, observed(&id("spare-1"), Some(spare)), sys::now());
-        view.outage_handling(&view.pools[0]).to_string()
-    };
-    let rejected = "New requests go to the fallback pool of their route (spare), and are rejected if it has none.";
-    assert_eq!(text(PanicMode::Closed, Health::Up, 503), rejected);
-    let tried = text(PanicMode::Open, Health::Up, 502);
-    assert!(tried.starts_with("Requests are still sent to its nodes. If") && tried.contains("(spare)"), "{tried}");
-    assert_eq!(text(PanicMode::Closed, Health::Down, 503), "New requests are rejected.", "the other pool is down too");
-    assert_eq!(text(PanicMode::Closed, Health::Up, 500), "New requests are rejected.", "the fallback is for others");
-}
-
-#[test]
-fn the_text_about_a_drained_pool_mentions_sessions_that_stay() {
-    let text = |sticky: Option<crate::model::StickySettings>, timeout: Option<Duration>| {
-        let before = view_of(Pool { sticky, ..pool_with(Strategy::RoundRobin) }, &[("a", "U")]);
-        let mut pool = Pool::clone(&before.pools[0].pool);
-        pool.nodes[0].admin = AdminState::Draining { begun: Revision::ZERO, timeout };
-        let drained = Event::Catalog(Arc::new(Catalog::new(vec![pool]).unwrap()));
-        let view = after(&before, drained, sys::now());
-        view.outage_handling(&view.pools[0]).to_string()
-    };
-    let by_address = || Some(Sticky::Key(HashKey::ClientIp).into());
-    let minute = Some(Duration::from_secs(60));
-    assert_eq!(text(by_address(), minute), "Draining nodes still serve their sessions. New requests are rejected.");
-    assert_eq!(text(by_address(), None), "New requests are rejected.", "such sessions move at once");
-    assert_eq!(text(None, minute), "New requests are rejected.");
 }
