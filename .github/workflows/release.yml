@@ -1,4 +1,4 @@
-# Builds the files of a release for x86-64 and Arm. On a tag such as v0.2.0, it pushes the image and creates the release.
+# Builds the files of a release for x86-64 and Arm. On a tag such as v0.3.0, it pushes the image and creates the release.
 # Started by hand on a branch, it publishes nothing: the files are artifacts of the run.
 name: Release
 
@@ -116,7 +116,7 @@ jobs:
             sources+=("$image:$version-$machine")
           done
           tags=(--tag "$image:$version")
-          # A version such as 0.2.0-rc.1 is a prerelease.
+          # A version such as 0.3.0-rc.1 is a prerelease.
           if [[ $version != *-* ]]; then tags+=(--tag "$image:latest"); fi
           docker buildx imagetools create "${tags[@]}" "${sources[@]}"
           docker buildx imagetools inspect "$image:$version"

@@ -22,12 +22,18 @@ impl CatalogLevel {
     pub const LOGINS: Self = Self(1);
     /// Version 0.2.
     pub const V0_2: Self = Self(2);
+    /// Version 0.3.
+    pub const V0_3: Self = Self(3);
     /// The level of this program.
-    pub const OWN: Self = Self::V0_2;
+    pub const OWN: Self = Self::V0_3;
 
     /// Returns the first version of which every build has this level, for messages.
     pub fn version(self) -> &'static str {
-        if self <= Self::V0_2 { "0.2" } else { "a later one" }
+        match self {
+            Self::FIRST | Self::LOGINS | Self::V0_2 => "0.2",
+            Self::V0_3 => "0.3",
+            _ => "a later one",
+        }
     }
 }
 
