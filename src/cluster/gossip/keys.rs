@@ -9,8 +9,10 @@ pub(super) const REGION: &str = "region";
 pub(super) const API: &str = "api";
 /// Name and version of its software, for display.
 pub(super) const SOFTWARE: &str = "software";
-/// The level of the catalog that the peer understands, followed by its [`super::PeerSetup`]. Version 0.1 reads only
-/// whether the key is present, and then takes it that the peer knows routes with a login.
+/// What the peer says about itself, with named fields. New facts about a peer go there, because keys are scarce.
+pub(super) const ABOUT: &str = "about";
+/// The part of [`ABOUT`] that version 0.2 reads, as words. Version 0.1 reads only whether the key is present, and then
+/// takes it that the peer knows routes with a login.
 pub(super) const LEVEL: &str = "logins";
 /// Id of the cluster to which the peer belongs. It is missing until the peer knows it.
 pub(super) const CLUSTER: &str = "cluster";
@@ -44,14 +46,16 @@ const SPEED: &str = "speed.";
 pub(super) const SPEED_PAGES: u8 = 64;
 /// Prefix for the number of a page of exact measurements.
 const FIGURES: &str = "figures.";
-/// Number of pages of exact measurements.
-pub(super) const FIGURE_PAGES: u8 = 36;
+/// Number of pages of exact measurements that this peer writes. Nodes that find no room have only rounded values.
+pub(super) const FIGURE_PAGES: u8 = 32;
+/// Number of those that it reads: peers of 0.2 write more.
+const FIGURE_PAGES_READ: u8 = 36;
 /// Prefix for the number of a page of exact connection counts.
 const CONNECTIONS: &str = "connections.";
 /// Number of pages of exact connection counts.
 pub(super) const CONNECTION_PAGES: u8 = 12;
 /// Number of keys without pages.
-const SINGLE_KEYS: usize = 16;
+const SINGLE_KEYS: usize = 17;
 
 const _: () = assert!(
     HEARD_PAGES_MAX + SPEED_PAGES as usize + FIGURE_PAGES as usize + CONNECTION_PAGES as usize + SINGLE_KEYS
@@ -86,7 +90,7 @@ pub(super) fn figures_key(page: u8) -> String {
 
 /// Returns the page of exact measurements that a key belongs to.
 pub(super) fn parse_figures_key(key: &str) -> Option<u8> {
-    key.strip_prefix(FIGURES)?.parse().ok().filter(|page| *page < FIGURE_PAGES)
+    key.strip_prefix(FIGURES)?.parse().ok().filter(|page| *page < FIGURE_PAGES_READ)
 }
 
 /// Returns the key of a page of exact connection counts.
@@ -117,6 +121,8 @@ mod tests {
         let all = [
             REGION,
             API,
+            ABOUT,
+            LEVEL,
             SOFTWARE,
             CLUSTER,
             LEAVING,

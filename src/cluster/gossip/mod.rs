@@ -8,6 +8,7 @@
 
 mod announcer;
 mod connection_counts;
+mod description;
 mod exact_values;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzzing;
@@ -36,9 +37,10 @@ mod transport;
 mod value_budget;
 mod value_pages;
 
+pub use description::PeerSetup;
 pub use metrics::{GossipCounters, GossipCounts};
 pub use part::{GossipSetup, gossip_child};
-pub use peer_info::{ABSENCE_MAX, ElectionReport, PeerRow, PeerSetup, leader_known_elsewhere, lost_peers};
+pub use peer_info::{ABSENCE_MAX, ElectionReport, PeerRow, leader_known_elsewhere, lost_peers};
 pub use peer_levels::PeerLevels;
 pub use reported_containers::{ContainerReport, ReportedContainers};
 pub use settings::{GossipSettings, GossipTiming, Seed};

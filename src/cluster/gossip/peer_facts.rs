@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use evenkeel_core::model::Revision;
 use evenkeel_core::settings::CatalogLevel;
 
-use super::peer_info::PeerSetup;
+use super::description::PeerDescription;
 use super::{keys, public_addresses};
 
 /// Published facts about a peer.
@@ -13,8 +13,9 @@ use super::{keys, public_addresses};
 pub(super) struct PeerFacts {
     pub(super) api: Option<String>,
     pub(super) software: Option<String>,
-    level: Option<CatalogLevel>,
-    pub(super) setup: Option<PeerSetup>,
+    description: Option<PeerDescription>,
+    /// The description that earlier versions publish and read.
+    description_in_words: Option<PeerDescription>,
     /// The addresses at which clients reach the peer.
     pub(super) public_addresses: Vec<IpAddr>,
     pub(super) catalog: Option<Revision>,
@@ -27,10 +28,13 @@ impl PeerFacts {
         match key {
             keys::API => self.api = displayable_text(text),
             keys::SOFTWARE => self.software = displayable_text(text),
+            keys::ABOUT => {
+                self.description = PeerDescription::from_json(text);
+                return Some(self.description.is_some());
+            }
             keys::LEVEL => {
-                let (level, setup) = text.split_once(' ').unwrap_or((text, ""));
-                self.setup = PeerSetup::parse(setup);
-                return Some(level.parse().map(|level| self.level = Some(level)).is_ok());
+                self.description_in_words = PeerDescription::from_words(text);
+                return Some(self.description_in_words.is_some());
             }
             keys::CATALOG => {
                 let revision = text.parse().ok().and_then(Revision::new);
@@ -46,9 +50,16 @@ impl PeerFacts {
         Some(true)
     }
 
+    /// Returns what the peer says about itself.
+    pub(super) fn description(&self) -> Option<&PeerDescription> {
+        self.description.as_ref().or(self.description_in_words.as_ref())
+    }
+
     /// Returns the level of the catalog that the peer understands; `None` until that is known.
     pub(super) fn level(&self) -> Option<CatalogLevel> {
-        self.software.as_ref().map(|_| self.level.unwrap_or(CatalogLevel::FIRST))
+        // The description arrives before the software, so only then is it known to be missing.
+        self.software.as_ref()?;
+        Some(self.description().map_or(CatalogLevel::FIRST, |description| description.level))
     }
 }
 
@@ -70,6 +81,7 @@ mod tests {
             (vec![software], Some(0)),
             (vec![("logins", "1"), software], Some(1)),
             (vec![software, ("logins", "7 wan empty later")], Some(7)),
+            (vec![("about", r#"{"level":8,"setup":{"later":1},"more":[]}"#), ("logins", "2"), software], Some(8)),
         ] {
             let mut facts = PeerFacts::default();
             values.iter().for_each(|(key, text)| assert_eq!(facts.read(key, text), Some(true)));

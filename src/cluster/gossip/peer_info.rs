@@ -5,9 +5,10 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use evenkeel_core::model::{Electors, PeerId, PeerState, Preset, RegionName, Revision};
+use evenkeel_core::model::{Electors, PeerId, PeerState, RegionName, Revision};
 use evenkeel_core::settings::CatalogLevel;
 
+use super::description::PeerSetup;
 use crate::wire::BallotMemory;
 
 /// Time for which a peer that shut down or restarted is expected back.
@@ -48,42 +49,6 @@ pub struct PeerRow {
     pub restarting: bool,
     /// Its part in elections, once published. Peers of earlier releases do not publish it.
     pub election: Option<ElectionReport>,
-}
-
-/// The settings of a peer that matter to the others, as it publishes them: `wan pools`, or `lan empty joined`.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct PeerSetup {
-    /// The preset of its timers.
-    pub preset: Preset,
-    /// True if its settings file has pools for the catalog of a new cluster.
-    pub has_pools: bool,
-    /// True if it has `cluster.existing`, like a peer that has joined by invitation.
-    pub has_joined: bool,
-    /// True if it has no data folder. Such a peer never counts as joined.
-    pub is_transient: bool,
-}
-
-impl fmt::Display for PeerSetup {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let kind = if self.is_transient {
-            " transient"
-        } else if self.has_joined {
-            " joined"
-        } else {
-            ""
-        };
-        write!(f, "{} {}{kind}", self.preset.name(), if self.has_pools { "pools" } else { "empty" })
-    }
-}
-
-impl PeerSetup {
-    /// Reads the text that a peer has published; `None` if this version does not know its form.
-    pub(super) fn parse(text: &str) -> Option<Self> {
-        let mut words = text.split(' ');
-        let (preset, has_pools) = (words.next()?.parse().ok()?, words.next()? != "empty");
-        let kind = words.next();
-        Some(Self { preset, has_pools, has_joined: kind == Some("joined"), is_transient: kind == Some("transient") })
-    }
 }
 
 /// The part of a peer in elections, as it publishes it: `complete ams-1`, or `lost` without a known leader.

@@ -7,6 +7,7 @@ use chitchat::NodeState;
 use evenkeel_core::model::{ClusterId, NodeHealthReport, NodeKey, NodeSpeed, RequestRates, Revision};
 
 use super::connection_counts::OwnConnections;
+use super::description::{PeerDescription, PeerSetup};
 use super::exact_values::OwnFigures;
 use super::observation_pages::ObservationPages;
 use super::reported_containers::{ContainerReport, OwnContainerReport};
@@ -18,6 +19,7 @@ use crate::state::OwnReport;
 /// The published state of this peer, and the changes that are not written yet.
 #[derive(Debug, Default)]
 pub(super) struct Publisher {
+    setup: PeerSetup,
     pages: ObservationPages,
     figures: OwnFigures,
     connections: OwnConnections,
@@ -34,6 +36,11 @@ pub(super) struct Publisher {
 }
 
 impl Publisher {
+    /// Creates the state of a peer with these settings.
+    pub(super) fn new(setup: PeerSetup) -> Self {
+        Self { setup, ..Self::default() }
+    }
+
     /// Sets the report about a node; `None`: this peer no longer observes it.
     pub(super) fn set_report(&mut self, node: NodeKey, report: Option<&NodeHealthReport>) {
         self.pages.set_report(node, report);
@@ -76,10 +83,13 @@ impl Publisher {
         self.set_text(keys::CLUSTER, Some(cluster.to_string()));
     }
 
-    /// Sets the catalog revision that this peer serves, its part in elections, and whether it restarts or shuts down.
-    /// Returns true if any of them has changed.
+    /// Sets the description of this peer, the catalog revision that it serves, its part in elections, and whether it
+    /// restarts or shuts down. Returns true if any of them has changed.
     pub(super) fn set_status(&mut self, served: Option<Revision>, report: &OwnReport) -> bool {
-        self.set_text(keys::CATALOG, served.map(|revision| revision.to_string()))
+        let description = PeerDescription::new(self.setup);
+
+        self.set_text(keys::ABOUT, Some(description.to_json()))
+            | self.set_text(keys::CATALOG, served.map(|revision| revision.to_string()))
             | self.set_text(keys::ELECTION, report.election.as_ref().map(ToString::to_string))
             | self.set_text(keys::RESTARTING, report.is_restarting.then(|| true.to_string()))
             | self.set_text(keys::LEAVING, report.is_leaving.then(|| true.to_string()))

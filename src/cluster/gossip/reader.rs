@@ -17,11 +17,11 @@ use evenkeel_core::model::bounds::PEERS_MAX;
 use evenkeel_core::model::{ClusterId, NodeKey, NodeSpeed, PeerId};
 use evenkeel_core::view::Event;
 
+use super::description::PeerDescription;
 use super::keys;
 use super::membership::Sighting;
 use super::peer_facts::PeerFacts;
 use super::peer_info::ElectionReport;
-use super::peer_info::PeerSetup;
 use super::peer_read_state::PeerReadState;
 use crate::link::PeerLink;
 
@@ -194,8 +194,9 @@ impl GossipReader {
     }
 }
 
+/// Reads the words, which peers of 0.2 publish too. They are quicker to parse than JSON, and each round reads them.
 fn is_transient(state: &NodeState) -> bool {
-    let setup = state.get(keys::LEVEL).and_then(|level| PeerSetup::parse(level.split_once(' ')?.1));
+    let setup = state.get(keys::LEVEL).and_then(|words| PeerDescription::from_words(words)?.setup);
     setup.is_some_and(|setup| setup.is_transient)
 }
 

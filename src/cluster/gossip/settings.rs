@@ -6,7 +6,7 @@ use std::time::Duration;
 use evenkeel_core::model::bounds::GOSSIP_BYTES_PER_SECOND_MAX;
 use evenkeel_core::model::{ClusterName, PeerId, Preset, RegionName};
 
-use super::peer_info::PeerSetup;
+use super::description::PeerSetup;
 
 /// Gossip settings of a peer.
 #[derive(Clone, Debug)]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
-use evenkeel_core::model::bounds::{GOSSIP_KEYS_PER_PEER_MAX, GOSSIP_VALUE_BYTES_MAX, HEARD_PAGES_MAX, NODES_MAX};
+use evenkeel_core::model::bounds::{GOSSIP_VALUE_BYTES_MAX, NODES_MAX};
 use evenkeel_core::model::{NodeKey, NodeSpeed, PeerId};
 
 use super::keys::SPEED_PAGES;
@@ -19,7 +19,6 @@ const ENTRY_BYTES: usize = 23;
 const NODES_PER_PAGE_MAX: usize = NODES_MAX * 3 / 2 / SPEED_PAGES as usize;
 
 const _: () = assert!((1 + NODES_PER_PAGE_MAX * ENTRY_BYTES).div_ceil(3) * 4 <= GOSSIP_VALUE_BYTES_MAX);
-const _: () = assert!(HEARD_PAGES_MAX + SPEED_PAGES as usize + 16 <= GOSSIP_KEYS_PER_PEER_MAX, "all keys are read");
 
 const LATENCY: u8 = 1;
 const DOWNLOAD: u8 = 2;

@@ -5,11 +5,13 @@ use std::fmt;
 use std::num::ParseIntError;
 use std::str::FromStr;
 
+use serde::{Deserialize, Serialize};
+
 /// The keys and values of the catalog that a version understands. Each level includes the lower ones.
 ///
 /// A key or value that is new in a version declares the level of that version, with [`super::Field::since`] or
 /// [`super::Field::since_if`]. The first such key after a release adds a level, and raises [`Self::OWN`].
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct CatalogLevel(u16);
 
 /// The keys of a catalog that not every version understands, by their full names.

@@ -12,13 +12,13 @@ use std::time::{Duration, Instant};
 
 use chitchat::{ChitchatHandle, ChitchatId, ListenerHandle, spawn_chitchat};
 use evenkeel_core::model::PeerState;
-use evenkeel_core::settings::CatalogLevel;
 use evenkeel_core::sys::{self, Incarnations, NameError, NameResolver, ResolvedName};
 use evenkeel_core::view::{self, Distances};
 use tokio::sync::{Mutex, Notify, OwnedMutexGuard, mpsc};
 
 use self::chitchat_settings::chitchat_config;
 use super::announcer::Announcer;
+use super::description::PeerDescription;
 use super::membership::{LinkStatus, OtherPeerStates, PeerStateChange};
 use super::metrics::GossipCounters;
 use super::peer_info::PeerRow;
@@ -129,7 +129,8 @@ impl Part for Gossip {
             deserted: DesertedAddresses::default(),
         };
         // The first message already has the status, so that a restart does not seem to have ended.
-        let (state, mut publisher) = (context.state.load(), Publisher::default());
+        let state = context.state.load();
+        let mut publisher = Publisher::new(settings.setup);
         publisher.set_status(state.applied.revision(), &state.report);
         let values = publisher.texts().chain(static_values(settings)).collect();
         let chitchat = spawn_chitchat(chitchat_config(settings, own.clone()), values, &transport).await;
@@ -340,7 +341,7 @@ impl Gossip {
 
 /// Returns the keys and values that are published from the start and never change.
 pub(super) fn static_values(settings: &GossipSettings) -> Vec<(String, String)> {
-    let level = format!("{} {}", CatalogLevel::OWN, settings.setup);
+    let level = PeerDescription::new(settings.setup).to_words();
     let texts = [
         (keys::REGION, settings.region.as_str()),
         (keys::API, settings.api.as_str()),

@@ -91,7 +91,7 @@ impl Gossip {
                     state: peer.state,
                     address: peer.sighting.address,
                     level: facts.level(),
-                    setup: facts.setup,
+                    setup: facts.description().and_then(|description| description.setup),
                     api: facts.api,
                     software: facts.software,
                     public_addresses: facts.public_addresses,

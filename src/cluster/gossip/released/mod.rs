@@ -15,6 +15,7 @@ use evenkeel_core::sys;
 use evenkeel_core::view::Event;
 use evenkeel_testing::{Sample, check};
 
+use super::description::{PeerDescription, PeerSetup};
 use super::exact_values::Figures;
 use super::part::static_values;
 use super::peer_info::ElectionReport;
@@ -97,7 +98,7 @@ fn sample_state() -> NodeState {
         advertise: ([192, 0, 2, 7], 7_940).into(),
         api: "192.0.2.7:7900".to_owned(),
         public_addresses: PUBLIC_ADDRESSES.to_vec(),
-        setup: super::PeerSetup::default(),
+        setup: PeerSetup::default(),
         seeds: Vec::new(),
         timing: GossipTiming::from_preset(Preset::Lan),
     };
@@ -144,6 +145,13 @@ fn sample<T: Debug + PartialEq + 'static>(
         let (reader, round) = read_as_peer(key, text)?;
         pick(&reader, &round).ok_or_else(|| "other peers ignore it".to_owned())
     })
+}
+
+/// Returns a sample of the words with which a peer of 0.2 describes itself.
+fn words_sample(name: &str, setup: PeerSetup) -> Sample {
+    let description = PeerDescription { level: CatalogLevel::V0_2, ..PeerDescription::new(setup) };
+    let words = description.to_words();
+    Sample::text(name, Some(description), words, |text| Ok(PeerDescription::from_words(text)))
 }
 
 fn container_list(state: &NodeState, name: &'static str, nodes: BTreeSet<NodeKey>) -> Sample {
@@ -237,6 +245,12 @@ fn gossip_keys_and_messages_stay_compatible_with_released_versions() {
             facts.level()
         })
         .allow_other_encodings(),
+        sample(&state, "about", PeerDescription::new(PeerSetup::default()), |reader, _| {
+            reader.peer_facts(&OBSERVER.parse().unwrap()).description().cloned()
+        }),
+        words_sample("logins/founder", PeerSetup { has_pools: true, ..PeerSetup::default() }),
+        words_sample("logins/joined", PeerSetup { has_joined: true, ..PeerSetup::default() }),
+        words_sample("logins/transient", PeerSetup { preset: Preset::Wan, is_transient: true, ..PeerSetup::default() }),
         sample(&state, "leaving", true, |_, round| Some(round.sightings[0].leaving)),
         sample(&state, "sweep", (), |_, round| {
             find_event(round, |event| matches!(event, Event::Swept { .. }).then_some(()))
