@@ -13,6 +13,7 @@ pub mod election;
 #[doc(hidden)]
 pub mod fuzzing;
 pub mod gossip;
+pub mod guard;
 pub mod link;
 pub mod part;
 pub mod readiness;

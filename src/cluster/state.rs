@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use crate::catalog::{AppliedCatalog, Discovered};
 use crate::election::{CommittedValue, ElectionStatus};
 use crate::gossip::{ContainerReport, ElectionReport, PeerLevels, PeerRow, PeerSpeeds, ReportedContainers, lost_peers};
+use crate::guard::{CarryPolicy, ConnectionGuard};
 
 /// A snapshot of what a peer knows about its cluster.
 #[derive(Clone, Debug)]
@@ -58,6 +59,8 @@ pub struct OwnReport {
     pub speeds: Arc<BTreeMap<NodeKey, NodeSpeed>>,
     /// The containers of nodes that this peer can or cannot locate.
     pub containers: Arc<ContainerReport>,
+    /// The addresses that this peer opens to the cluster. Others learn only whether they limit its checks.
+    pub carry_policy: Arc<CarryPolicy>,
     /// True if this peer restarts, or is about to.
     pub is_restarting: bool,
     /// True if this peer shuts down.
@@ -91,6 +94,15 @@ impl State {
     /// Returns whether a pool exists only because programs have registered in it.
     pub fn is_made_by_programs(&self, pool: &PoolName) -> bool {
         self.agreed.pool(pool).is_none() && self.discovered.routes.iter().all(|of| of.then.pools().all(|of| of != pool))
+    }
+
+    /// Returns the guard for the connections that the catalog makes this peer open.
+    pub fn connection_guard(&self) -> ConnectionGuard {
+        ConnectionGuard {
+            own: self.members.own().id.clone(),
+            policy: Arc::clone(&self.report.carry_policy),
+            discovered: Arc::clone(&self.discovered),
+        }
     }
 
     /// Returns the leader, if one is known.

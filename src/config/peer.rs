@@ -4,7 +4,7 @@ use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use evenkeel_cluster::carry::CarryRule;
+use evenkeel_cluster::guard::CarryRule;
 use evenkeel_core::model::{PeerId, RegionName};
 use evenkeel_core::settings::{
     ABSOLUTE_FOLDER, Bool, FOLDER, ListOf, SectionReader, SettingType, Text, duration, integer, section,
@@ -42,6 +42,9 @@ section! {
         /// this one. A range includes loopback and link-local addresses only if it has no others. For a host name, its
         /// addresses count.
         carry_to: Vec<CarryRule> = ListOf(CarryRule::SETTING, 256).default_empty(),
+        /// Limits the health checks, probes and speed tests of this peer to `carry_to` and to its containers with
+        /// `through_peer`. Other peers check the remaining nodes. It does not limit the traffic of its own listeners.
+        guard_checks: Option<bool> = Bool.optional("on if the peer has `carry_to` and no listener"),
         /// Time for which a peer announces its shutdown before it stops accepting connections: `/health` responds with
         /// 503, and responses have `Connection: close`. Set it longer than load balancers in front of the peer take to
         /// notice.

@@ -131,6 +131,7 @@ impl FileSections {
             tls: traffic.tls,
             node_sockets: peer.node_sockets,
             carry_to: peer.carry_to,
+            guard_checks: peer.guard_checks,
             drivers: self.driver.into_iter().collect(),
             receivers: self.receivers,
             geo: traffic.geoip,

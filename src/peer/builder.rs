@@ -260,6 +260,7 @@ impl<'p> PartBuilder<'p> {
             containers: Arc::new(self.containers.clone()),
             commands: self.commands(),
             processes: ProcessMonitor::default(),
+            state: Some(context.state.clone()),
         });
         let (address_problems, addresses) =
             address_problems_child(context, self.executor.clone(), Arc::clone(&saved.containers));

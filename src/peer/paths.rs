@@ -20,7 +20,7 @@ pub(super) fn create_paths(settings: &PeerSettings, cluster: &ClusterSettings, i
         listen: cluster.traffic_address(),
         threads: (settings.proxy.workers.get() / WORKERS_PER_THREAD).clamp(1, THREADS_MAX),
     };
-    Paths::new(path_settings, cluster.trust.clone(), settings.carry_to.clone())
+    Paths::new(path_settings, cluster.trust.clone())
 }
 
 /// Closes the paths of a peer when it is dropped; a peer without a cluster has none.

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use evenkeel_cluster::carry::CarryRule;
 use evenkeel_cluster::catalog::JsonObject;
+use evenkeel_cluster::guard::CarryPolicy;
 use evenkeel_cluster::link::TrustError;
 use evenkeel_control::alert::Receivers;
 use evenkeel_control::dns::DnsSettings;
@@ -81,11 +81,13 @@ impl Peer {
         self.handles.alerts.notifier.set(receivers);
     }
 
-    /// Replaces the addresses to which this peer carries new connections of others.
-    pub fn set_carry_rules(&self, rules: Vec<CarryRule>) {
-        if let Some(paths) = self.paths.get() {
-            paths.set_rules(rules);
+    /// Replaces the addresses that this peer opens to the cluster. Returns true if they have changed.
+    pub fn set_carry_policy(&self, policy: CarryPolicy) -> bool {
+        let has_changed = *self.handles.state().report.carry_policy != policy;
+        if has_changed {
+            self.handles.context().state.update(|state| state.report.carry_policy = Arc::new(policy));
         }
+        has_changed
     }
 
     /// Replaces the GeoIP database. `None` removes it.

@@ -60,6 +60,7 @@ impl PeerResources {
         let (context, view_queue) = PeerContext::new(own, applied);
         // This comes before gossip starts, or another peer could take its turn to restart.
         context.state.update(|state| state.report.is_restarting = is_restart);
+        context.state.update(|state| state.report.carry_policy = Arc::new(settings.carry_policy()));
         let on_disk = settings
             .history
             .filter(|_| !saved.folder.is_none())

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_cluster::carry::CarryRule;
 use evenkeel_cluster::election::Founders;
 use evenkeel_cluster::gossip::Seed;
+use evenkeel_cluster::guard::{CarryPolicy, CarryRule};
 use evenkeel_cluster::link::{Protocols, TrustSource};
 use evenkeel_cluster::wire::AdvertisedAddress;
 use evenkeel_control::addresses::FloatingAddress;
@@ -53,6 +53,8 @@ pub struct PeerSettings {
     pub node_sockets: Vec<PathBuf>,
     /// Addresses and sockets of nodes to which other peers may send connections through this one.
     pub carry_to: Vec<CarryRule>,
+    /// True if `carry_to` also limits the checks of this peer; `None`: only if it has entries and no listeners.
+    pub guard_checks: Option<bool>,
     /// Drivers that move, start and stop nodes.
     pub drivers: BTreeMap<DriverName, DriverSettings>,
     /// Webhooks that receive alerts, and commands for alerts and health checks.
@@ -116,6 +118,12 @@ impl PeerSettings {
     /// Returns true if the peer has no data folder, so that it keeps nothing and never votes.
     pub fn is_transient(&self) -> bool {
         self.data_dir.as_os_str().is_empty()
+    }
+
+    /// Returns the addresses that this peer opens to the cluster.
+    pub fn carry_policy(&self) -> CarryPolicy {
+        let only_carries = !self.carry_to.is_empty() && self.proxy.listeners.is_empty();
+        CarryPolicy { rules: self.carry_to.clone(), guards_checks: self.guard_checks.unwrap_or(only_carries) }
     }
 
     /// Applies the rules for nodes on Unix sockets to this process.

@@ -199,13 +199,14 @@ impl SettingsReloader {
         true
     }
 
-    /// Applies `carry_to`. Returns true if it has changed.
+    /// Applies `carry_to` and `guard_checks`. Returns true if their effect has changed.
     fn apply_carry_rules(&mut self, new_settings: &Settings, running: &Peer) -> bool {
-        if self.settings.peer.carry_to == new_settings.peer.carry_to {
+        self.settings.peer.carry_to.clone_from(&new_settings.peer.carry_to);
+        self.settings.peer.guard_checks = new_settings.peer.guard_checks;
+        if !running.peer().set_carry_policy(new_settings.peer.carry_policy()) {
             return false;
         }
-        running.peer().set_carry_rules(new_settings.peer.carry_to.clone());
-        self.settings.peer.carry_to.clone_from(&new_settings.peer.carry_to);
+
         tracing::info!("Settings reloaded: carry_to updated");
         true
     }
@@ -470,7 +471,7 @@ fn keeps_old_value(key: &str, sections: &[&str], current: &Settings, new_setting
             "cluster",
             "key_file" | "authority_file" | "certificate_file" | "certificate_key_file" | "cookie_key_file",
         )) => current.peer.cluster.as_ref().map(cluster_keys) != new_settings.peer.cluster.as_ref().map(cluster_keys),
-        Some(("peer", "carry_to")) => false,
+        Some(("peer", "carry_to" | "guard_checks")) => false,
         // The names and the limit of the rate take effect at once.
         Some(("dns", key)) if !matches!(key, "listen" | "public_addresses") => {
             current.peer.dns.is_some() != new_settings.peer.dns.is_some()
@@ -500,6 +501,7 @@ fn sections_needing_restart(current: &Settings, new_settings: &Settings) -> Vec<
         tls: _,
         node_sockets: _,
         carry_to: _,
+        guard_checks: _,
         drivers: _,
         receivers: _,
         geo: _,

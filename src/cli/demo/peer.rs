@@ -164,6 +164,7 @@ fn settings(number: u16, nodes: &[SampleNode], folder: &Path) -> Result<config::
             follow_file: false,
             node_sockets: Vec::new(),
             carry_to: Vec::new(),
+            guard_checks: None,
             cluster: Some(peer::ClusterSettings {
                 traffic_port: None,
                 trust: TrustSource::Keys(KeyRing::of_loopback(&name)),

@@ -22,4 +22,3 @@ mod tests;
 
 pub use part::{PathOutcome, PathRequest, paths_child};
 pub use paths::{PathSettings, Paths};
-pub use targets::CarryRule;

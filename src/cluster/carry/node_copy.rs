@@ -2,6 +2,7 @@
 
 use std::future::poll_fn;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -20,6 +21,7 @@ use tokio::time::timeout;
 
 use super::stream::{CONNECTED, StreamReader, StreamWriter};
 use super::targets::{Target, Targets};
+use crate::guard::CarryRule;
 
 /// Time for the first bytes of a stream, which the entry writes when it opens it.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -33,27 +35,56 @@ enum Failed {
 }
 
 /// Serves one stream from its start to its end.
-pub(super) async fn carry((mut from, mut to): (StreamReader, StreamWriter), targets: watch::Receiver<Arc<Targets>>) {
+pub(super) async fn carry(
+    (mut from, mut to): (StreamReader, StreamWriter),
+    targets: watch::Receiver<Arc<Targets>>,
+    rules: watch::Receiver<Vec<CarryRule>>,
+) {
     let Ok(Ok((node, limit))) = timeout(REQUEST_TIMEOUT, from.read_request()).await else { return };
     let target = targets.borrow().get(&node).cloned();
+    let Some(target) = target else { return to.refuse(from, CarryError::NotCarried) };
+
     let connected = tokio::select! {
-        connected = connect(target, limit) => connected,
+        connected = connect(&target, limit) => connected,
         () = to.stopped() => return,
     };
-    let mut node = match connected {
-        Ok(node) => node,
+    let (mut node, address) = match connected {
+        Ok(connected) => connected,
         Err(error) => return to.refuse(from, error),
     };
+
+    let relay = async {
+        to.write_all(&CONNECTED).await.map_err(|_| Failed::Sink)?;
+        copy_both_ways(&mut node, &mut from, &mut to).await
+    };
+    let has_failed = tokio::select! {
+        ended = relay => ended.is_err(),
+        () = wait_until_withdrawn(rules, &target, address) => {
+            to.abort();
+            true
+        }
+    };
+
     // Neither side may mistake a failure of the other for a normal end.
-    if to.write_all(&CONNECTED).await.is_err() || copy_both_ways(&mut node, from, to).await.is_err() {
+    if has_failed {
         let _ = node.set_zero_linger();
     }
 }
 
-/// Opens a connection to the first address of a node that accepts one.
-async fn connect(target: Option<Target>, limit: Duration) -> Result<TcpStream, CarryError> {
-    let Target { host, mut addresses, takes_turns, live, .. } = target.ok_or(CarryError::NotCarried)?;
-    if takes_turns {
+/// Waits until no rule permits a connection any more. A node that only leaves the catalog keeps its connections.
+async fn wait_until_withdrawn(mut rules: watch::Receiver<Vec<CarryRule>>, target: &Target, address: SocketAddr) {
+    let forbids = |rules: &Vec<CarryRule>| !rules.iter().any(|rule| rule.permits(&target.host, address));
+    let is_withdrawn = !target.is_own && rules.wait_for(forbids).await.is_ok();
+    if !is_withdrawn {
+        std::future::pending::<()>().await;
+    }
+}
+
+/// Opens a connection to the first address of a node that accepts one, and returns it with that address.
+async fn connect(target: &Target, limit: Duration) -> Result<(TcpStream, SocketAddr), CarryError> {
+    let Target { host, live, .. } = target;
+    let mut addresses = target.addresses.clone();
+    if target.takes_turns {
         let first = Rng::new().below(addresses.len());
         addresses.rotate_left(first);
     }
@@ -62,12 +93,12 @@ async fn connect(target: Option<Target>, limit: Duration) -> Result<TcpStream, C
         // An unreachable address must not use up the time of the addresses after it.
         let share = until.saturating_duration_since(sys::now()) / u32::try_from(addresses.len()).unwrap_or(u32::MAX);
         let address = addresses.remove(0);
-        last = match timeout(share, sys::connect_to_node(&host, address)).await {
+        last = match timeout(share, sys::connect_to_node(host, address)).await {
             // The address may have passed to another container.
             Ok(Ok(_)) if live.is_address_stale() => CarryError::NotCarried,
             Ok(Ok(stream)) => {
                 sys::tune_connection(&stream);
-                return Ok(stream);
+                return Ok((stream, address));
             }
             Ok(Err(error)) => match ProbeError::from_connect(&error, address) {
                 ProbeError::Own(_) => CarryError::Busy,
@@ -81,12 +112,12 @@ async fn connect(target: Option<Target>, limit: Duration) -> Result<TcpStream, C
 }
 
 /// Copies until both directions have ended. Returns an error if the entry has aborted the stream.
-async fn copy_both_ways(node: &mut TcpStream, mut from: StreamReader, mut to: StreamWriter) -> Result<(), Failed> {
+async fn copy_both_ways(node: &mut TcpStream, from: &mut StreamReader, to: &mut StreamWriter) -> Result<(), Failed> {
     let (mut from_node, mut to_node) = node.split();
     // The kernel reports a reset once. If a write gets the error, the next read sees a normal end.
     let is_rejected = AtomicBool::new(false);
     let up = async {
-        match copy(&mut from, &mut to_node).await {
+        match copy(from, &mut to_node).await {
             Err(Failed::Source) => return Err(Failed::Source),
             Ok(()) if to_node.shutdown().await.is_ok() => {}
             // The node may have responded before it closed its connection.
@@ -99,7 +130,7 @@ async fn copy_both_ways(node: &mut TcpStream, mut from: StreamReader, mut to: St
     };
     let stopped = to.stopped();
     let down = async {
-        match copy(&mut from_node, &mut to).await {
+        match copy(&mut from_node, to).await {
             Ok(()) if !is_rejected.load(Relaxed) => return to.shutdown().await.unwrap_or_default(),
             Ok(()) | Err(Failed::Source) => to.break_off(),
             Err(Failed::Sink) => {}

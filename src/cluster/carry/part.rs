@@ -140,8 +140,10 @@ impl Part for PathsPart {
             step.spawn(async { changes.changed().await.ok().map(|()| Event::Changed(changes)) });
         }
         let view = self.context.view.load();
+        let rules = &step.state.report.carry_policy.rules;
+        self.paths.set_rules(rules);
         if step.state.is_checked || step.now >= self.started + CHECKS_WAIT_MAX {
-            self.paths.set_targets(find_targets(&view, &self.paths.shared.rules.load(), &step.state.discovered));
+            self.paths.set_targets(find_targets(&view, rules, &step.state.discovered));
         }
         let nodes = || view.pools().flat_map(|pool| &pool.nodes).map(|node| &**node);
         let carried: Vec<&NodeView> = nodes().filter(|node| node.node.is_carried).collect();

@@ -23,6 +23,7 @@ use tokio::time::sleep_until;
 use super::node_copy::carry;
 use super::stream::{EntryStream, StreamSignals, register};
 use super::targets::Targets;
+use crate::guard::CarryRule;
 use crate::link::{LinkTiming, SilenceTimer};
 use crate::wire::{Offer, PathEnd, PathMessage};
 
@@ -94,6 +95,7 @@ impl Path {
     pub(super) async fn run_as_carrier(
         self: &Arc<Self>,
         targets: watch::Receiver<Arc<Targets>>,
+        rules: watch::Receiver<Vec<CarryRule>>,
         mut offers: watch::Receiver<Offer>,
     ) {
         self.connection.set_max_concurrent_bi_streams(VarInt::from_u32(STREAMS_MAX));
@@ -106,7 +108,7 @@ impl Path {
         };
         let accept_streams = async {
             while let Ok(stream) = self.connection.accept_bi().await {
-                tokio::spawn(carry(register(Arc::clone(self), stream), targets.clone()));
+                tokio::spawn(carry(register(Arc::clone(self), stream), targets.clone(), rules.clone()));
             }
         };
         tokio::select! {

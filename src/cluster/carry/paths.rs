@@ -6,7 +6,6 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use arc_swap::ArcSwap;
 use evenkeel_core::model::bounds::{HANDSHAKES_MAX, PEERS_MAX};
 use evenkeel_core::model::{ClusterName, PeerId};
 use evenkeel_core::peer_path::{PathObstacle, PathStatus, PeerPath};
@@ -19,7 +18,8 @@ use tokio::time::{sleep, timeout, timeout_at};
 use super::handshake::{HANDSHAKE_TIMEOUT, NewPath, PathConfig, transport_config};
 use super::path::{Path, lock};
 use super::port::{Port, dialing_endpoint};
-use super::targets::{CarryRule, Targets};
+use super::targets::Targets;
+use crate::guard::CarryRule;
 use crate::link::{Link, LinkState, TrustSource};
 use crate::wire::{Offer, PathEnd};
 
@@ -55,7 +55,8 @@ pub struct Paths {
 pub(super) struct SharedPaths {
     settings: PathSettings,
     trust: Mutex<(TrustSource, Option<Arc<PathConfig>>)>,
-    pub(super) rules: ArcSwap<Vec<CarryRule>>,
+    /// The rules that open connections still have to meet.
+    rules: watch::Sender<Vec<CarryRule>>,
     /// The open paths. A new offer counts as a change.
     pub(super) list: watch::Sender<Vec<Arc<Path>>>,
     targets: watch::Sender<Arc<Targets>>,
@@ -89,10 +90,10 @@ impl Drop for Threads {
 
 impl Paths {
     /// Creates the handle of a process without paths.
-    pub fn new(settings: PathSettings, trust: TrustSource, rules: Vec<CarryRule>) -> Self {
-        let (list, targets, offer, obstacles) = Default::default();
-        let (trust, rules, phase) =
-            (Mutex::new((trust, None)), ArcSwap::from_pointee(rules), Mutex::new(PathsPhase::Serving));
+    pub fn new(settings: PathSettings, trust: TrustSource) -> Self {
+        let (rules, list, targets, offer, obstacles) = Default::default();
+        let trust = Mutex::new((trust, None));
+        let phase = Mutex::new(PathsPhase::Serving);
         let window_budget = Arc::new(Semaphore::new(WINDOW_BUDGET_BYTES));
         let shared = SharedPaths { settings, trust, rules, list, targets, offer, obstacles, phase, window_budget };
         Self { shared: Arc::new(shared), threads: Arc::default() }
@@ -113,9 +114,12 @@ impl Paths {
         lock(&self.shared.obstacles).get(carrier).cloned()
     }
 
-    /// Replaces the rules for new connections of other peers.
-    pub fn set_rules(&self, rules: Vec<CarryRule>) {
-        self.shared.rules.store(Arc::new(rules));
+    /// Replaces the rules, and ends the connections that they no longer permit.
+    pub(super) fn set_rules(&self, rules: &[CarryRule]) {
+        // A change wakes every connection.
+        if *self.shared.rules.borrow() != rules {
+            self.shared.rules.send_replace(rules.to_vec());
+        }
     }
 
     /// Uses new keys or certificates for new paths.
@@ -286,7 +290,7 @@ impl SharedPaths {
         if is_outgoing {
             path.run_as_entry(|| self.list.send_modify(|_| ())).await;
         } else {
-            path.run_as_carrier(self.targets.subscribe(), self.offer.subscribe()).await;
+            path.run_as_carrier(self.targets.subscribe(), self.rules.subscribe(), self.offer.subscribe()).await;
         }
         self.list.send_modify(|list| list.retain(|other| !Arc::ptr_eq(other, &path)));
     }

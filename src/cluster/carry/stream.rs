@@ -190,6 +190,12 @@ impl StreamWriter {
         let _ = (self.send.reset(code), reader.recv.stop(code));
     }
 
+    /// Makes the stream fail at once. The node may have received data.
+    pub(super) fn abort(&mut self) {
+        // This fails only if the stream has ended.
+        let _ = self.send.reset(ABORTED);
+    }
+
     /// Makes the stream fail when the other side has read what was written.
     pub(super) fn break_off(&self) {
         self.stream.path.send_soon(PathMessage::Broken { stream: self.stream.index, after: self.written });

@@ -2,69 +2,15 @@
 //! permits any, so that whoever writes the catalog opens no network. Pure.
 
 use std::collections::HashMap;
-use std::net::{IpAddr, SocketAddr};
-use std::path::{Component, PathBuf};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use evenkeel_core::balance::NodeActivity;
-use evenkeel_core::model::{Cidr, Host, Node, NodeKey, NodeScope};
-use evenkeel_core::settings::{Text, ValueError, quote};
+use evenkeel_core::model::{Host, Node, NodeKey, NodeScope};
 use evenkeel_core::view::{NodeView, PoolView, View};
 
 use crate::catalog::Discovered;
-
-/// Ranges that lead to this machine or to the metadata service of its cloud, each with its prefix length.
-const SPECIAL: [(IpAddr, u8); 6] = [
-    (IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 8),
-    (IpAddr::V4(std::net::Ipv4Addr::UNSPECIFIED), 8),
-    (IpAddr::V4(std::net::Ipv4Addr::new(169, 254, 0, 0)), 16),
-    (IpAddr::V6(std::net::Ipv6Addr::LOCALHOST), 128),
-    (IpAddr::V6(std::net::Ipv6Addr::UNSPECIFIED), 128),
-    (IpAddr::V6(std::net::Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0)), 10),
-];
-
-/// An entry of `carry_to`.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub enum CarryRule {
-    /// A range of addresses.
-    Range(Cidr),
-    /// A Unix socket, or a folder with sockets.
-    Socket(PathBuf),
-}
-
-impl CarryRule {
-    /// Setting type for an entry of `carry_to`.
-    pub const SETTING: Text<Self> = Text::new(
-        "IP addresses, ranges such as \"10.3.0.0/16\", or sockets and their folders: \"unix:/run/apps\"",
-        |text| match text.strip_prefix("unix:").filter(|path| path.starts_with('/')) {
-            Some(path) => Ok(Self::Socket(path.into())),
-            None => text.parse().map(Self::Range).map_err(|_| {
-                let hint = "write the range that has the addresses of the nodes, without a host name or a port";
-                ValueError::new("it is neither an IP address, nor a range, nor a socket").with_hint(hint)
-            }),
-        },
-        |rule| match rule {
-            Self::Range(range) => quote(range),
-            Self::Socket(path) => quote(&format!("unix:{}", path.display())),
-        },
-    );
-
-    /// Returns whether the rule permits a connection to a host at this address. A range includes special addresses only
-    /// if it has no others.
-    pub(super) fn permits(&self, host: &Host, ip: IpAddr) -> bool {
-        match (self, host.socket_path()) {
-            (Self::Socket(permitted), Some(path)) => {
-                path.starts_with(permitted) && !path.components().any(|part| part == Component::ParentDir)
-            }
-            (Self::Range(range), None) => {
-                let special = SPECIAL.iter().filter_map(|(network, bits)| Cidr::new(*network, *bits));
-                let mut wider_than = special.filter(|special| range.prefix_bits() < special.prefix_bits());
-                range.contains(ip) && !wider_than.any(|special| special.contains(ip))
-            }
-            _ => false,
-        }
-    }
-}
+use crate::guard::CarryRule;
 
 /// A node to which this peer carries connections.
 #[derive(Clone, Debug)]
@@ -76,6 +22,8 @@ pub(super) struct Target {
     pub(super) takes_turns: bool,
     /// False if the checks of this peer do not reach the node, so that other carriers are better.
     pub(super) works: bool,
+    /// True for the containers and services of this peer, which need no rule.
+    pub(super) is_own: bool,
     pub(super) live: Arc<NodeActivity>,
 }
 
@@ -91,9 +39,10 @@ pub(super) fn find_targets(view: &View, rules: &[CarryRule], discovered: &Discov
     let is_offered = |node: &Node| node.scope == own || (is_on_duty && discovered.own_services.contains(&node.id));
     let listed = discovered.nodes.iter().filter(|(_, node)| is_offered(node));
     let listed: HashMap<_, _> = listed.map(|(_, node)| (&node.id, &node.address)).collect();
+    let is_own = |node: &Node| listed.get(&node.id) == Some(&&node.address);
     let permits = |node: &Node, address: &SocketAddr| {
-        let has_rule = || rules.iter().any(|rule| rule.permits(&node.address.host, address.ip()));
-        listed.get(&node.id) == Some(&&node.address) || (node.scope != own && is_on_duty && has_rule())
+        let has_rule = || rules.iter().any(|rule| rule.permits(&node.address.host, *address));
+        is_own(node) || (node.scope != own && is_on_duty && has_rule())
     };
     let is_reached_here_alone =
         |node: &Node| node.scope == own || node.scope == NodeScope::Region && node.region.is_some();
@@ -107,6 +56,7 @@ pub(super) fn find_targets(view: &View, rules: &[CarryRule], discovered: &Discov
                 addresses: addresses.filter(|address| permits(&node.node, address)).copied().collect(),
                 takes_turns: machines.len() > 1,
                 works: node.may_work(),
+                is_own: is_own(&node.node),
                 live: Arc::clone(&node.live),
             };
             targets.extend((!target.addresses.is_empty()).then_some((node.key, target)));

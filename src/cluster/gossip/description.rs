@@ -25,13 +25,16 @@ pub(super) struct PeerDescription {
     pub(super) level: CatalogLevel,
     /// `None` for peers of version 0.1.
     pub(super) setup: Option<PeerSetup>,
+    /// True if the peer checks only the addresses in its `carry_to`.
+    #[serde(default)]
+    pub(super) guards_checks: bool,
 }
 
 impl PeerDescription {
     /// Describes a peer of this version.
     pub(super) fn new(mut setup: PeerSetup) -> Self {
         setup.has_joined &= !setup.is_transient;
-        Self { level: CatalogLevel::OWN, setup: Some(setup) }
+        Self { level: CatalogLevel::OWN, setup: Some(setup), guards_checks: false }
     }
 
     pub(super) fn to_json(&self) -> String {
@@ -59,7 +62,7 @@ impl PeerDescription {
     /// Reads the value of the key `logins`.
     pub(super) fn from_words(text: &str) -> Option<Self> {
         let (level, setup) = text.split_once(' ').unwrap_or((text, ""));
-        Some(Self { level: level.parse().ok()?, setup: setup_from_words(setup) })
+        Some(Self { level: level.parse().ok()?, setup: setup_from_words(setup), guards_checks: false })
     }
 }
 

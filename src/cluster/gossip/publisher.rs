@@ -86,7 +86,8 @@ impl Publisher {
     /// Sets the description of this peer, the catalog revision that it serves, its part in elections, and whether it
     /// restarts or shuts down. Returns true if any of them has changed.
     pub(super) fn set_status(&mut self, served: Option<Revision>, report: &OwnReport) -> bool {
-        let description = PeerDescription::new(self.setup);
+        let mut description = PeerDescription::new(self.setup);
+        description.guards_checks = report.carry_policy.guards_checks;
 
         self.set_text(keys::ABOUT, Some(description.to_json()))
             | self.set_text(keys::CATALOG, served.map(|revision| revision.to_string()))

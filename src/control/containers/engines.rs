@@ -121,6 +121,8 @@ impl ContainerEngines {
         let address = node.address.literal().filter(|_| record.is_at(&node.address))?;
         let is_of_driver = |kind: &CheckKind| matches!(kind, CheckKind::Docker(name) if name == driver);
         let check = pool.checks.iter().find(|check| is_of_driver(&check.kind))?;
+        self.context.state.load().connection_guard().check(&node.address.host, address).ok()?;
+
         // The result must be known before the check times out.
         let connected = timeout(check.timeout / 2, TcpStream::connect(address)).await;
         matches!(connected, Ok(Ok(_))).then(|| record.executor.clone())

@@ -272,18 +272,35 @@ impl PeerCall for AddressCheck {
 impl FailoverHandle {
     /// Lets a peer of this region check an address. If none responds, this peer does, unless the region is private.
     pub(super) async fn check_in(&self, region: &RegionName, check: AddressCheck) -> Result<String, String> {
-        let (context, members) = (self.context(), Arc::clone(&self.context().state.load().members));
-        let there = members.others().filter(|peer| peer.region == *region && context.own.region != *region);
-        let there: Vec<PeerId> = there.map(|peer| peer.id.clone()).take(PEERS_ASKED_MAX).collect();
-        for peer in there {
-            if let Some(found) = context.call(&peer, check.clone(), CHECK_LIMIT).await {
-                return found;
+        let context = self.context();
+        let state = context.state.load();
+        let members = &state.members;
+        let is_private = state.applied.catalog.is_private(region);
+
+        // A guarded peer may refuse the address, so it comes last, and its failure leaves the others a chance.
+        let mut peers: Vec<_> = members.iter().filter(|peer| peer.region == *region).collect();
+        peers.sort_by_key(|peer| (members.is_guarded(&peer.id), peer.id != context.own.id));
+        peers.truncate(PEERS_ASKED_MAX);
+        if !is_private {
+            let mut stand_ins = std::iter::once(members.own()).chain(members.others());
+            peers.push(stand_ins.find(|peer| !members.is_guarded(&peer.id)).unwrap_or(members.own()));
+        }
+
+        let mut failure =
+            format!("no peer of the {}region {region} responds", if is_private { "private " } else { "" });
+        for peer in peers {
+            let found = if peer.id == context.own.id {
+                Some(self.check_here(&check).await)
+            } else {
+                context.call(&peer.id, check.clone(), CHECK_LIMIT).await
+            };
+            match found {
+                Some(Err(reason)) if members.is_guarded(&peer.id) => failure = reason,
+                Some(found) => return found,
+                None => {}
             }
         }
-        if context.own.region != *region && context.state.load().applied.catalog.is_private(region) {
-            return Err(format!("no peer of the private region {region} responds"));
-        }
-        self.check_here(&check).await
+        Err(failure)
     }
 
     /// Checks an address from this peer with the critical checks of the pool.
@@ -325,6 +342,9 @@ impl FailoverHandle {
                 host: address.host.clone(),
                 authority: check.authority(address).into(),
             };
+            let guard = self.context().state.load().connection_guard();
+            guard.check(&target.host, target.address).map_err(|error| error.to_string())?;
+
             let report = probe::run_check(&target, check, &self.tls.load()).await;
             match &report.outcome {
                 Ok(_) => found.push(report.to_string()),

@@ -87,6 +87,7 @@ pub(super) fn grade_report(report: &ProbeReport) -> Result<Health, CheckFailure>
             | ProbeSuccess::Status(_)
             | ProbeSuccess::Well(_),
         ) => Ok(Health::Up),
+        Err(ProbeError::Forbidden(_)) => Err(CheckFailure::Forbidden),
         Err(error) if error.is_own() => Err(CheckFailure::Ours),
         Err(error) if error.is_hard() => Err(CheckFailure::Hard),
         Err(error) if error.is_other_server() => Err(CheckFailure::OtherServer),
@@ -101,10 +102,12 @@ fn combine_failures(failures: Vec<ProbeReport>) -> Finding {
     let tried = failures.len();
     let fault = |report: &ProbeReport| grade_report(report).err().unwrap_or(CheckFailure::Soft);
     let rank = |report: &ProbeReport| match fault(report) {
-        CheckFailure::Hard => 0,
-        CheckFailure::Soft => 1,
-        CheckFailure::OtherServer => 2,
-        CheckFailure::Ours => 3,
+        // No connection is carried to such an address either, so the other addresses decide.
+        CheckFailure::Forbidden => 0,
+        CheckFailure::Hard => 1,
+        CheckFailure::Soft => 2,
+        CheckFailure::OtherServer => 3,
+        CheckFailure::Ours => 4,
     };
     // `max_by_key` returns the last of equal elements. Reversed, that is the first address, which is the one that
     // people know.

@@ -262,7 +262,7 @@ impl ManualCheck {
         match grade_report(report) {
             Ok(Health::Up) if self.check.lag_max().is_some_and(is_behind) => Some(Health::Degraded),
             Ok(condition) => Some(condition),
-            Err(CheckFailure::Ours) => None,
+            Err(CheckFailure::Ours | CheckFailure::Forbidden) => None,
             Err(CheckFailure::Hard | CheckFailure::Soft | CheckFailure::OtherServer) => Some(Health::Down),
         }
     }

@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use evenkeel_cluster::state::StateCell;
 use evenkeel_core::model::{Check, CheckKind, CheckTarget, CommandName, DriverName, NodeId, ResourceUsage};
 use evenkeel_core::probe::{self, ProbeError, ProbePhase, ProbeReport, ProbeSuccess};
 use evenkeel_core::sys::command::{CommandError, Commands, Program};
@@ -36,6 +37,8 @@ pub struct NodeChecker {
     pub commands: Commands,
     /// Resource usage of the processes on this machine.
     pub processes: ProcessMonitor,
+    /// The state of the peer, whose guard decides about each address; `None` outside of a peer.
+    pub state: Option<StateCell>,
 }
 
 /// Source for a peer that cannot query any driver.
@@ -55,6 +58,7 @@ impl From<ClientConfigs> for NodeChecker {
             containers: Arc::new(NoContainerMonitor),
             commands: Commands::default(),
             processes: ProcessMonitor::default(),
+            state: None,
         }
     }
 }
@@ -62,6 +66,14 @@ impl From<ClientConfigs> for NodeChecker {
 impl NodeChecker {
     /// Runs one check of one address.
     pub(super) async fn run_check(&self, target: &CheckTarget, check: &Check) -> ProbeReport {
+        // A command gets the address and connects to it. Only the state of a container needs no connection.
+        if !matches!(check.kind, CheckKind::Docker(_))
+            && let Some(state) = &self.state
+            && let Err(error) = state.load().connection_guard().check(&target.host, target.address)
+        {
+            return ProbeReport::of(Err(ProbeError::Forbidden(error.to_string())), Duration::ZERO);
+        }
+
         match &check.kind {
             // On the heap, so that the task of each other check does not need their memory.
             CheckKind::Docker(driver) => Box::pin(self.check_container(driver, target, check.timeout)).await,

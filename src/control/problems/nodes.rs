@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use evenkeel_cluster::catalog::ManagedState;
-use evenkeel_core::model::{AdminState, RegionName, RunState, Verdict};
+use evenkeel_core::model::{AdminState, PeerId, RegionName, RunState, Verdict};
 use evenkeel_core::report::format_count;
+use evenkeel_core::view::observers::ObservedNode;
 use evenkeel_core::view::{NodeView, PoolView, View};
 
 use super::address_name::format_address_name;
@@ -41,7 +42,15 @@ pub fn node_problems(view: &View, pool: &PoolView, managed: &ManagedState, now: 
     let nodes = || pool.nodes.iter().map(|node| &**node);
     let mut problems = Vec::new();
     for (region, down) in by_region(nodes().filter(|node| is_unexpectedly_down(node))) {
-        problems.push(nodes_down(pool, region, &down, |node| view.verdict_reason(pool, node)));
+        let mut problem = nodes_down(pool, region, &down, |node| view.verdict_reason(pool, node));
+        if let Some(peer) = down.iter().find_map(|node| refusing_peer(view, pool, node)) {
+            problem.advice = format!(
+                "Peer {peer} checks only what `carry_to` in its [peer] lists: add the addresses of the nodes and the \
+                 ports of their checks. {}",
+                problem.advice
+            );
+        }
+        problems.push(problem);
     }
     let machines = nodes().filter(|node| node.is_usable()).flat_map(|node| pool.instances.behind(node));
     for (region, down) in by_region(machines.filter(|machine| machine.state.verdict == Verdict::Down)) {
@@ -64,6 +73,17 @@ pub fn node_problems(view: &View, pool: &PoolView, managed: &ManagedState, now: 
     problems.extend(FULL.of(pool, full, limit));
     problems.extend(draining_nodes(pool, managed));
     problems
+}
+
+/// Returns an observer of a node that nobody checks, if `carry_to` may be the reason.
+fn refusing_peer<'v>(view: &'v View, pool: &PoolView, node: &NodeView) -> Option<&'v PeerId> {
+    if node.state.verdict != Verdict::Unknown {
+        return None;
+    }
+
+    let observers = ObservedNode::new(&node.node, pool.pool.observe).observers(view.members());
+    let first = *observers.first()?;
+    observers.iter().all(|peer| view.members().is_guarded(&peer.id)).then_some(&first.id)
 }
 
 fn by_region<'v>(nodes: impl Iterator<Item = &'v NodeView>) -> BTreeMap<Option<&'v RegionName>, Vec<&'v NodeView>> {

@@ -6,6 +6,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use evenkeel_cluster::guard::ConnectionGuard;
 use evenkeel_core::model::{AddressKind, Cidr, Host, HostPattern, unwrap_embedded_ipv4};
 use evenkeel_core::route::matches_pattern;
 use evenkeel_core::settings::{ListOf, SettingType, Text, section};
@@ -113,6 +114,18 @@ impl AllowedTargets {
             (AddressKind::Private, AddressOrigin::PublicName) => Err(ForbiddenAddressError::PrivateOfPublicName(ip)),
             (kind, _) => Err(ForbiddenAddressError::Kind(ip, kind)),
         }
+    }
+
+    /// Checks that a target is on the internet, or in a network that the owner of this peer has opened.
+    pub(super) fn check_with_guard(&self, address: SocketAddr, guard: &ConnectionGuard) -> Result<(), String> {
+        let ip = unwrap_embedded_ipv4(address.ip());
+        // With IPv6, the machines of a home network have public addresses too.
+        let is_on_internet = ip.is_ipv4() && AddressKind::from_ip(ip) == AddressKind::Public;
+        if is_on_internet || self.networks.iter().any(|network| network.contains(ip)) {
+            return Ok(());
+        }
+
+        guard.check(&Host::Ip(address.ip()), address).map_err(|error| error.to_string())
     }
 
     /// Checks that a measurement may connect to this address of the host `server`. `listens` has the addresses at which

@@ -57,7 +57,7 @@ pub fn speed_test_child(
     setup: SpeedSetup,
     messages: mpsc::Receiver<ReceivedMessage>,
 ) -> (SpeedHandle, ChildSpec) {
-    setup.guard_measurements();
+    setup.guard_measurements(catalog.context().state.clone());
     let inbox = Inbox::default().with(messages, part::SpeedEvent::Message);
     let handle = SpeedHandle::new(catalog.clone(), inbox.add_queue(OPERATIONS_WAITING_MAX, part::SpeedEvent::Request));
     (handle.clone(), ChildSpec::part::<part::SpeedTests>(catalog.context(), (handle, setup), inbox))

@@ -25,6 +25,8 @@ pub struct Members {
     transient: BTreeSet<PeerId>,
     /// Those of them whose region has an ordinary peer.
     off_duty: BTreeSet<PeerId>,
+    /// The peers that check only the addresses in their `carry_to`.
+    guarded: BTreeSet<PeerId>,
 }
 
 impl Members {
@@ -44,7 +46,14 @@ impl Members {
         sorted.truncate(PEERS_MAX - 1);
         let at = sorted.partition_point(|member| member.id < own.id);
         sorted.insert(at, own);
-        Self { sorted, own: at, left_out, transient: BTreeSet::new(), off_duty: BTreeSet::new() }
+        Self {
+            sorted,
+            own: at,
+            left_out,
+            transient: BTreeSet::new(),
+            off_duty: BTreeSet::new(),
+            guarded: BTreeSet::new(),
+        }
     }
 
     /// Marks the peers that have no data folder.
@@ -55,6 +64,17 @@ impl Members {
         let off_duty = self.iter().filter(|of| self.transient.contains(&of.id) && served.contains(&of.region));
         self.off_duty = off_duty.map(|member| member.id.clone()).collect();
         self
+    }
+
+    /// Marks the peers that check only the addresses in their `carry_to`.
+    #[must_use]
+    pub fn with_guarded(self, guarded: BTreeSet<PeerId>) -> Self {
+        Self { guarded, ..self }
+    }
+
+    /// Returns whether a peer may refuse to check a node. Other peers do not know which ones, so they never rely on it.
+    pub fn is_guarded(&self, id: &PeerId) -> bool {
+        self.guarded.contains(id)
     }
 
     /// Returns the living peers that have a data folder, sorted by id.

@@ -86,6 +86,9 @@ pub enum ProbeError {
     /// used. This says nothing about the node.
     #[error("not checked: {0}")]
     Own(String),
+    /// The settings of this peer do not permit the address. This says nothing about the node.
+    #[error("not checked: {0}")]
+    Forbidden(String),
 }
 
 impl ProbeError {
@@ -101,7 +104,7 @@ impl ProbeError {
 
     /// Returns whether this peer is the cause of the failed check, and not the node.
     pub fn is_own(&self) -> bool {
-        matches!(self, Self::Own(_))
+        matches!(self, Self::Own(_) | Self::Forbidden(_))
     }
 
     /// Converts the error of a connection that could not be opened, without regard to its address.

@@ -49,33 +49,40 @@ impl ObservedNode {
     /// Up to [`ALL_MAX`] candidates all observe it. Of more, the three with the highest rendezvous hash do (Thaler and
     /// Ravishankar 1998): when one dies, one other replaces it, and the observers of all other nodes stay the same.
     /// Every peer observes its own Unix socket.
+    ///
+    /// Guarded candidates observe the node in addition, and take no place of another peer.
     pub fn observers<'m>(&self, members: &'m Members) -> Vec<&'m Member> {
         if self.is_local || self.observe == ObserverPolicy::Everywhere {
             return self.peers_in_scope(members).collect();
         }
         let region = self.region.as_ref().unwrap_or(&members.own().region);
         let mut near: Vec<&Member> = self.peers_in_scope(members).filter(|member| member.region == *region).collect();
-        if near.is_empty() {
+        if near.iter().all(|member| members.is_guarded(&member.id)) {
             near = self.peers_in_scope(members).collect();
         }
+
+        let guarded: Vec<&Member> = near.extract_if(.., |member| members.is_guarded(&member.id)).collect();
         if near.len() > ALL_MAX {
             let rank = |member: &&Member| (Reverse(observer_rank(self.key, &member.id)), member.id.clone());
             near.select_nth_unstable_by_key(CHOSEN - 1, rank);
             near.truncate(CHOSEN);
-            near.sort_unstable_by(|a, b| a.id.cmp(&b.id));
         }
+
+        near.extend(guarded);
+        near.sort_unstable_by(|a, b| a.id.cmp(&b.id));
         near
     }
 
     /// Returns the one peer that performs tasks for this node that must be done only once: the highest-ranked peer in
-    /// its region, or of all peers if none is alive there. The result is the same at every peer.
+    /// its region, or of all peers if none is alive there. Guarded peers come last. The result is the same at every
+    /// peer.
     pub fn responsible_peer<'m>(&self, members: &'m Members) -> &'m Member {
         let region = self.region.as_ref().unwrap_or(members.default_node_region());
-        let first = |near: bool| {
-            let able = self.peers_in_scope(members).filter(|member| !near || member.region == *region);
-            able.max_by_key(|member| (observer_rank(self.key, &member.id), Reverse(&member.id)))
-        };
-        first(true).or_else(|| first(false)).unwrap_or(members.own())
+        let best = self.peers_in_scope(members).max_by_key(|member| {
+            let is_unguarded = !members.is_guarded(&member.id);
+            (is_unguarded, member.region == *region, observer_rank(self.key, &member.id), Reverse(&member.id))
+        });
+        best.unwrap_or(members.own())
     }
 
     fn peers_in_scope<'m>(&self, members: &'m Members) -> impl Iterator<Item = &'m Member> {
@@ -128,6 +135,24 @@ mod tests {
 
     fn ids(members: &Members, node: &ObservedNode) -> Vec<String> {
         node.observers(members).iter().map(|member| member.id.to_string()).collect()
+    }
+
+    #[test]
+    fn a_guarded_peer_takes_no_place_of_another_observer() {
+        let at_home = node("nas", Some("home"));
+        let guarded = || ["attic".parse().unwrap()].into();
+
+        let two = members(&["attic@home".to_owned(), "vps@eu".to_owned()]).with_guarded(guarded());
+        assert_eq!(ids(&two, &at_home), ["attic", "vps"]);
+        assert_eq!(at_home.responsible_peer(&two).id.as_str(), "vps");
+        let private = ObservedNode { scope: NodeScope::Region, ..at_home };
+        assert_eq!(ids(&two, &private), ["attic"]);
+
+        let many = members(&[vec!["attic".to_owned()], cluster(8)].concat()).with_guarded(guarded());
+        for number in 0..20 {
+            let node = node(&format!("web-{number}"), None);
+            assert_eq!(ids(&many, &node)[1..], ids(&members(&cluster(8)), &node));
+        }
     }
 
     #[test]

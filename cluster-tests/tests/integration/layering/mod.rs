@@ -25,7 +25,7 @@ const LAYERS: &[(u8, &[&str])] = &[
     (9, &["containers"]),
     (8, &["failover", "health"]),
     (7, &["carry", "drains", "history", "problems", "rebalance", "saved", "secrets", "view_part"]),
-    (CLUSTER, &["catalog", "context", "election", "gossip", "part", "state", "supervise"]),
+    (CLUSTER, &["catalog", "context", "election", "gossip", "guard", "part", "state", "supervise"]),
     (5, &["driver", "link"]),
     (4, &["login", "probe", "readiness", "view"]),
     (3, &["balance", "http_client", "rate_limit", "report", "route"]),

@@ -22,6 +22,7 @@ use super::path::Path;
 use super::targets::{Target, Targets, find_targets};
 use super::*;
 use crate::catalog::Discovered;
+use crate::guard::CarryRule;
 use crate::link::TrustSource;
 use crate::wire::PathEnd;
 
@@ -37,7 +38,7 @@ fn trust(cluster: &str) -> TrustSource {
 
 fn process(own: PathEnd, port: u16, trust: TrustSource) -> Paths {
     let listen = (Ipv4Addr::LOCALHOST, port).into();
-    Paths::new(PathSettings { cluster: "prod".parse().unwrap(), own, listen, threads: 1 }, trust, Vec::new())
+    Paths::new(PathSettings { cluster: "prod".parse().unwrap(), own, listen, threads: 1 }, trust)
 }
 
 fn key() -> NodeKey {
@@ -46,7 +47,10 @@ fn key() -> NodeKey {
 
 fn targets(address: SocketAddr) -> Targets {
     let (host, live) = (Host::Ip(address.ip()), Arc::default());
-    Targets::from([(key(), Target { host, addresses: vec![address], takes_turns: false, works: true, live })])
+    Targets::from([(
+        key(),
+        Target { host, addresses: vec![address], takes_turns: false, works: true, is_own: true, live },
+    )])
 }
 
 /// Waits for a path on which the entry has an offer of this incarnation of its carrier.
@@ -90,6 +94,26 @@ async fn assert_echo(stream: &mut Box<dyn CarriedStream>) {
     let mut echo = [0; 5];
     timeout(LIMIT, stream.read_exact(&mut echo)).await.unwrap().unwrap();
     assert_eq!(&echo, b"hello");
+}
+
+#[tokio::test]
+async fn a_connection_outlives_its_node_in_the_catalog_but_not_its_permission() {
+    let node = echo_node().await;
+    let (_entry, carrier, path) = connect(node).await;
+    let mut by_rule = targets(node);
+    by_rule.get_mut(&key()).unwrap().is_own = false;
+    carrier.set_rules(&[CarryRule::Range(node.ip().into())]);
+    carrier.set_targets(by_rule);
+    let (status, mut stream) = open(&path, key());
+    assert_echo(&mut stream).await;
+
+    carrier.set_targets(Targets::new());
+    carrier.set_rules(&[CarryRule::Ports(node.ip().into(), node.port()..=node.port())]);
+    assert_echo(&mut stream).await;
+
+    carrier.set_rules(&[]);
+    assert!(timeout(LIMIT, stream.read_u8()).await.unwrap().is_err());
+    assert_eq!(status.refusal.get(), None, "after a refusal, the entry would send a request again");
 }
 
 #[tokio::test]
@@ -230,6 +254,10 @@ fn special_addresses_and_sockets_have_to_be_named() {
         ("10.3.0.0/16", "10.3.0.7:80", true),
         ("10.3.0.0/16", "10.4.0.7:80", false),
         ("10.3.0.0/16", "[::ffff:10.3.0.7]:80", true),
+        ("10.3.0.7:80", "10.3.0.7:80", true),
+        ("10.3.0.7:80", "10.3.0.7:22", false),
+        ("[fd00::/64]:80-90", "[fd00::7]:90", true),
+        ("0.0.0.0/0:80", "127.0.0.1:80", false),
         ("0.0.0.0/0", "192.0.2.1:80", true),
         ("0.0.0.0/0", "127.0.0.1:80", false),
         ("0.0.0.0/0", "0.0.0.0:80", false),
@@ -250,7 +278,7 @@ fn special_addresses_and_sockets_have_to_be_named() {
     ] {
         let (parsed, node) =
             ((CarryRule::SETTING.parse)(rule).unwrap(), (NodeAddress::SETTING.parse)(address).unwrap());
-        assert_eq!(parsed.permits(&node.host, node.literal().unwrap().ip()), expected, "{rule} {address}");
+        assert_eq!(parsed.permits(&node.host, node.literal().unwrap()), expected, "{rule} {address}");
     }
 }
 

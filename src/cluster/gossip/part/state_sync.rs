@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use chitchat::ChitchatId;
-use evenkeel_core::model::{Member, Members, PeerState};
+use evenkeel_core::model::{Member, Members, PeerId, PeerState};
 use evenkeel_core::view::Event;
 
 use super::super::peer_info::PeerRow;
@@ -77,6 +77,22 @@ impl Gossip {
         unsent.is_empty()
     }
 
+    /// Returns the peers that check only the addresses in their `carry_to`.
+    fn guarded_peers(&self, others: &[PeerRow]) -> BTreeSet<PeerId> {
+        let mut guarded = BTreeSet::new();
+        if self.context.state.load().report.carry_policy.guards_checks {
+            guarded.insert(self.context.own.id.clone());
+        }
+
+        for row in others {
+            let facts = self.memory.reader.peer_facts(&row.id);
+            if facts.description().is_some_and(|description| description.guards_checks) {
+                guarded.insert(row.id.clone());
+            }
+        }
+        guarded
+    }
+
     /// Publishes the list of peers and the living members. `is_changed`: more than heartbeats has changed.
     fn publish_peers(&self, is_changed: bool) {
         let rows: Vec<PeerRow> = self
@@ -106,6 +122,7 @@ impl Gossip {
             })
             .collect();
         let members = living_members(self.context.own.clone(), self.setup.settings.setup.is_transient, &rows);
+        let members = members.with_guarded(self.guarded_peers(&rows));
         self.context.state.update_and_wake_if(|state| {
             state.levels = Arc::new(state.levels.updated(&rows, state.election.electors.as_ref()));
             state.peers = Arc::new(rows);

@@ -347,6 +347,7 @@ impl HealthMonitor {
         };
         match check_result.finding.result {
             Err(CheckFailure::Ours) => {}
+            Err(CheckFailure::Forbidden) => checked.record_first_result(),
             // The peer that sent the hint has told the other peers too.
             _ if is_news && !reason.hint && !self.members.is_alone() => {
                 self.hints.add_hint(index, false, now);

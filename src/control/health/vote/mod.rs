@@ -24,6 +24,8 @@ const FAST_FOR: Duration = Duration::from_secs(60);
 /// Interval of checks of a node that has been down for longer. Two fast checks follow the first good one, so a node
 /// gets requests within a second of its return, however long it was down.
 const DOWN: Duration = Duration::from_millis(500);
+/// Interval at which a check that is not permitted looks for a new permission. That opens no connection.
+const FORBIDDEN: Duration = Duration::from_secs(2);
 /// Interval of checks while the results contradict the vote, and after a check that says nothing about the node.
 const CHANGING: Duration = Duration::from_secs(1);
 /// Time for connecting from which on the first attempt has failed: a lost packet is sent again after one second (RFC
@@ -71,6 +73,8 @@ pub(super) enum CheckFailure {
     OtherServer,
     /// The check did not run, or its result is not reliable. It says nothing about the node.
     Ours,
+    /// The settings of this peer do not permit the check, so the peer has no vote.
+    Forbidden,
 }
 
 /// Change of a suspicion by the result of a check.
@@ -140,6 +144,8 @@ pub(super) struct CheckState {
     is_cut_off: bool,
     /// True if the last check revealed nothing about the node.
     inconclusive: bool,
+    /// True if the settings of this peer did not permit the last check.
+    is_forbidden: bool,
     /// True if the regular checks already have a random offset within the interval.
     spread: bool,
     /// Time since which the pool of a database has had no primary, so that this server may be promoted; `None`: no
@@ -176,6 +182,7 @@ impl CheckState {
             suspected: None,
             is_cut_off: false,
             inconclusive: false,
+            is_forbidden: false,
             spread: false,
             candidate_since: None,
         }
@@ -328,8 +335,14 @@ impl CheckState {
         self.last_result.clone_from(&finding.text);
         self.is_cut_off |= self.is_suspected() && finding.connect.is_none_or(|time| time >= RECONNECTED);
         self.inconclusive = finding.result == Err(CheckFailure::Ours);
+        self.is_forbidden = finding.result == Err(CheckFailure::Forbidden);
         let raised = match finding.result {
             Err(CheckFailure::Ours) => return None,
+            Err(CheckFailure::Forbidden) => {
+                self.withdraw_vote();
+                // No check of this peer could ever end a suspicion, so the votes of the others decide.
+                return self.suspected.take().map(|_| SuspicionChange::Disproved);
+            }
             Ok(condition) => {
                 self.usage = finding.usage;
                 let grade = self.update_replication(finding.replication, now).unwrap_or(condition);
@@ -413,6 +426,16 @@ impl CheckState {
         let replication = self.lag.lower_reported_lag(reported?, now);
         self.replication = Some(replication);
         self.lag_max.filter(|most| replication_lag::exceeds_lag(replication, *most)).map(|_| Health::Degraded)
+    }
+
+    /// Forgets the results of earlier checks, which nothing would renew.
+    fn withdraw_vote(&mut self) {
+        self.vote = None;
+        self.streak = 0;
+        self.down_since = None;
+        self.latency = None;
+        self.replication = None;
+        self.usage = ResourceUsage::default();
     }
 
     fn apply_success(&mut self, grade: Health, connect: Option<Duration>) {
@@ -507,6 +530,9 @@ impl CheckState {
     fn check_interval(&self, now: Instant) -> Option<Duration> {
         if !self.observing && !self.is_suspected() {
             return None;
+        }
+        if self.is_forbidden {
+            return Some(FORBIDDEN.min(self.interval));
         }
         if self.inconclusive {
             return Some(CHANGING.min(self.interval));

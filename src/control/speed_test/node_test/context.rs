@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use evenkeel_cluster::guard::ConnectionGuard;
 use evenkeel_core::model::{Host, NodeId, Transport};
 use evenkeel_core::sys;
 use evenkeel_core::tls::{InnerProtocol, NodeTls};
@@ -25,6 +26,8 @@ pub(crate) struct NodeTestContext {
     pub tls: Arc<NodeTls>,
     /// Addresses that speed tests may reach beyond the public internet.
     pub allowed: Arc<AllowedTargets>,
+    /// The limits that `carry_to` sets.
+    pub guard: ConnectionGuard,
     /// Addresses at which this peer listens.
     pub own: Vec<SocketAddr>,
     /// Function that measures from inside the container of a node.
@@ -35,7 +38,13 @@ impl NodeTestContext {
     /// Checks that the speed test may connect to this address.
     pub(super) fn check_address(&self, address: SocketAddr, purpose: AddressOrigin) -> Result<(), String> {
         let is_own = |target| self.own.iter().any(|own| reaches_listener(target, *own, sys::is_local_address));
-        self.allowed.check_address(address, purpose, is_own).map_err(|refused| refused.to_string())
+        self.allowed.check_address(address, purpose, is_own).map_err(|refused| refused.to_string())?;
+
+        if purpose == AddressOrigin::Node {
+            // The guard has seen the nodes before the test began.
+            return Ok(());
+        }
+        self.allowed.check_with_guard(address, &self.guard)
     }
 
     /// Returns the TLS parameters for a connection to this host; `None`: without TLS.

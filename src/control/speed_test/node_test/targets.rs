@@ -64,6 +64,9 @@ impl ResolvedTargets<'_> {
 mod tests {
     use std::sync::{Arc, Mutex};
 
+    use evenkeel_cluster::catalog::AppliedCatalog;
+    use evenkeel_cluster::state::StateCell;
+    use evenkeel_core::model::Member;
     use evenkeel_core::tls::{ClientConfigs, NodeTls};
     use evenkeel_testing::start_name_server;
 
@@ -75,7 +78,9 @@ mod tests {
         let tls = NodeTls::from(ClientConfigs::trusting([]).unwrap());
         let inside: Arc<ContainerMeasurer> =
             Arc::new(|_, _| Box::pin(async { Err("there is no container".to_owned()) }));
-        NodeTestContext { tls: Arc::new(tls), allowed: Arc::new(allowed), own: Vec::new(), inside }
+        let own = Member { id: "ams-1".parse().unwrap(), region: "eu".parse().unwrap() };
+        let guard = StateCell::new(own, AppliedCatalog::default()).load().connection_guard();
+        NodeTestContext { tls: Arc::new(tls), guard, allowed: Arc::new(allowed), own: Vec::new(), inside }
     }
 
     #[tokio::test]

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use evenkeel_cluster::guard::ConnectionGuard;
 use evenkeel_cluster::link::{Channel, MessageTarget, ReceivedMessage};
 use evenkeel_cluster::part::catch_panic;
 use evenkeel_cluster::wire::SpeedMessage;
@@ -43,6 +44,14 @@ pub(super) struct RunningTest {
     receipts: mpsc::Sender<PartReceipt>,
 }
 
+/// Leaves out the nodes to which this peer may not connect. A test of such a node does not run, so it has no result
+/// that could count against the node.
+fn permitted_plan(mut plan: NodeTestPlan, guard: &ConnectionGuard) -> Result<NodeTestPlan, String> {
+    guard.check(&plan.node.address.host, plan.node.at).map_err(|error| error.to_string())?;
+    plan.other_nodes.retain(|node| guard.check(&node.address.host, node.at).is_ok());
+    Ok(plan)
+}
+
 impl SpeedTests {
     /// Starts a speed test for which the leader has granted a slot.
     pub(super) fn start_test(&mut self, request: TestRequest, slot: (Term, u64), until: Instant, step: &mut SpeedStep) {
@@ -55,7 +64,10 @@ impl SpeedTests {
                 let planned = plan_node_test(&self.context.view.load(), node, id, size, &own);
                 placement = planned.as_ref().ok().map(|(_, placement)| *placement);
                 let context = self.node_test_context();
-                step.spawn(measure(async move { measure_node(planned?.0, context, progress_sender, stop).await }));
+                step.spawn(measure(async move {
+                    let plan = permitted_plan(planned?.0, &context.guard)?;
+                    measure_node(plan, context, progress_sender, stop).await
+                }));
             }
             TestTarget::Peer(to) => {
                 let member = step.state.members.others().find(|member| member.id == *to);
@@ -81,6 +93,7 @@ impl SpeedTests {
         NodeTestContext {
             tls: self.setup.tls.load(),
             allowed: Arc::new(self.setup.settings.borrow().allowed.clone()),
+            guard: self.context.state.load().connection_guard(),
             own: (self.setup.listens)(),
             inside: Arc::new(move |node, measure| Box::pin(containers.clone().measure_inside(node, measure))),
         }

@@ -101,6 +101,8 @@ pub(super) struct NearbyObservers {
     by_region: HashMap<RegionName, ObserverSet>,
     /// The slot of each observer, for nodes that only one peer reaches.
     by_peer: HashMap<PeerId, usize>,
+    /// The regions in which only guarded peers check nodes. The peers of other regions check there too.
+    guarded_regions: Vec<RegionName>,
     own: RegionName,
 }
 
@@ -114,19 +116,29 @@ impl NearbyObservers {
                 *slots = observers.find(&member.id).map_or(*slots, |slot| slots.with(slot));
             }
         }
+
+        let mut guarded_regions: Vec<RegionName> = by_region.keys().cloned().collect();
+        for member in members.iter() {
+            if members.is_on_duty(&member.id) && !members.is_guarded(&member.id) {
+                guarded_regions.retain(|region| *region != member.region);
+            }
+        }
+
         let by_peer = members.iter().filter_map(|member| Some((member.id.clone(), observers.find(&member.id)?)));
-        Self { by_region, by_peer: by_peer.collect(), own }
+        Self { by_region, by_peer: by_peer.collect(), guarded_regions, own }
     }
 
     pub(super) fn observers_of(&self, node: &Node, observe: ObserverPolicy) -> ObserverSet {
         if node.is_local() {
             return ObserverSet::default().with(OWN);
         }
-        let in_region = || self.by_region.get(node.region.as_ref().unwrap_or(&self.own)).copied();
+        let region = node.region.as_ref().unwrap_or(&self.own);
+        let in_region = || self.by_region.get(region).copied();
         match &node.scope {
             NodeScope::Peer(id) => self.by_peer.get(id).into_iter().copied().collect(),
             NodeScope::Region if node.is_carried => in_region().unwrap_or_default(),
             NodeScope::Cluster if observe == ObserverPolicy::Everywhere => ObserverSet::ALL,
+            NodeScope::Cluster if self.guarded_regions.contains(region) => ObserverSet::ALL,
             _ if self.by_region.is_empty() => ObserverSet::ALL,
             _ => in_region().unwrap_or(ObserverSet::ALL),
         }
