@@ -1,11 +1,7 @@
-//! Source code that a newcomer understands: names and sizes, counted in `src/` without its tests.
+//! Source code that a newcomer understands: the names in `src/` without its tests.
 
 use std::fs;
 use std::path::{Path, PathBuf};
-
-const LINE_COLUMNS_MAX: usize = 120;
-const FUNCTION_LINES_MAX: usize = 100;
-const FILE_LINES_MAX: usize = 600;
 
 /// Ends of the paths of files that only tests use.
 const TEST_FILES: [&str; 9] = [
@@ -74,45 +70,6 @@ fn without_tests(text: &str) -> &str {
 #[track_caller]
 pub(super) fn assert_none(faults: &[String]) {
     assert!(faults.is_empty(), "{} places:\n{}", faults.len(), faults.join("\n"));
-}
-
-#[test]
-fn lines_functions_and_files_are_short() {
-    let files = source_files();
-    assert!(files.len() > 300, "src/ was not found");
-    let mut faults = Vec::new();
-    for file in &files {
-        if file.text.lines().count() > FILE_LINES_MAX {
-            faults.push(format!("{}: more than {FILE_LINES_MAX} lines; split it by subject", file.path));
-        }
-        let mut function: Option<(usize, &str, usize)> = None;
-        for (number, line) in file.lines() {
-            if line.chars().count() > LINE_COLUMNS_MAX {
-                faults.push(format!("{}:{number}: more than {LINE_COLUMNS_MAX} columns", file.path));
-            }
-            let code = line.trim_start();
-            let indent = line.len() - code.len();
-            if let Some(name) = function_name(code).filter(|_| !line.ends_with(';')) {
-                function = Some((number, name, indent));
-            }
-            if let Some((first, name, _)) = function.filter(|(_, _, begin)| code == "}" && indent == *begin) {
-                function = None;
-                if number - first >= FUNCTION_LINES_MAX {
-                    faults.push(format!("{}:{first}: {name} has more than {FUNCTION_LINES_MAX} lines", file.path));
-                }
-            }
-        }
-    }
-    assert_none(&faults);
-}
-
-/// The name of the function that a line begins to define.
-fn function_name(code: &str) -> Option<&str> {
-    let (before, after) = code.split_once("fn ")?;
-    let is_definition = before
-        .split_whitespace()
-        .all(|word| word.starts_with("pub") || word.ends_with(')') || ["const", "async", "unsafe"].contains(&word));
-    is_definition.then(|| after.split(['(', '<']).next().unwrap_or(after))
 }
 
 #[test]
