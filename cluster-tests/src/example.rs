@@ -129,6 +129,14 @@ impl Example {
         self
     }
 
+    /// Lets the site of the example, if it has one, also serve the host `test`, which the clients of tests send.
+    pub fn with_test_host(mut self) -> Self {
+        for host in ["shop.example.com", "telemetry.example.com"] {
+            self.text = self.text.replace(&format!("host = {host:?}"), &format!("host = [{host:?}, \"test\"]"));
+        }
+        self
+    }
+
     /// Replaces the address of a node everywhere.
     #[track_caller]
     pub fn node(mut self, address: &str, replacement: SocketAddr) -> Self {

@@ -50,7 +50,7 @@ fn checks_and_speed_tests_stay_within_carry_to_and_follow_its_changes() {
     home.wait_for_first_commit();
 
     let refusal = format!("{} is not in carry_to of peer attic", camera.address());
-    for command in [["health-check", "--node", "camera"].as_slice(), &["speed-test", "run", "camera"]] {
+    for command in [["check-node", "camera"].as_slice(), &["speed-test", "run", "camera"]] {
         let printed = run(&home, command);
         assert!(printed.contains(&refusal), "{printed}");
     }

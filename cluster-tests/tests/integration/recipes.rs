@@ -407,7 +407,7 @@ fn haproxy_app_with_api_redirects_to_https_and_selects_the_backend() {
 #[ignore = "system: needs python3"]
 fn nginx_web_app_redirects_compresses_and_keeps_clients_sticky() {
     let mut apps = WebApp::start_each(["a", "b", "c", "d"]);
-    let mut example = Example::of("nginx-web-app.toml");
+    let mut example = Example::of("nginx-web-app.toml").with_test_host();
     for (at, app) in apps.iter().enumerate() {
         example = example.node(&format!("10.0.1.{}:8000", at + 1), app.address());
     }
@@ -416,7 +416,7 @@ fn nginx_web_app_redirects_compresses_and_keeps_clients_sticky() {
         fs::write(machine.path("/var/www/shop").join(folder).join("a.txt"), folder).unwrap();
     }
     let redirect = RawClient::connect(peer.listener("http")).get("/jobs?id=7");
-    assert_eq!((redirect.status, redirect.field("location")), (301, Some("https://test/jobs?id=7")));
+    assert_eq!((redirect.status, redirect.field("location")), (308, Some("https://test/jobs?id=7")));
 
     let tls = machine.authority.client("shop.example.com");
     let connect = || RawClient::connect_tls(peer.listener("https"), &tls);
@@ -490,18 +490,19 @@ fn haproxy_web_app_keeps_sessions_by_cookie_and_has_error_pages() {
     let socket = folder.path().join("log");
     let syslog = UnixDatagram::bind(&socket).unwrap();
     syslog.set_read_timeout(Some(SILENCE_MAX)).unwrap();
-    let mut example =
-        Example::of("haproxy-web-app.toml").put("\"syslog\"", &format!("\"syslog:unix:{}\"", socket.display()));
+    let mut example = Example::of("haproxy-web-app.toml")
+        .with_test_host()
+        .put("\"syslog\"", &format!("\"syslog:unix:{}\"", socket.display()));
     for (at, app) in apps.iter().enumerate() {
         example = example.node(&format!("10.0.1.{}:8000", at + 1), app.address());
     }
     let example = example.node("10.0.2.1:80", one.address()).node("10.0.2.2:80", two.address());
     let Running { peer, machine } = example.start();
     let redirect = RawClient::connect(peer.listener("http")).get("/jobs?id=7");
-    assert_eq!((redirect.status, redirect.field("location")), (301, Some("https://test/jobs?id=7")));
+    assert_eq!((redirect.status, redirect.field("location")), (308, Some("https://test/jobs?id=7")));
     let mut line = [0; 2048];
     let length = syslog.recv(&mut line).expect("a log message");
-    assert!(String::from_utf8_lossy(&line[..length]).contains("\"status\":301"));
+    assert!(String::from_utf8_lossy(&line[..length]).contains("\"status\":308"));
 
     let tls = machine.authority.client("shop.example.com");
     let connect = || RawClient::connect_tls(peer.listener("https"), &tls);
@@ -544,10 +545,10 @@ fn haproxy_web_app_keeps_sessions_by_cookie_and_has_error_pages() {
 #[ignore = "system: needs python3"]
 fn aws_alb_balances_over_targets_and_drains_one() {
     let apps = WebApp::start_each(["a", "b"]);
-    let example = Example::of("aws-alb.toml").node("10.0.1.1:8000", apps[0].address());
+    let example = Example::of("aws-alb.toml").with_test_host().node("10.0.1.1:8000", apps[0].address());
     let Running { peer, machine } = example.node("10.0.1.2:8000", apps[1].address()).start();
     let redirect = RawClient::connect(peer.listener("http")).get("/a?b=c");
-    assert_eq!((redirect.status, redirect.field("location")), (301, Some("https://test/a?b=c")));
+    assert_eq!((redirect.status, redirect.field("location")), (308, Some("https://test/a?b=c")));
     let tls = machine.authority.client("shop.example.com");
     let nodes_used = || -> BTreeSet<String> {
         let connect = || RawClient::connect_tls(peer.listener("https"), &tls);
@@ -556,7 +557,7 @@ fn aws_alb_balances_over_targets_and_drains_one() {
     assert_eq!(nodes_used(), names(&["a", "b"]));
     wait_until("the first catalog", || peer.json("/api/v1/catalog")["source"] == "cluster");
     let api = peer.api().to_string();
-    let id = node_id("shop", apps[0].address());
+    let id = node_id("shop.example.com", apps[0].address());
     let output = evenkeel(&["drain", &id, "--timeout", "60s", "--api", &api], &[]);
     assert!(output.status.success() && output.out.contains("is drained"), "{}{}", output.out, output.err);
     assert_eq!(nodes_used(), names(&["b"]));
@@ -734,6 +735,7 @@ fn kubernetes_ingress_uses_every_pod_of_a_service() {
     let brokers = [&one, &two].map(|broker| (0, 50, broker.address().port(), "pod.test"));
     dns.set_services(&format!("_mqtt._tcp.{service}"), &brokers, 1);
     let example = Example::of("kubernetes-ingress.toml")
+        .with_test_host()
         .put("0.0.0.0:80\"", "127.0.0.1:0\"")
         .put("0.0.0.0:1883", "127.0.0.1:0")
         .put("local:8080", &format!("local:{port}"));

@@ -70,7 +70,7 @@ fn read_log(file: &Path) -> Vec<String> {
 
 /// Starts a peer with an example, without its rate limits.
 fn start(name: &str, apps: &[WebApp; 3]) -> Running {
-    let mut example = Example::of(name);
+    let mut example = Example::of(name).with_test_host();
     for address in example.addresses() {
         // All servers of one kind are the same app, so that its name does not depend on the balancing.
         let kind = match address.rsplit(':').next() {

@@ -34,11 +34,10 @@ const CONTINUING: [(&str, &str); 9] = [
 const WITH_SITES_ONLY: [&str; 6] = ["start.md", "cluster.md", "cluster-changes.md", "sites.md", "https.md", "login.md"];
 
 /// The beginnings of commands that are not run, each with the reason.
-const NOT_RUN: [(&str, &str); 9] = [
+const NOT_RUN: [(&str, &str); 8] = [
     ("evenkeel deploy", "it needs machines with an app; `every_day/` has it"),
     ("evenkeel restore", "it needs the backup of another cluster; `packages/three_machines.rs` has it"),
     ("evenkeel leave", "it restarts the peer; `membership/` has it"),
-    ("evenkeel drain shop", "its node is in a file of `deploy/examples`, whose test drains it"),
     ("evenkeel certificates check", "it needs an authority and public names"),
     ("evenkeel electors forget", "it needs machines that are lost"),
     ("evenkeel register", "it runs on another machine, until its app ends"),
