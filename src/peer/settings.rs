@@ -1,6 +1,7 @@
 //! The settings with which a peer starts.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -28,7 +29,7 @@ use evenkeel_proxy::ProxySettings;
 use serde_json::{Map, Value};
 
 /// All settings of a peer, validated.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, PartialEq)]
 pub struct PeerSettings {
     /// ID of the peer.
     pub id: PeerId,
@@ -111,6 +112,13 @@ impl ClusterSettings {
     pub fn traffic_address(&self) -> SocketAddr {
         let next = self.listen.port().checked_add(1).filter(|_| self.listen.port() != 0);
         SocketAddr::new(self.listen.ip(), self.traffic_port.or(next).unwrap_or(0))
+    }
+}
+
+/// Leaves out most settings, because the document of the catalog has passwords.
+impl fmt::Debug for PeerSettings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PeerSettings").field("id", &self.id).field("region", &self.region).finish_non_exhaustive()
     }
 }
 
