@@ -21,6 +21,8 @@ mod missing_pools;
 mod opening;
 mod parts;
 mod paths;
+#[cfg(test)]
+mod released;
 mod released_peer;
 mod reload;
 pub(crate) mod requests;

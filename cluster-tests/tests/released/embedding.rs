@@ -39,6 +39,22 @@ mod embed_peer_2723688d;
 #[path = "2723688d/mqtt_brokers.rs"]
 mod mqtt_brokers_2723688d;
 
+#[allow(dead_code, reason = "nothing calls its main function")]
+#[path = "e8904392/cluster_in_one_process.rs"]
+mod cluster_in_one_process_e8904392;
+#[allow(dead_code, reason = "nothing calls its main function")]
+#[path = "e8904392/first_service.rs"]
+mod first_service_e8904392;
+#[allow(dead_code, reason = "nothing calls its main function")]
+#[path = "e8904392/grpc_client.rs"]
+mod grpc_client_e8904392;
+#[allow(dead_code, reason = "nothing calls its main function")]
+#[path = "e8904392/mqtt_brokers.rs"]
+mod mqtt_brokers_e8904392;
+#[allow(dead_code, reason = "nothing calls its main function")]
+#[path = "e8904392/shop.rs"]
+mod shop_e8904392;
+
 /// Returns the sources of the settings: a file, a variable, a flag, and a data folder.
 fn sources(folder: &Path, file: PathBuf) -> Sources {
     let flags = Flags { id: Some("embedded".to_owned()), ..Flags::default() };

@@ -5,6 +5,7 @@ mod embedding;
 mod error_codes;
 mod exit_codes;
 mod flags;
+mod joined_cluster;
 mod json_output;
 mod metrics;
 mod mixed_shared_state;

@@ -153,7 +153,8 @@ impl<'d> Comparison<'d> {
 
     fn compare_schema(&mut self, at: &str, released: &'d Value, now: &'d Value, sender: Sender) {
         // A name may be empty for settings that the release did not accept: the pool of a listener.
-        let now = if sender == Sender::Peer && now["anyOf"][1]["const"] == "" { &now["anyOf"][0] } else { now };
+        let is_newly_empty = now["anyOf"][1]["const"] == "" && released["anyOf"].is_null();
+        let now = if sender == Sender::Peer && is_newly_empty { &now["anyOf"][0] } else { now };
         if let Some(name) = released["$ref"].as_str() {
             if now["$ref"] != name {
                 self.report(at, &format!("was {} and is {now}", schema_name(name)));
@@ -205,7 +206,10 @@ impl<'d> Comparison<'d> {
     fn compare_alternatives(&mut self, at: &str, released: &'d Value, now: &'d Value, sender: Sender) {
         let (before, after) = (alternatives(released), alternatives(now));
         for &alternative in &before {
-            match after.iter().find(|other| kind(other) == kind(alternative)) {
+            // Objects without a tag differ only in their fields.
+            let of_kind = after.iter().filter(|other| kind(other) == kind(alternative));
+            let required = names(&alternative["required"]);
+            match of_kind.min_by_key(|other| required.difference(&names(&other["required"])).count()) {
                 Some(other) => self.compare_schema(at, alternative, other, sender),
                 // A value that is no longer null does not break clients.
                 None if sender == Sender::Peer && kind(alternative) == "null" => {}

@@ -7,7 +7,7 @@ use cluster_tests::environment::variable;
 use cluster_tests::report;
 
 /// Commits of the releases.
-const RELEASES: [&str; 3] = ["712bda5", "2723688d", "873e26b1"];
+const RELEASES: [&str; 4] = ["712bda5", "2723688d", "873e26b1", "e8904392"];
 /// Variable that names an existing program of a release.
 const BINARY: &str = "EVENKEEL_RELEASED_BINARY";
 

@@ -92,7 +92,7 @@ fn each_new_key_of_the_catalog_declares_its_level() {
     let sections = describe(CatalogParts::read);
     let keys = sections.iter().flat_map(|of| of.keys.iter().map(|key| (format!("{}.{}", of.name, key.name), key)));
     let new = missing_keys(&released);
-    let undeclared = keys.filter(|(name, key)| new.contains(name) && key.level <= Some(CatalogLevel::LOGINS));
+    let undeclared = keys.filter(|(name, key)| new.contains(name) && key.level <= Some(CatalogLevel::V0_2));
     assert_eq!(undeclared.map(|(name, _)| name).collect::<Vec<_>>(), [""; 0], "these keys need `Field::since`");
 }
 

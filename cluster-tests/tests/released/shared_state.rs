@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 pub(super) const LISTENER: &str =
     "[[listener]]\nname = \"https\"\nlisten = \"127.0.0.1:0\"\npool = \"web\"\ntls = {}\n";
 const HOST: &str = "wiki.p1.example.com";
-const PASSWORD: &str = "released password";
+pub(super) const PASSWORD: &str = "released password";
 /// The hash of [`PASSWORD`], made with `openssl passwd -apr1`.
 pub(super) const HASH: &str = "$apr1$/NYLdZ9z$GYOv0JyMkn4cgMYab8/eD.";
 
@@ -107,7 +107,7 @@ fn lists(peer: &Peer) -> Value {
 }
 
 /// Sends a request over HTTPS, as a client that trusts only `root`.
-fn send(peer: &Peer, root: &str, line: &str, fields: &str, body: &str) -> Response {
+pub(super) fn send(peer: &Peer, root: &str, line: &str, fields: &str, body: &str) -> Response {
     let request = format!("{line} HTTP/1.1\r\nHost: {HOST}\r\n{fields}Content-Length: {}\r\n\r\n{body}", body.len());
     let mut client = RawClient::connect_tls(peer.listener("https"), &TlsClient::trusting(root, HOST));
     client.request(request).expect("the peer responds")

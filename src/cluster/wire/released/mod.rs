@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use evenkeel_core::model::{
     ClusterId, DrainProgress, DrainStatus, Electors, ElectorsHash, EntryHeader, EntryId, MinElectionTimeout, NodeId,
-    PeerId, Revision, Term, ValueHash,
+    NodeKey, PeerId, Revision, Term, ValueHash,
 };
 use evenkeel_testing::{Sample, check};
 
 use crate::wire::{
     AdvertisedAddress, BallotMemory, ElectionMessage, ElectorStatus, ElectorsChange, FailureHint, Hello, HelloResponse,
-    Message, Query, QueryResponse, RejectReason, SilenceHint, SpeedMessage, VotePhase, VoteResult,
+    Message, PathEnd, PathMessage, Query, QueryResponse, RejectReason, SilenceHint, SpeedMessage, VotePhase,
+    VoteResult,
 };
 
 fn peer(id: &str) -> PeerId {
@@ -163,6 +164,11 @@ fn queries() -> Vec<Sample> {
         ("addresses", Query::Addresses(json(r#"{"l":12}"#))),
         ("discovery", Query::Discovery(json(r#"{"m":13}"#))),
         ("limits", Query::Limits(vec![1, 0, 0])),
+        ("check_address", Query::CheckAddress(json(r#"{"n":14}"#))),
+        ("relay", Query::Relay { from: peer("ams-1"), to: peer("fra-2"), query: vec![0, 5, 8] }),
+        ("path", Query::Path(json(r#"{"o":15}"#))),
+        ("requests", Query::Requests(json(r#"{"p":16}"#))),
+        ("counters", Query::Counters(json(r#"{"q":17}"#))),
     ];
     let drain =
         DrainStatus { begun: revision(0x12), passed_ms: 0x34, left: DrainProgress { in_flight: 0x56, cut: 0x78 } };
@@ -178,6 +184,21 @@ fn queries() -> Vec<Sample> {
         Sample::bytes(format!("query_answer/{name}"), answer, QueryResponse::encode, QueryResponse::decode)
     };
     queries.into_iter().map(query).chain(answers.into_iter().map(answer)).collect()
+}
+
+fn path_messages() -> Vec<Sample> {
+    let entry = PathEnd { id: peer("ams-1"), incarnation: 0x11 };
+    let carrier = PathEnd { id: peer("fra-2"), incarnation: 0x22 };
+    let offer = [(NodeKey::from_bytes([1, 2, 3, 4, 5, 6]), true), (NodeKey::from_bytes([7; 6]), false)];
+    let messages = [
+        ("path/hello", PathMessage::Hello { entry, carrier }),
+        ("path/offer", PathMessage::Offer(offer.into())),
+        ("path/credit", PathMessage::Credit { stream: 0x11, read: 0x22, limit: 0x3344 }),
+        ("path/broken", PathMessage::Broken { stream: 0x11, after: 0x22 }),
+        ("path/unused", PathMessage::Unused),
+    ];
+
+    messages.map(|(name, message)| Sample::bytes(name, message, PathMessage::encode, PathMessage::decode)).into()
 }
 
 fn others() -> Vec<Sample> {
@@ -208,6 +229,7 @@ fn others() -> Vec<Sample> {
 
 #[test]
 fn messages_are_encoded_like_in_released_versions() {
-    let samples: Vec<Sample> = [hellos(), elections(), queries(), others()].into_iter().flatten().collect();
+    let samples: Vec<Sample> =
+        [hellos(), elections(), queries(), path_messages(), others()].into_iter().flatten().collect();
     check(concat!(env!("CARGO_MANIFEST_DIR"), "/wire/released"), &samples, &[]);
 }

@@ -1,0 +1,24 @@
+//! Compares the JSON of requests between peers, and of the peer's own files, with that of released versions.
+
+use evenkeel_cluster::carry::{PathOutcome, PathRequest};
+use evenkeel_control::failover::AddressCheck;
+use evenkeel_core::telemetry::failed_requests::FailedRequest;
+use evenkeel_testing::{Rewrite, check, rewrite};
+
+use super::requests::{CounterSelection, RequestCounters, RequestFilter};
+use super::saved_electors::SavedElectors;
+
+#[test]
+fn released_requests_and_files_keep_their_keys() {
+    let json: [(&str, Rewrite); 8] = [
+        ("address_check", rewrite::<AddressCheck>),
+        ("path_request", rewrite::<PathRequest>),
+        ("path_outcome", rewrite::<PathOutcome>),
+        ("request_filter", rewrite::<RequestFilter>),
+        ("failed_request", rewrite::<FailedRequest>),
+        ("counter_selection", rewrite::<CounterSelection>),
+        ("counters", rewrite::<RequestCounters>),
+        ("electors", rewrite::<SavedElectors>),
+    ];
+    check(concat!(env!("CARGO_MANIFEST_DIR"), "/src/peer/released"), &[], &json);
+}
