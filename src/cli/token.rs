@@ -51,7 +51,7 @@ pub(super) fn token(args: &TokenArgs) -> Result<(), CliError> {
     let file = &args.file;
     secret_file::create(file, &token).map_err(|error| {
         let if_exists = "Choose another file name, or remove the file if its token is not used.";
-        let message = format_args!("Cannot write {}: {error}", file.display());
+        let message = format!("Cannot write {}: {error}", file.display());
         CliError::new(message, secret_file::hint(&error, if_exists))
     })?;
     let expires = args.expires.as_ref().map(|at| format!("expires = {at:?}\n")).unwrap_or_default();

@@ -77,8 +77,9 @@ fn a_shift_sends_no_request_to_nodes_that_this_peer_cannot_reach() {
     let observation = Observation { vote: Some(Health::Up), ..Observation::default() };
     view = after(&view, Event::Observed { node: key("c"), observation }, sys::now());
     let (first, mut retry) = (AttemptedNodes::default(), AttemptedNodes::default());
+    let b = id("b");
     let at_b = PickRequest {
-        node: Some(PreferredNode { id: &id("b"), strict: true }),
+        node: Some(PreferredNode { id: &b, strict: true }),
         ..PickRequest::one_of(&view.pools[0].pool.name, client(1))
     };
     retry.add(&view.pick_node(&at_b, &first, &mut Rng::from_seed(1)).unwrap());
