@@ -64,7 +64,8 @@ async fn open_cluster(args: &InviteArgs, machine: &MachineResponse) -> Result<()
     args.address.write(&mut file, machine.has_cluster, own)?;
     if !machine.has_cluster {
         let key = ClusterKey::generate().ok_or_else(|| CliError::new("The system has no random data", "Try again."))?;
-        file.write_keys(&Zeroizing::new(format!("{}\n", *key.to_text())), machine.group)?;
+        let keys = Zeroizing::new(format!("{}\n", *key.to_text()));
+        file.write_keys(&keys, args.machine.service_account(machine)?)?;
     }
     if machine.founds_alone {
         args.machine.prepare_next_start(NextStart::Keep).await?;

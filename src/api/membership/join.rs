@@ -88,7 +88,7 @@ pub(crate) async fn join(args: &JoinArgs) -> Result<(), CliError> {
             ));
         }
         write_settings(args, &mut file, &machine, &details)?;
-        file.write_keys(&keys, machine.group)?;
+        file.write_keys(&keys, args.machine.service_account(&machine)?)?;
         file.save()?;
         args.machine.prepare_next_start(if is_new { NextStart::Discard } else { NextStart::Keep }).await?;
         args.machine.restart(&machine).await?;

@@ -2,12 +2,14 @@
 //! it an address for other peers, and to restart it.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use clap::Args;
 
-use super::settings_file::SettingsFile;
+use super::settings_file::{Owner, SettingsFile, file_error};
 use super::{GetMachine, MachineResponse, PrepareNextStart};
+use crate::api::client::address::ApiAddress;
 use crate::api::client::{CliError, RequestArgs, format_ms, report_progress};
 use crate::api::restart::command::restart_and_wait;
 use crate::config::CLUSTER_PORT;
@@ -40,6 +42,17 @@ impl MachineArgs {
                 format_args!("If its settings are in {0}, add --config {0}.", used.display()),
             )),
         }
+    }
+
+    /// Returns the account that runs the peer. Its user is the owner of the command socket.
+    pub(super) fn service_account(&self, machine: &MachineResponse) -> Result<Owner, CliError> {
+        let target = self.request.api.load_address_and_credentials();
+        let Ok(ApiAddress::Unix(socket)) = target.map(|target| &target.address) else {
+            return Err(CliError::new("Cannot find the user of the peer", "Run the command with sudo, without --api."));
+        };
+
+        let metadata = socket.metadata().map_err(|error| file_error("read", socket, &error))?;
+        Ok(Owner { user: metadata.uid(), group: machine.group })
     }
 
     pub(super) async fn prepare_next_start(&self, data: NextStart) -> Result<(), CliError> {

@@ -52,7 +52,7 @@ const VALIDITY_MAX: Duration = Duration::from_secs(24 * 3_600);
 struct MachineResponse {
     id: PeerId,
     settings_file: Option<PathBuf>,
-    /// The group of the process, which has to read the key file.
+    /// The group of the process.
     group: u32,
     follow_file: bool,
     drain_ms: u64,

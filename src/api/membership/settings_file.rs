@@ -12,6 +12,15 @@ use zeroize::Zeroizing;
 use crate::api::client::CliError;
 
 const KEY_FILE: &str = "cluster.key";
+/// The group of the service gets no access, because people join it to read the logs.
+const KEY_MODE: u32 = 0o600;
+
+/// The user and the group of a file.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Owner {
+    pub(super) user: u32,
+    pub(super) group: u32,
+}
 
 /// A settings file with changes that are not saved yet.
 pub(super) struct SettingsFile {
@@ -86,7 +95,7 @@ impl SettingsFile {
         let write = || {
             let path = self.path.canonicalize()?;
             let old = path.metadata()?;
-            replace_file(&path, &text, old.mode(), Some(old.uid()), old.gid())
+            replace_file(&path, text.as_bytes(), old.mode(), Owner { user: old.uid(), group: old.gid() })
         };
         write().map_err(|error| file_error("write", &self.path, &error))
     }
@@ -101,31 +110,37 @@ impl SettingsFile {
         self.named_file("key_file").unwrap_or_else(|| self.path.with_file_name(KEY_FILE))
     }
 
-    /// Writes the key file for the group of the service, and names it in the settings. Other keys in it are saved
+    /// Writes the key file for the user of the service, and names it in the settings. Other keys in it are saved
     /// under another name.
-    pub(super) fn write_keys(&mut self, keys: &str, group: u32) -> Result<(), CliError> {
-        let (path, is_root) = (self.key_path(), rustix::process::geteuid().is_root());
-        let old = fs::read(&path).map(Zeroizing::new).ok().filter(|old| **old != keys.as_bytes());
-        let write = || {
-            if old.is_some() {
-                fs::hard_link(&path, path.with_extension(format!("replaced-{}", sys::wall_now_ms())))?;
-            }
-            replace_file(&path, keys, if is_root { 0o640 } else { 0o600 }, None, group)
+    pub(super) fn write_keys(&mut self, keys: &str, service: Owner) -> Result<(), CliError> {
+        let path = self.key_path();
+        let write = |path: &Path, keys: &[u8]| {
+            replace_file(path, keys, KEY_MODE, service).map_err(|error| file_error("write", path, &error))
         };
-        write().map_err(|error| file_error("write", &path, &error))?;
+
+        // A link in this place must not make root copy another file for the service.
+        let is_regular_file = path.symlink_metadata().is_ok_and(|found| found.is_file());
+        if is_regular_file
+            && let Ok(old) = fs::read(&path).map(Zeroizing::new)
+            && *old != keys.as_bytes()
+        {
+            write(&path.with_extension(format!("replaced-{}", sys::wall_now_ms())), &old)?;
+        }
+
+        write(&path, keys.as_bytes())?;
         self.set("cluster", "key_file", path.to_string_lossy().as_ref());
         Ok(())
     }
 }
 
 /// Replaces a file in one step. It is on disk when this returns.
-fn replace_file(path: &Path, text: &str, mode: u32, user: Option<u32>, group: u32) -> io::Result<()> {
+fn replace_file(path: &Path, content: &[u8], mode: u32, owner: Owner) -> io::Result<()> {
     let new = path.with_extension("being-written");
     // A command that was killed may have left it.
     let _ = fs::remove_file(&new);
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;
-    file.write_all(text.as_bytes())?;
-    fchown(&file, user, Some(group))?;
+    file.write_all(content)?;
+    fchown(&file, Some(owner.user), Some(owner.group))?;
     file.set_permissions(Permissions::from_mode(mode))?;
     file.sync_all()?;
     fs::rename(&new, path)?;

@@ -4,6 +4,7 @@ mod machine;
 
 use std::io::copy;
 use std::net::{Shutdown, UdpSocket};
+use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::{fs, thread};
 
@@ -150,6 +151,20 @@ fn invitations_that_are_not_valid_give_no_key_and_block_no_valid_one() {
     let remote = evenkeel(&["invite", "--api", &api], &[]);
     assert!(remote.err.contains("only at the command socket"), "{remote:?}");
     assert!(new.join(&valid, &[]).unwrap().contains("Joined as lb-2. 2 peers"));
+}
+
+#[test]
+fn only_the_owner_reads_a_written_key_and_the_copy_of_a_replaced_one() {
+    let machine = Machine::install(1, APPLIED);
+    fs::write(machine.path("cluster.key"), "an earlier key").unwrap();
+    fs::set_permissions(machine.path("cluster.key"), fs::Permissions::from_mode(0o644)).unwrap();
+
+    machine.invite();
+
+    let files = fs::read_dir(machine.path("")).unwrap().flatten();
+    let keys = files.filter(|file| file.file_name().to_string_lossy().starts_with("cluster."));
+    let modes: Vec<u32> = keys.map(|file| file.metadata().unwrap().permissions().mode() & 0o777).collect();
+    assert_eq!(modes, [0o600, 0o600]);
 }
 
 /// Runs `evenkeel join --discard`, and kills it when it sends the request with this number to its peer.

@@ -89,7 +89,7 @@ fn three_machines_serve_two_sites_over_https_after_nine_commands_and_any_one_may
     machines.iter().for_each(|machine| _ = wait_until("both sites", || serves_both_sites(machine)));
     assert_eq!(
         machines[1].sh("cd /etc/evenkeel; stat --format '%a %U %G' cluster.key evenkeel.toml"),
-        "640 root evenkeel\n".repeat(2)
+        "600 evenkeel evenkeel\n640 root evenkeel\n"
     );
     for (dead, machine) in machines.iter().enumerate() {
         machine.sh("systemctl kill --signal=KILL evenkeel; systemctl stop evenkeel");
@@ -114,7 +114,7 @@ fn three_machines_serve_two_sites_over_https_after_nine_commands_and_any_one_may
     // A new order would fail.
     others.sh("systemctl stop 'run-*'");
     for machine in &machines {
-        machine.sh("dpkg --purge evenkeel; rm -rf /etc/evenkeel /var/lib/evenkeel /var/lib/private/evenkeel");
+        machine.sh("dpkg --purge evenkeel; test ! -e /etc/evenkeel; test ! -e /var/lib/evenkeel");
     }
     write(&machines[2], "/root/b", backup.trim_end());
     // These are seven commands.
