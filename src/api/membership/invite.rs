@@ -21,7 +21,7 @@ pub(crate) struct InviteArgs {
     /// Time for which the invitation is valid, up to 24h [default: 15m]
     #[arg(long = "for", value_name = "DURATION")]
     duration: Option<String>,
-    /// End all invitations of this peer
+    /// End all invitations of this peer; those of other peers stay valid
     #[arg(long, conflicts_with_all = ["duration", "listen", "advertise"])]
     revoke: bool,
     #[command(flatten)]
@@ -35,8 +35,13 @@ pub(crate) async fn invite(args: &InviteArgs) -> Result<(), CliError> {
     let (machine, request) = (args.machine.read_state().await?, &args.machine.request);
     if args.revoke {
         let revoked = request.api.call(&RevokeInvitations {}).await?.read()?;
-        let text = format!("Revoked {}\n", format_count(revoked as u64, "invitation", "invitations"));
-        return request.print(&serde_json::json!({ "revoked": revoked }), &text);
+        let text = format!(
+            "Revoked {} of {}.\n\
+             Invitations of other peers stay valid. Run this command on each machine that has made one.\n",
+            format_count(revoked as u64, "invitation", "invitations"),
+            machine.id
+        );
+        return request.print(&serde_json::json!({ "revoked": revoked, "peer": machine.id }), &text);
     }
     let operation = CreateInvitation { duration: args.duration.clone() };
     operation.validity().map_err(|_| CliError::new("--for must be a duration from 1s to 24h", "Write --for 15m."))?;

@@ -124,7 +124,8 @@ fn invitations_that_are_not_valid_give_no_key_and_block_no_valid_one() {
     let unknown = "does not know this invitation";
 
     let revoked = first.invite();
-    assert_eq!(first.run(&["invite", "--revoke"], "").unwrap(), "Revoked 1 invitation\n");
+    let report = first.run(&["invite", "--revoke"], "").unwrap();
+    assert!(report.starts_with("Revoked 1 invitation of lb-1.\nInvitations of other peers stay valid."), "{report}");
     assert_refused(&revoked, unknown);
     let valid = first.run(&["invite"], "").unwrap();
     assert_refused(&revoked, unknown);
