@@ -9,7 +9,7 @@ use evenkeel_core::model::bounds::API_USERS_MAX;
 use evenkeel_core::model::{Cidr, LISTEN_ADDRESS, PoolName, UserName, port_for_hint};
 use evenkeel_core::settings::{
     Choice, FILE, ListOf, SectionReader, SettingType, Text, ValueError, list, optional_table, parse_text, quote,
-    section,
+    section, table,
 };
 use evenkeel_core::sys::{self, NamedFile, Obstacle};
 use evenkeel_proxy::ListenerTls;
@@ -47,13 +47,28 @@ section! {
         /// TLS for connections from clients. Without this section, they do not use TLS.
         tls: Option<ListenerTls> = optional_table(|s| ListenerTls::read_with_default(s, &["http/1.1", "http/1.0"])),
         /// A person or program that may use the API. Without users, everybody who can connect to the API from this
-        /// machine has full access. `/health` and `/api/openapi.json` never require a login.
+        /// machine has `without_users.role`. `/health` and `/api/openapi.json` never require a login.
         user: Vec<User> = list(read_user).at_most(API_USERS_MAX),
+        /// Access while the API has no users.
+        without_users: WithoutUsersKeys = table(WithoutUsersKeys::read),
+    }
+}
+
+const ROLE_WITHOUT_USERS: Choice<UserRole> =
+    Choice::new(&[("viewer", UserRole::Viewer), ("operator", UserRole::Operator), ("admin", UserRole::Admin)]);
+
+section! {
+    /// The keys of `[api.without_users]`. With a section of their own, the settings of the package have no `[api]`, so
+    /// that the output of `evenkeel dashboard-setup` can be appended to them.
+    struct WithoutUsersKeys {
+        /// Role of everybody who connects to `api.listen`. The settings of the package have `"viewer"`. At the command
+        /// socket, root and the user that runs the peer are always admins.
+        role: UserRole = ROLE_WITHOUT_USERS.default_value(UserRole::Admin),
     }
 }
 
 pub(super) fn read_api(s: &mut SectionReader<'_>) -> Option<ApiSettings> {
-    let ApiKeys { listen, tls, user } = ApiKeys::read(s)?;
+    let ApiKeys { listen, tls, user, without_users } = ApiKeys::read(s)?;
     if let ListenAddress::Unix(socket) = &listen
         && let Some(obstacle) = Obstacle::check_new_entry(socket)
     {
@@ -64,6 +79,7 @@ pub(super) fn read_api(s: &mut SectionReader<'_>) -> Option<ApiSettings> {
         return s.reject("tls.certificates", "it is missing", hint);
     }
     ApiSettings::new(listen, tls, UserList::of(user))
+        .map(|settings| settings.with_role_without_users(without_users.role))
         .map_err(|error| {
             let hint = match error {
                 InsecureSettingsError::NoUser => {

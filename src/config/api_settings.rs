@@ -7,14 +7,26 @@ use std::sync::Arc;
 
 use evenkeel_proxy::ListenerTls;
 
-use super::api_users::UserList;
+use super::api_users::{UserList, UserRole};
 
 /// Settings of the API.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct ApiSettings {
     listen: ListenAddress,
     tls: Option<ListenerTls>,
     access: UserList,
+    role_without_users: UserRole,
+}
+
+impl Default for ApiSettings {
+    fn default() -> Self {
+        Self {
+            listen: ListenAddress::default(),
+            tls: None,
+            access: UserList::default(),
+            role_without_users: UserRole::Admin,
+        }
+    }
 }
 
 /// Address of the API.
@@ -59,7 +71,17 @@ impl ApiSettings {
             ListenAddress::Unix(_) if tls.is_some() => return Err(InsecureSettingsError::TlsOfSocket),
             ListenAddress::Ip(_) | ListenAddress::Unix(_) => {}
         }
-        Ok(Self { listen, tls, access })
+        Ok(Self { listen, tls, access, ..Self::default() })
+    }
+
+    /// Returns these settings with another role for the clients of an API that has no users.
+    pub(crate) fn with_role_without_users(self, role_without_users: UserRole) -> Self {
+        Self { role_without_users, ..self }
+    }
+
+    /// Returns the role of all clients while the API has no users. It does not apply at the command socket.
+    pub(crate) fn role_without_users(&self) -> UserRole {
+        self.role_without_users
     }
 
     /// Creates settings for this port on loopback, without users: every client on the machine has full access. Port 0
@@ -70,7 +92,8 @@ impl ApiSettings {
 
     /// Returns these settings with the address of `other`, or an error if they would expose the API there.
     pub(crate) fn with_address_of(&self, other: &Self) -> Result<Self, InsecureSettingsError> {
-        Self::new(other.listen.clone(), self.tls.clone(), self.access.clone())
+        let moved = Self::new(other.listen.clone(), self.tls.clone(), self.access.clone())?;
+        Ok(moved.with_role_without_users(self.role_without_users))
     }
 
     /// Returns the address of the API.

@@ -71,7 +71,7 @@ pub struct RegisterScope {
     pub ranges: Vec<Cidr>,
 }
 
-/// All users of the API. If there are none, every client has full access.
+/// All users of the API. If there are none, no client logs in.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct UserList(Arc<[User]>);
 
@@ -81,7 +81,7 @@ impl UserList {
         Self(users.into())
     }
 
-    /// Returns true if there are no users, so that every client has full access.
+    /// Returns true if there are no users, so that no client logs in.
     pub fn is_open(&self) -> bool {
         self.0.is_empty()
     }

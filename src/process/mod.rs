@@ -28,6 +28,7 @@ use self::file_watcher::file_stamp;
 use self::main_loop::PeerProcess;
 use self::predecessor::Predecessor;
 use self::reload::{SettingsReloader, load_settings};
+use crate::api::access::UserRole;
 use crate::api::client::error::CliError;
 use crate::config::{LoadedSettings, Settings, SettingsSources};
 use crate::peer::Handles;
@@ -126,10 +127,11 @@ async fn start(
     let handles = running.handles();
     print_now(addresses_text(handles, &running.api().url()));
     tracing::info!(peer = %handles.id, region = %handles.region, "Peer started");
-    if running.api().is_open() {
+    let role_without_users = running.api().settings().load().role_without_users();
+    if running.api().is_open() && role_without_users == UserRole::Admin {
         tracing::info!(
             "The API has no users: anyone on this machine can read and change everything. To require a login, add \
-                [[api.user]]."
+                [[api.user]]. To require sudo for changes, set role = \"viewer\" in [api.without_users]."
         );
     }
     Ok((process, running))

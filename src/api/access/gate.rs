@@ -7,7 +7,7 @@ use std::time::SystemTime;
 
 use arc_swap::ArcSwap;
 use axum::extract::{Request, State};
-use axum::http::{Extensions, HeaderMap, Method, header};
+use axum::http::{Extensions, HeaderMap, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use evenkeel_core::login::{LoginAttempt, PasswordChecker, PasswordError, parse_basic};
@@ -73,7 +73,7 @@ pub(crate) enum RequiredAccess {
 /// The authenticated user of a request.
 #[derive(Clone)]
 pub(crate) struct Caller {
-    /// Name of the user; `None` if the client needs no login, so that it has full access.
+    /// Name of the user; `None` if the client needs no login.
     pub(crate) user: Option<String>,
     pub(crate) role: UserRole,
     /// The limits of the role `register`; `None` for other roles.
@@ -91,8 +91,20 @@ impl Caller {
             RequiredAccess::Role(role) => role,
             RequiredAccess::CommandSocket => UserRole::Admin,
         };
-        let refused = self.user.as_ref().filter(|_| !self.role.includes(role));
-        refused.map_or(Ok(()), |user| Err(ApiError::forbidden(user, self.role, role)))
+        if self.role.includes(role) {
+            return Ok(());
+        }
+
+        match &self.user {
+            Some(user) => Err(ApiError::forbidden(user, self.role, role)),
+            None => Err(ApiError::new(
+                StatusCode::FORBIDDEN,
+                "forbidden",
+                format!("Without a login, you have the role {}; this request requires {role}.", self.role),
+                "Run `evenkeel` with sudo on the machine of the peer, without --api. For the dashboard or a program, add \
+                 a user with `evenkeel passwd` or `evenkeel token`.",
+            )),
+        }
     }
 
     /// Returns true if the caller may see passwords in the catalog, which only admins may. `None`: the request was not
@@ -157,7 +169,7 @@ impl Authenticator {
         Self(Arc::new(AuthenticatorInner { settings, passwords, secret, sessions: Mutex::default() }))
     }
 
-    /// Returns true if the settings define no users, so that every client has full access.
+    /// Returns true if the settings define no users, so that no client logs in.
     pub(crate) fn needs_no_login(&self) -> bool {
         self.0.settings.load().access().is_open()
     }
@@ -171,7 +183,7 @@ impl Authenticator {
     pub(crate) fn create_caller(&self, settings: &Arc<ApiSettings>, user: Option<&User>) -> Caller {
         Caller {
             user: user.map(|user| user.name.to_string()),
-            role: user.map_or(UserRole::Admin, |user| user.role),
+            role: user.map_or(settings.role_without_users(), |user| user.role),
             registers: user.and_then(|user| user.registers.clone()),
             expires_at: user.and_then(|user| user.expires_at),
             settings: (Arc::clone(settings), Arc::clone(&self.0.settings)),
@@ -187,9 +199,15 @@ impl Authenticator {
     pub(crate) async fn authenticate(&self, fields: &HeaderMap, client: ApiClient) -> Result<Caller, ApiError> {
         let settings = self.0.settings.load_full();
         let access = settings.access();
-        if access.is_open() || (client == ApiClient::Owner && !fields.contains_key(header::AUTHORIZATION)) {
+
+        let logs_in = !access.is_open() && fields.contains_key(header::AUTHORIZATION);
+        if client == ApiClient::Owner && !logs_in {
+            return Ok(Caller { role: UserRole::Admin, ..self.create_caller(&settings, None) });
+        }
+        if access.is_open() {
             return Ok(self.create_caller(&settings, None));
         }
+
         let user = match RequestCredentials::from_headers(fields) {
             None => {
                 return Err(ApiError::unauthenticated(

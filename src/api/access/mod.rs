@@ -1,7 +1,7 @@
 //! Access to the API: users with passwords, tokens for programs, and the permissions of each role.
 //!
-//! Without users, every client that reaches the API has full access. Therefore the API is then reachable only from its
-//! own machine, which [`Settings`](super::Settings) ensures.
+//! Without users, every client that reaches the API has the same role, by default `admin`. Therefore the API is then
+//! reachable only from its own machine, which [`Settings`](super::Settings) ensures.
 //!
 //! `core/login/` checks passwords and tokens, and limits failed logins. `gate.rs` authenticates each request,
 //! and logs requests that change something. `origin.rs` rejects requests of other sites' pages. `login.rs` lets users

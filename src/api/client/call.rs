@@ -212,6 +212,9 @@ impl ApiConnection {
         operation: &O,
     ) -> Result<Reply<O::Response>, CliError> {
         self.try_call(operation).await.map_err(|error| match error {
+            ApiCallError::Rejected(StatusCode::NOT_FOUND | StatusCode::UNAUTHORIZED, _) if self.needs_other_user() => {
+                CliError::new("This command needs root, or the user that runs the peer", "Run it again with sudo.")
+            }
             ApiCallError::Rejected(StatusCode::NOT_FOUND | StatusCode::UNAUTHORIZED, _) => CliError::new(
                 "This command works only at the command socket of a peer of this version",
                 "Run it with sudo on the machine of the peer, without --api. A peer that systemd has not started has \

@@ -187,7 +187,7 @@ impl BoundApi {
         }
     }
 
-    /// Returns true if there are no users, so that every client on this machine has full access.
+    /// Returns true if there are no users, so that clients on this machine need no login.
     pub fn is_open(&self) -> bool {
         self.settings.load().access().is_open()
     }

@@ -100,7 +100,7 @@ fn the_two_files_of_the_first_page_serve_two_sites() {
 
     let peer = Peer::start_file(
         &text_of("# evenkeel.toml").replace("0.0.0.0:80", "127.0.0.1:0").replace("0.0.0.0:443", "127.0.0.1:0"),
-        &[("EVENKEEL_API_LISTEN", "127.0.0.1:0")],
+        &[("EVENKEEL_API_LISTEN", "127.0.0.1:0"), ("RUNTIME_DIRECTORY", folder.path().to_str().unwrap())],
     );
     let node_for = |host: &str| {
         let response =
@@ -108,7 +108,9 @@ fn the_two_files_of_the_first_page_serve_two_sites() {
         response.unwrap().field("node").map(str::to_owned)
     };
     assert_eq!(node_for("shop.example.com"), None);
-    let applied = evenkeel(&["apply", "--yes", file], &[("EVENKEEL_API", &peer.api().to_string())]);
+    // As with sudo.
+    let socket = format!("unix:{}/commands.sock", folder.path().display());
+    let applied = evenkeel(&["apply", "--yes", file], &[("EVENKEEL_API", &socket)]);
     assert!(applied.status.success() && !applied.out.contains("warning"), "{applied:?}");
     for (host, node) in [("shop.example.com", "shop"), ("wiki.example.com", "wiki")] {
         wait_until("a response of the site", || node_for(host).as_deref() == Some(node));

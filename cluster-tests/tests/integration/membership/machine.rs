@@ -16,6 +16,7 @@ use tempfile::TempDir;
 pub(super) struct Machine {
     pub(super) id: String,
     pub(super) web: SocketAddr,
+    pub(super) api: SocketAddr,
     /// The address for other peers.
     pub(super) address: SocketAddr,
     process: Option<Process>,
@@ -26,12 +27,12 @@ impl Machine {
     /// Starts the peer `lb-<number>`. Its settings end with `more`.
     pub(super) fn install(number: usize, more: &str) -> Self {
         let (id, web, folder) = (format!("lb-{number}"), ports::free(), tempfile::tempdir().expect("a folder"));
-        let mut machine = Self { id, web, address: ports::free(), process: None, folder };
+        let mut machine = Self { id, web, api: ports::free(), address: ports::free(), process: None, folder };
         let (id, data) = (&machine.id, machine.path("data"));
         let settings = format!(
             "# My peer\n[peer]\nid = \"{id}\"\nworkers = 1\nannounce = \"0s\"\ndata_dir = {data:?}\n\
              [api]\nlisten = \"{}\"\n[[listener]]\nname = \"web\"\nlisten = \"{web}\" # for clients\n{more}",
-            ports::free()
+            machine.api
         );
         fs::write(machine.path("evenkeel.toml"), settings).expect("can write the settings");
         machine.start();

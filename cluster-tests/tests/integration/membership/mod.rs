@@ -1,5 +1,6 @@
 //! Tests of the ways into a cluster and out of it: `invite`, `join`, `leave`, and a list of seeds.
 
+mod local_accounts;
 mod machine;
 
 use std::io::copy;
@@ -148,8 +149,7 @@ fn invitations_that_are_not_valid_give_no_key_and_block_no_valid_one() {
     assert_refused(&encode(&[address, hash, &rest[32..]]), "is not in the cluster that has made this invitation");
     assert_eq!((uses(&impostor), uses(&first)), (0, 0));
 
-    let api = first.settings().split('"').find(|text| text.starts_with("127.")).unwrap().to_owned();
-    let remote = evenkeel(&["invite", "--api", &api], &[]);
+    let remote = evenkeel(&["invite", "--api", &first.api.to_string()], &[]);
     assert!(remote.err.contains("only at the command socket"), "{remote:?}");
     assert!(new.join(&valid, &[]).unwrap().contains("Joined as lb-2. 2 peers"));
 }

@@ -223,6 +223,7 @@ fn the_package_can_be_installed_upgraded_and_removed() {
     install_beside_other_servers(&machine);
     sh("evenkeel peers; man_page=$(zcat /usr/share/man/man1/evenkeel-drain.1.gz); test -n \"$man_page\"");
     assert_eq!(sh(LIST_MISSING_PAGES), "");
+    use_another_account(&machine);
 
     // The catalog that was applied stays after a restart. The API of the peer stands in for a node.
     sh("sed -i 's/:3000/:8080/; s/www.example.com/127.0.0.1/' /etc/evenkeel/catalog.toml");
@@ -240,7 +241,7 @@ fn the_package_can_be_installed_upgraded_and_removed() {
     // An upgrade keeps data, changed settings and active connections, asks no question, and restarts the service.
     wait_until("a leader", || machine.api("/api/v1/leader").to_string().contains("\"id\""));
     let admin_state = || machine.api("/api/v1/nodes/web-1")["state"]["admin"].clone();
-    sh("evenkeel drain web-1 --api unix:/run/evenkeel/api.sock");
+    sh("evenkeel drain web-1");
     let draining = admin_state();
     assert_ne!(draining, "enabled");
     let settings = sh("cat /etc/evenkeel/evenkeel.toml");
@@ -276,18 +277,46 @@ fn the_package_can_be_installed_upgraded_and_removed() {
     assert_eq!(sh(list_files), "");
 
     // An upgrade keeps settings that were never edited, and does not restore deleted ones.
-    sh("dpkg --install /root/evenkeel.deb");
+    let output = sh("dpkg --install /root/evenkeel.deb");
+    assert!(output.contains("sudo evenkeel apply") && !output.contains("Notice"), "{output}");
     machine.wait_page("/", NO_SITE);
     let defaults = sh("cat /usr/share/evenkeel/evenkeel.toml");
     sh("dpkg --install /root/new.deb; grep -q 'The new default' /usr/share/evenkeel/evenkeel.toml");
     assert_eq!(sh("cat /etc/evenkeel/evenkeel.toml"), defaults);
     assert_eq!(sh("stat --format '%a %U %G' /etc/evenkeel/evenkeel.toml"), "640 root evenkeel\n");
+    upgrade_with_wider_access(&machine);
     sh("rm /etc/evenkeel/evenkeel.toml; dpkg --install /root/new.deb; test ! -e /etc/evenkeel/evenkeel.toml");
 
     // The package is damaged, so dpkg fails while it unpacks the files.
     sh("cd /root; head --bytes=1000000 new.deb > damaged.deb; ! dpkg --install damaged.deb");
     sh("dpkg --purge evenkeel; dpkg --install /root/new.deb; grep -q 'The new default' /etc/evenkeel/evenkeel.toml");
     machine.wait_page("/", NO_SITE);
+}
+
+/// Asserts that an account without `sudo` can only read, and is told what it lacks.
+fn use_another_account(machine: &Machine<'_>) {
+    machine.sh("runuser --user nobody evenkeel peers; runuser --user evenkeel evenkeel bans add 192.0.2.9");
+
+    for (command, reason) in [
+        ("apply --yes /usr/share/evenkeel/catalog.toml", "the role viewer"),
+        ("invite", "needs root"),
+        ("backup /tmp/backup", "needs root"),
+    ] {
+        let error = machine.sh(&format!("! runuser --user nobody -- evenkeel {command} 2>&1"));
+        assert!(error.contains(reason) && error.contains("with sudo"), "{command}: {error}");
+    }
+}
+
+/// Asserts that an upgrade keeps an open API and a key that the group reads, and names both.
+fn upgrade_with_wider_access(machine: &Machine<'_>) {
+    machine.sh("cd /etc/evenkeel; sed -i '/without_users/,+1d' evenkeel.toml");
+    machine.sh("evenkeel keygen | install -m 640 -g evenkeel /dev/stdin /etc/evenkeel/cluster.key");
+
+    let output = machine.sh("dpkg --install /root/new.deb");
+
+    assert!(output.contains("[api.without_users]") && output.contains("chmod 600"), "{output}");
+    assert!(!output.contains("To serve a site"), "{output}");
+    machine.sh("runuser --user nobody evenkeel bans add 192.0.2.10");
 }
 
 /// Asserts that the package can be installed while other servers use its ports, and that the output names the port and
@@ -333,7 +362,7 @@ fn use_documented_features(machine: &Machine<'_>) {
 fn restart_after_a_restart_in_place(machine: &Machine<'_>) {
     // Each download lasts for 5 s.
     let download = "curl --silent --fail --limit-rate 20M --output /dev/null http://127.0.0.1/site/large";
-    let restart = "evenkeel restart --api unix:/run/evenkeel/api.sock >/dev/null";
+    let restart = "evenkeel restart >/dev/null";
     machine.wait_started();
     machine.sh(&format!(
         "date +%s >/root/began; {download} & old=$!; sleep 1; {restart}; {download} & new=$!; sleep 1; \
