@@ -1,12 +1,13 @@
 //! `evenkeel backup` and `evenkeel restore`.
 
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::io::{self, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use evenkeel_control::certificates::CERTIFICATE_PREFIX;
 use evenkeel_core::sys;
+use serde::Serialize;
 use serde_json::json;
 use zeroize::Zeroizing;
 
@@ -27,7 +28,7 @@ const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 Run it with sudo on a machine that has listeners. The file has private keys and password hashes. It has no votes, \
 history, drains or moves of nodes.")]
 pub(crate) struct BackupArgs {
-    /// The new file; only its owner can read it
+    /// The new file, which only its owner can read; - for standard output
     file: PathBuf,
     /// Replace the file if it exists
     #[arg(long)]
@@ -38,39 +39,103 @@ pub(crate) struct BackupArgs {
 
 /// Runs `evenkeel backup`.
 pub(crate) async fn backup(BackupArgs { file, force, request }: &BackupArgs) -> Result<(), CliError> {
-    // `backup - > FILE` would otherwise succeed, and leave only the report in FILE.
-    if file == Path::new("-") {
-        return Err(CliError::new("A backup cannot be written to the standard output", "Name a file, and copy it."));
+    let is_piped = is_standard_stream(file);
+    if is_piped && io::stdout().is_terminal() {
+        let message = "A backup has private keys, so it is not written to a terminal";
+        return Err(CliError::new(message, "Redirect the output. With `kubectl exec` or `docker exec`, leave out -t."));
     }
-    let BackupResponse { backup, warnings } =
-        request.api.call_at_command_socket(&GetBackup {}).await?.read_verbatim()?;
+
+    let mut response: BackupResponse = request.api.call_at_command_socket(&GetBackup {}).await?.read_verbatim()?;
+    if is_piped && response.backup.catalog.is_empty() {
+        response.warnings.push("The catalog is empty, so keep your earlier backups.".to_owned());
+    }
+
+    let summary = BackupSummary::new(file, &response);
+    if !is_piped {
+        save(file, &response, *force)?;
+        return request.print(&json!(summary), &summary.text());
+    }
+
+    // Unlike other output, a backup that its reader has cut short is a failure.
+    writeln!(io::stdout(), "{}", *file::encode(&response.backup)).map_err(|error| {
+        CliError::new(format_args!("Cannot write the backup: {error}"), "Check the program or the disk that gets it.")
+    })?;
+    if request.json {
+        report_progress(json!(summary));
+    } else {
+        report_progress(summary.text().trim_end());
+    }
+    Ok(())
+}
+
+fn is_standard_stream(file: &Path) -> bool {
+    file == Path::new("-")
+}
+
+/// The report of `evenkeel backup`.
+#[derive(Serialize)]
+struct BackupSummary<'b> {
+    file: String,
+    users: usize,
+    certificates: usize,
+    bans: usize,
+    files: &'b [String],
+    warnings: &'b [String],
+}
+
+impl<'b> BackupSummary<'b> {
+    fn new(file: &Path, BackupResponse { backup, warnings }: &'b BackupResponse) -> Self {
+        // A removed certificate is an entry without a value.
+        let with_value = backup.secrets.iter().filter(|secret| !secret.value.is_empty());
+
+        Self {
+            file: file.display().to_string(),
+            users: backup.secrets.iter().filter(|secret| secret.user_name().is_some()).count(),
+            certificates: with_value.filter(|secret| secret.name.starts_with(CERTIFICATE_PREFIX)).count(),
+            bans: backup.bans.len(),
+            files: &backup.files,
+            warnings,
+        }
+    }
+
+    fn text(&self) -> String {
+        let (place, protection) = if is_standard_stream(Path::new(&self.file)) {
+            ("the standard output", "let nobody else read it")
+        } else {
+            (self.file.as_str(), "only its owner can read it (mode 0600)")
+        };
+
+        format!(
+            "Saved the catalog, {}, {} and {} in {place}.\n\
+             The file has private keys and password hashes, so {protection}.\n\
+             Copy it to a safe place on another machine.\n{}{}",
+            format_count(self.users as u64, "user", "users"),
+            format_count(self.certificates as u64, "certificate", "certificates"),
+            format_count(self.bans as u64, "ban", "bans"),
+            describe_files(
+                "Also keep your catalog.toml, your static files, and these files of each machine",
+                self.files
+            ),
+            format_warnings(self.warnings),
+        )
+    }
+}
+
+/// Saves a backup in a file. A doubtful backup never replaces another one.
+fn save(file: &Path, BackupResponse { backup, warnings }: &BackupResponse, force: bool) -> Result<(), CliError> {
     let doubt = warnings.first().map(String::as_str).or(backup.catalog.is_empty().then_some("The catalog is empty."));
-    if let Some(doubt) = doubt.filter(|_| *force && file.exists()) {
+    if let Some(doubt) = doubt
+        && force
+        && file.exists()
+    {
         let message = format!("{} is not replaced, because it may be the better backup. {doubt}", file.display());
         return Err(CliError::new(message, "Choose another name."));
     }
-    write_file(file, &file::encode(&backup), *force).map_err(|error| {
+
+    write_file(file, &file::encode(backup), force).map_err(|error| {
         let hint = secret_file::hint(&error, "Choose another name, or add --force to replace the file.");
         CliError::new(format_args!("Cannot write {}: {error}", file.display()), hint)
-    })?;
-    let users = backup.secrets.iter().filter(|secret| secret.user_name().is_some()).count();
-    let certificates = backup.secrets.iter().filter(|secret| secret.name.starts_with(CERTIFICATE_PREFIX)).count();
-    let text = format!(
-        "Saved the catalog, {}, {} and {} in {}.\n\
-         The file has private keys and password hashes, so only its owner can read it (mode 0600).\n\
-         Copy it to a safe place on another machine.\n{}{}",
-        format_count(users as u64, "user", "users"),
-        format_count(certificates as u64, "certificate", "certificates"),
-        format_count(backup.bans.len() as u64, "ban", "bans"),
-        file.display(),
-        describe_files("Also keep your catalog.toml, your static files, and these files of each machine", &backup),
-        format_warnings(&warnings),
-    );
-    let result = json!({
-        "file": file.to_string_lossy(), "users": users, "certificates": certificates, "bans": backup.bans.len(),
-        "files": backup.files, "warnings": warnings,
-    });
-    request.print(&result, &text)
+    })
 }
 
 /// Writes a new file. An existing one is replaced only with `force`, and only when the new one is complete.
@@ -87,9 +152,8 @@ fn write_file(path: &Path, text: &str, force: bool) -> io::Result<()> {
     fs::rename(&temporary, path).inspect_err(|_| drop(fs::remove_file(&temporary)))
 }
 
-fn describe_files(heading: &str, backup: &Backup) -> String {
-    let lines: String =
-        backup.files.iter().map(|file| format!("  {}\n", file.replace(char::is_control, "?"))).collect();
+fn describe_files(heading: &str, files: &[String]) -> String {
+    let lines: String = files.iter().map(|file| format!("  {}\n", file.replace(char::is_control, "?"))).collect();
     if lines.is_empty() { lines } else { format!("{heading}:\n{lines}") }
 }
 
@@ -98,7 +162,7 @@ fn describe_files(heading: &str, backup: &Backup) -> String {
 Run it with sudo on a machine that has listeners, after the others have joined. It replaces the catalog, and adds \
 users, certificates and bans. Newer certificates and other users stay. It can be run again.")]
 pub(crate) struct RestoreArgs {
-    /// A file of `evenkeel backup`
+    /// A file of `evenkeel backup`; - for standard input
     file: PathBuf,
     /// Do not ask for confirmation
     #[arg(long)]
@@ -151,19 +215,26 @@ pub(crate) async fn restore(RestoreArgs { file, yes, dry_run, request }: &Restor
     }
     result["changed"] = true.into();
     let later = if loses_nothing { format_warnings(&warnings) } else { String::new() };
-    let files = describe_files(&format!("It does not have these files of {}", backup.peer), &backup);
+    let files = describe_files(&format!("It does not have these files of {}", backup.peer), &backup.files);
     request.print(&result, &format!("Restored the backup.\n{files}{later}"))
 }
 
 fn read_file(path: &Path) -> Result<Backup, CliError> {
+    let is_piped = is_standard_stream(path);
+    let name = if is_piped { "the standard input".into() } else { path.to_string_lossy() };
     let refuse = |why: &dyn std::fmt::Display, hint: &str| {
-        CliError::new(
-            format_args!("Cannot restore {}: {why}", path.display()),
-            format_args!("Nothing was changed. {hint}"),
-        )
+        CliError::new(format_args!("Cannot restore {name}: {why}"), format_args!("Nothing was changed. {hint}"))
     };
+    if is_piped && io::stdin().is_terminal() {
+        return Err(refuse(&"it is a terminal", "Redirect the input, or name a file."));
+    }
+
     let mut bytes = Zeroizing::new(Vec::new());
-    let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
+    let read = if is_piped {
+        io::stdin().take(FILE_BYTES_MAX).read_to_end(&mut bytes)
+    } else {
+        File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes))
+    };
     read.map_err(|error| refuse(&error, "Check the name, and run the command with sudo."))?;
     file::decode(&bytes).map_err(|error| refuse(&error, "Use another copy, or the version that has written it."))
 }

@@ -46,8 +46,9 @@ fn a_backup_is_restored_whole_or_not_at_all_and_names_the_users_that_it_brings_b
     output(&old.0, "bans add 203.0.113.0/24");
     let file = old.1.path().join("backup").display().to_string();
     assert!(run(&old.0, &format!("backup {file}")).err.contains("only at the command socket"));
-    let piped = old.sudo("backup -");
-    assert!(!piped.status.success() && piped.err.contains("standard output"), "{}{}", piped.out, piped.err);
+    let piped = old.sudo("backup - --json");
+    assert!(piped.out.starts_with("evenkeel-backup-") && piped.out.lines().count() == 2, "{}", piped.err);
+    assert!(piped.err.starts_with(r#"{"file":"-","users":1,"certificates":0,"bans":1,"#), "{}", piped.err);
     let saved = old.sudo(&format!("backup {file}")).out;
     for expected in ["1 user, 0 certificates and 1 ban", "private keys", "/evenkeel.toml\n"] {
         assert!(saved.contains(expected), "{saved}");
@@ -57,6 +58,7 @@ fn a_backup_is_restored_whole_or_not_at_all_and_names_the_users_that_it_brings_b
     assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
 
     assert!(new.sudo(&format!("backup {file} --force")).err.contains("The catalog is empty"));
+    assert!(new.sudo("backup -").err.contains("The catalog is empty"));
     assert!(Machine::start(PORTS).sudo(&format!("restore {file}")).err.contains("follows its settings file"));
 
     let text = fs::read_to_string(&file).unwrap();

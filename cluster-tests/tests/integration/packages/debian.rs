@@ -224,6 +224,8 @@ fn the_package_can_be_installed_upgraded_and_removed() {
     sh("evenkeel peers; man_page=$(zcat /usr/share/man/man1/evenkeel-drain.1.gz); test -n \"$man_page\"");
     assert_eq!(sh(LIST_MISSING_PAGES), "");
     use_another_account(&machine);
+    let at_terminal = sh("! script --quiet --return --command 'evenkeel backup -' /dev/null");
+    assert!(at_terminal.contains("not written to a terminal"), "{at_terminal}");
 
     // The catalog that was applied stays after a restart. The API of the peer stands in for a node.
     sh("sed -i 's/:3000/:8080/; s/www.example.com/127.0.0.1/' /etc/evenkeel/catalog.toml");
