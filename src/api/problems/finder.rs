@@ -99,7 +99,7 @@ fn find_problems(handles: &Handles, alerts: &[ActiveAlert], now: Now) -> Vec<Pro
     }
     found.extend(own::listener_problems(handles, &view, now));
     found.extend(providers::provider_problems(handles));
-    found.extend(problems::peer_problems(&state, now));
+    found.extend(problems::peer_problems(&state, handles.started, now));
     if let Some(cluster) = &handles.cluster {
         found.extend(state.leader().is_none().then(|| problems::no_leader(&state, now)));
         let links = cluster.link.known().peers;

@@ -1,8 +1,10 @@
 //! Problems of peers and electors.
 
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 use evenkeel_cluster::catalog::{AppliedCatalog, describe_few_electors, electors_without_votes};
+use evenkeel_cluster::gossip::{ABSENCE_MAX, PeerRow};
 use evenkeel_cluster::state::State;
 use evenkeel_core::model::{PeerId, PeerState};
 
@@ -11,9 +13,13 @@ use super::names::join_names;
 use super::now::Now;
 use super::problem::{Problem, ProblemCode};
 
-/// Finds the problems of the other peers, of the electors, and of the catalog of this peer.
-pub fn peer_problems(state: &State, now: Now) -> Vec<Problem> {
-    let problems = [missing_peers(state, now), lost_votes(state), few_electors(state), catalog_behind(&state.applied)];
+/// Time after its start in which a peer hears from all others that are running.
+const FIRST_CONTACT_WITHIN: Duration = Duration::from_secs(10);
+
+/// Finds the problems of the other peers, of the electors, and of the catalog of this peer, which runs since `started`.
+pub fn peer_problems(state: &State, started: Instant, now: Now) -> Vec<Problem> {
+    let problems =
+        [missing_peers(state, started, now), lost_votes(state), few_electors(state), catalog_behind(&state.applied)];
     problems.into_iter().flatten().chain(outdated_peers(state)).collect()
 }
 
@@ -39,7 +45,7 @@ fn outdated_peers(state: &State) -> Option<Problem> {
 
 /// Finds the peers that should be running and are not: unreachable peers, and also electors that shut down cleanly,
 /// because their votes are missing.
-fn missing_peers(state: &State, now: Now) -> Option<Problem> {
+fn missing_peers(state: &State, started: Instant, now: Now) -> Option<Problem> {
     let votes = |id: &PeerId| state.election.electors.as_ref().is_some_and(|electors| electors.contains(id));
     let stopped = state.peers.iter().filter(|row| row.state == PeerState::Dead && votes(&row.id));
     let missing: BTreeSet<PeerId> =
@@ -47,12 +53,26 @@ fn missing_peers(state: &State, now: Now) -> Option<Problem> {
     if missing.is_empty() {
         return None;
     }
+
     let heard = state.peers.iter().filter(|row| missing.contains(&row.id)).map(|row| row.heard).min();
     let mut problem = peers_missing(missing.iter().map(PeerId::to_string).collect());
-    if missing.len() > 1 && !state.peers.iter().any(|row| row.state == PeerState::Alive) {
+    if missing.iter().all(|id| is_explained_by_restart(id, &state.peers, started, now.at)) {
+        // It is a problem all the same: whoever waits for `evenkeel health` must not restart the next peer yet.
+        problem.message = format!("No contact with {} yet after a restart.", join_names(&problem.of, missing.len()));
+        problem.advice = "Wait a few seconds.".into();
+    } else if missing.len() > 1 && !state.peers.iter().any(|row| row.state == PeerState::Alive) {
         problem.advice = "This peer reaches no other one, and may be cut off. Check the network of its machine.".into();
     }
     Some(Problem { since_ms: heard.map(|heard| now.ms_at(heard)), ..problem })
+}
+
+/// Returns true if a missing peer is restarting, or if this peer has not run long enough to hear from it.
+fn is_explained_by_restart(missing: &PeerId, rows: &[PeerRow], started: Instant, now: Instant) -> bool {
+    let row = rows.iter().find(|row| row.id == *missing);
+    let is_restarting = row.is_some_and(|row| row.restarting && now.saturating_duration_since(row.heard) < ABSENCE_MAX);
+    let is_too_early = row.is_none() && now.saturating_duration_since(started) < FIRST_CONTACT_WITHIN;
+
+    is_restarting || is_too_early
 }
 
 /// Describes peers that should be running and are not.
@@ -119,6 +139,31 @@ mod tests {
     use evenkeel_core::model::Revision;
 
     use super::*;
+
+    #[test]
+    fn a_restart_explains_a_missing_peer_only_for_a_while() {
+        let started = Now::read().at;
+        let dead = |id: &str, restarting: bool| {
+            let row = PeerRow::new(id.parse().unwrap(), "192.0.2.1:7940".parse().unwrap(), started);
+            PeerRow { state: PeerState::Dead, restarting, ..row }
+        };
+        let rows = [dead("restarting", true), dead("crashed", false)];
+
+        for (id, seconds, is_explained) in [
+            ("restarting", 29, true),
+            ("restarting", 30, false),
+            ("unknown", 9, true),
+            ("unknown", 10, false),
+            ("crashed", 1, false),
+        ] {
+            let now = started + Duration::from_secs(seconds);
+            assert_eq!(
+                is_explained_by_restart(&id.parse().unwrap(), &rows, started, now),
+                is_explained,
+                "{id} {seconds}"
+            );
+        }
+    }
 
     #[test]
     fn a_peer_that_cannot_use_the_latest_catalog_names_the_one_that_it_keeps() {
