@@ -159,7 +159,7 @@ fn describe_files(heading: &str, files: &[String]) -> String {
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
-Run it with sudo on a machine that has listeners, after the others have joined. It replaces the catalog, and adds \
+Run it with sudo on a machine that has listeners. It replaces the catalog, and adds \
 users, certificates and bans. Newer certificates and other users stay. It can be run again.")]
 pub(crate) struct RestoreArgs {
     /// A file of `evenkeel backup`; - for standard input
@@ -195,8 +195,9 @@ pub(crate) async fn restore(RestoreArgs { file, yes, dry_run, request }: &Restor
             "Put your earlier settings file back, or set `catalog.follow_file = false`. Then restart the peer.",
         ));
     }
-    if !difference.is_empty() && api.call(&GetLeader {}).await?.read()?.leader.is_none() {
-        return Err(CliError::new("Nothing was changed, because there is no leader", "`evenkeel leader` says why."));
+    let election = api.call(&GetLeader {}).await?.read()?;
+    if !difference.is_empty() && election.leader.is_none() {
+        return Err(CliError::new("Nothing was changed, because there is no leader", election.hint_without_leader()));
     }
     // This includes a cluster in which a restore was interrupted.
     let loses_nothing = current.catalog.is_empty() && plan.only_adds();

@@ -83,6 +83,15 @@ pub(crate) struct ElectorResponse {
 }
 
 impl LeaderResponse {
+    /// Returns the hint for a command that has failed because there is no leader.
+    #[cfg(feature = "cli")]
+    pub(crate) fn hint_without_leader(&self) -> String {
+        match &self.waits_for {
+            Some(reason) => format!("Waiting: {}.", reason.trim_end_matches('.')),
+            None => "`evenkeel leader` says why.".to_owned(),
+        }
+    }
+
     pub(crate) fn from_handles(handles: &Handles) -> Self {
         let status = handles.election_status();
         let states = all_peers(handles);

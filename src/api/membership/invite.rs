@@ -8,7 +8,7 @@ use evenkeel_core::sys;
 use zeroize::Zeroizing;
 
 use super::machine::{AddressArgs, MachineArgs};
-use super::{CreateInvitation, InvitationResponse, MachineResponse, RevokeInvitations};
+use super::{CreateInvitation, InvitationResponse, MachineResponse, RevokeInvitations, new_cluster};
 use crate::api::client::{CliError, format_count, format_ms};
 use crate::peer::NextStart;
 
@@ -24,6 +24,9 @@ pub(crate) struct InviteArgs {
     /// End all invitations of this peer; those of other peers stay valid
     #[arg(long, conflicts_with_all = ["duration", "listen", "advertise"])]
     revoke: bool,
+    /// First create a new, empty cluster, because all machines of the cluster in the settings are lost
+    #[arg(long, conflicts_with = "revoke")]
+    new_cluster: bool,
     #[command(flatten)]
     address: AddressArgs,
     #[command(flatten)]
@@ -32,7 +35,9 @@ pub(crate) struct InviteArgs {
 
 /// Runs `evenkeel invite`.
 pub(crate) async fn invite(args: &InviteArgs) -> Result<(), CliError> {
-    let (machine, request) = (args.machine.read_state().await?, &args.machine.request);
+    let request = &args.machine.request;
+    let mut machine = args.machine.read_state().await?;
+
     if args.revoke {
         let revoked = request.api.call(&RevokeInvitations {}).await?.read()?;
         let text = format!(
@@ -43,14 +48,25 @@ pub(crate) async fn invite(args: &InviteArgs) -> Result<(), CliError> {
         );
         return request.print(&serde_json::json!({ "revoked": revoked, "peer": machine.id }), &text);
     }
+
     let operation = CreateInvitation { duration: args.duration.clone() };
     operation.validity().map_err(|_| CliError::new("--for must be a duration from 1s to 24h", "Write --for 15m."))?;
-    if machine.election.cluster_id.is_none() {
-        return Err(CliError::new("This peer has no catalog yet", "`evenkeel leader` shows what it waits for."));
+
+    if args.new_cluster {
+        machine = new_cluster::found(&args.machine, &machine).await?;
     }
+    if machine.election.cluster_id.is_none() {
+        return Err(CliError::new("This peer has no catalog yet", machine.election.hint_without_leader()));
+    }
+
     if machine.founds_alone || args.address.listen.is_some() || args.address.advertise.is_some() {
         open_cluster(args, &machine).await?;
     }
+    if args.new_cluster {
+        // The restart has ended the term of the leader, which a following `evenkeel restore` needs.
+        new_cluster::wait_until_founded(&args.machine).await?;
+    }
+
     request.show(&operation, |response| invitation_text(&response)).await
 }
 

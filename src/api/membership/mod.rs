@@ -12,6 +12,8 @@ pub(crate) mod leave;
 #[cfg(feature = "cli")]
 mod machine;
 #[cfg(feature = "cli")]
+mod new_cluster;
+#[cfg(feature = "cli")]
 mod settings_file;
 
 use std::collections::{BTreeMap, BTreeSet};

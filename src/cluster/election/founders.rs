@@ -63,7 +63,9 @@ pub enum FoundersError {
     /// The peer only joins a cluster that exists.
     #[error(
         "this peer has `cluster.existing`, and has not met its cluster yet; start the other peers, and see \
-         `evenkeel peers` for refused connections. To create a new cluster, remove that key"
+         `evenkeel peers` for refused connections. If addresses have changed, run `sudo evenkeel invite` on a \
+         machine of the cluster, and `sudo evenkeel join` here. If all its machines are lost, run \
+         `sudo evenkeel invite --new-cluster` on one new machine"
     )]
     Existing,
     /// No seed can be an elector.

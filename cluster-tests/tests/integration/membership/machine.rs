@@ -85,7 +85,7 @@ impl Machine {
     pub(super) fn spawn(&self, socket: &Path, arguments: &[&str], input: &str) -> Child {
         let mut command = Command::new(binary::evenkeel());
         command.args(arguments).env_clear().env("EVENKEEL_API", format!("unix:{}", socket.display()));
-        command.env("EVENKEEL_CONFIG", self.path("evenkeel.toml"));
+        command.env("EVENKEEL_CONFIG", self.path("evenkeel.toml")).current_dir(self.folder.path());
         let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
         let mut child = child.expect("evenkeel runs");
         // The command may have ended without reading.

@@ -2,6 +2,7 @@
 
 mod local_accounts;
 mod machine;
+mod recovery;
 
 use std::io::copy;
 use std::net::{Shutdown, UdpSocket};
