@@ -18,7 +18,17 @@ const PROGRAM: &str = r#"fn main() {
     match std::env::args().skip(1).collect::<Vec<_>>().as_slice() {
         [] => panic!("prints a backtrace"),
         [command, folder] if command == "man" => std::fs::write(format!("{folder}/evenkeel.1"), "").unwrap(),
+        [flag] if flag == "--version" => println!("evenkeel {}", env!("VERSION")),
+        [command, ..] if command == "run" => serve(),
         _ => {}
+    }
+}
+
+fn serve() {
+    use std::io::{Read, Write};
+    for mut client in std::net::TcpListener::bind("0.0.0.0:8000").unwrap().incoming().flatten() {
+        let _ = client.read(&mut [0; 1024]);
+        let _ = client.write_all(b"HTTP/1.1 204 No Content\r\n\r\n");
     }
 }"#;
 
@@ -34,7 +44,8 @@ impl Workspace {
         }
         let workspace = Self { folder: tempfile::tempdir().expect("a temporary folder") };
         fs::write(workspace.path("program.rs"), PROGRAM).expect("a temporary folder takes a file");
-        workspace.sh("rustc --edition 2021 -C debuginfo=line-tables-only program.rs");
+        workspace.sh(r#"VERSION=$(grep -m 1 '^version' "$SOURCE/Cargo.toml" | cut -d '"' -f 2) \
+            rustc --edition 2021 -C debuginfo=line-tables-only program.rs"#);
         workspace
     }
 
@@ -203,4 +214,70 @@ fn a_release_rejects_a_program_that_needs_a_new_glibc() {
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(errors.contains("a release must run with 2.31"), needs_new_glibc, "{errors}");
     assert_eq!(output.status.success(), !needs_new_glibc, "{errors}");
+}
+
+#[test]
+#[ignore = "system: needs docker"]
+fn the_steps_of_a_release_check_and_collect_its_files() {
+    let _engine = Engine::here();
+    let workspace = Workspace::new();
+    let image = format!("evenkeel-release-{}", std::process::id());
+
+    let too_large = workspace.sh(&format!(
+        r#"trap 'docker rmi {image} >&2' EXIT
+        export RELEASE_GLIBC=2.99
+        package --release deb archive >&2
+        "$SOURCE/deploy/release" image . package --tag {image} >&2
+        "$SOURCE/deploy/check-release" package >&2
+        ! RELEASE_MEGABYTES_MAX=0 "$SOURCE/deploy/check-release" package 2>&1"#
+    ));
+    assert!(too_large.contains("has 0 MB or more"), "{too_large}");
+
+    workspace.sh("mkdir -p artifacts/arm; mv package artifacts");
+    workspace.sh("cd artifacts/arm; echo other >evenkeel_arm64.deb; sha256sum evenkeel* >SHA256SUMS");
+    let checked = workspace.sh(r#"LC_ALL=C "$SOURCE/deploy/release" collect artifacts release"#);
+    assert_eq!(checked.matches(": OK").count(), 6, "{checked}");
+}
+
+#[test]
+fn only_a_final_version_with_its_own_tag_is_published_as_the_latest() {
+    let workspace = Workspace { folder: tempfile::tempdir().unwrap() };
+    // These stand-ins print their arguments, so nothing leaves the machine.
+    workspace.sh(r#"mkdir bin deploy files; touch files/SHA256SUMS; cp "$SOURCE/deploy/release" deploy
+        printf '#!/bin/sh\necho "$*"\n' >bin/docker; chmod +x bin/docker; cp bin/docker bin/gh"#);
+
+    for (version, is_final) in [("4.5.6", true), ("4.5.6-rc.2", false)] {
+        fs::write(workspace.path("Cargo.toml"), format!("version = \"{version}\"\n")).unwrap();
+        workspace.sh(&format!("deploy/release check-tag v{version}; ! deploy/release check-tag v4.5.7"));
+
+        let calls = workspace
+            .sh(r#"export PATH="$PWD/bin:$PATH" GITHUB_REPOSITORY=Ada/Keel GITHUB_ACTOR=ada GH_TOKEN=secret
+            deploy/release push files; deploy/release create files"#);
+
+        let image = format!("ghcr.io/ada/keel:{version}");
+        assert!(calls.contains(&format!(" {image}-x86_64 {image}-aarch64\n")), "{calls}");
+        assert!(calls.contains(&format!("release create v{version} ")) && calls.ends_with(" files/SHA256SUMS"));
+        assert_eq!(calls.contains(":latest"), is_final, "{calls}");
+        assert_eq!(calls.contains("--prerelease"), !is_final, "{calls}");
+        assert!(!calls.contains("secret"), "{calls}");
+    }
+}
+
+#[test]
+fn the_profile_release_strips_the_program_and_dist_keeps_its_line_numbers() {
+    let workspace = Workspace { folder: tempfile::tempdir().unwrap() };
+    let manifest = include_str!("../../../Cargo.toml");
+    let profiles = &manifest[manifest.find("[profile.release]").unwrap()..];
+    let package = "[workspace]\n[package]\nname = 'evenkeel'\nedition = '2024'\n";
+    fs::write(workspace.path("Cargo.toml"), format!("{package}{profiles}")).unwrap();
+    workspace.sh("mkdir src; echo 'fn main() {}' >src/main.rs");
+
+    let compiler_call = |profile: &str| {
+        workspace.sh(&format!("RUSTC_WORKSPACE_WRAPPER= cargo check --verbose --profile {profile} 2>&1"))
+    };
+
+    let release = compiler_call("release");
+    assert!(release.contains("strip=symbols"), "{release}");
+    let dist = compiler_call("dist");
+    assert!(dist.contains("debuginfo=line-tables-only") && !dist.contains("strip="), "{dist}");
 }

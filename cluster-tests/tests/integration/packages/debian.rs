@@ -9,7 +9,7 @@ use cluster_tests::need;
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_for, wait_until};
 use serde_json::Value;
 
-use super::{Cleanup, own_name, package};
+use super::{Cleanup, SOURCE, own_name, package};
 
 /// An image of Debian with systemd, which `.ci/run` makes.
 const DEBIAN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/debian.tar");
@@ -293,6 +293,20 @@ fn the_package_can_be_installed_upgraded_and_removed() {
     sh("cd /root; head --bytes=1000000 new.deb > damaged.deb; ! dpkg --install damaged.deb");
     sh("dpkg --purge evenkeel; dpkg --install /root/new.deb; grep -q 'The new default' /etc/evenkeel/evenkeel.toml");
     machine.wait_page("/", NO_SITE);
+}
+
+#[test]
+#[ignore = "system: needs docker"]
+fn the_smoke_test_of_a_release_passes_on_a_new_machine_and_spares_a_used_one() {
+    let engine = Engine::here();
+    let mut cleanup = Cleanup::new(&engine);
+    let machine = Machine::start(&mut cleanup, "smoke", &[]);
+    engine.run(["cp", &format!("{SOURCE}/deploy/check-installation"), &format!("{}:/root/", machine.name)]);
+
+    machine.sh("/root/check-installation /root/evenkeel.deb");
+
+    let refused = machine.sh("! /root/check-installation /root/evenkeel.deb 2>&1");
+    assert!(refused.contains("use a new machine"), "{refused}");
 }
 
 /// Asserts that an account without `sudo` can only read, and is told what it lacks.
