@@ -7,16 +7,22 @@ use super::json::JsonObject;
 use super::resource::ResourceKind;
 
 /// Keys of a pool that may contain a secret, each with the name of its table. The table may also be a list of tables.
-const SECRET: [(&str, &str); 4] =
-    [("exit", "password"), ("health", "send"), ("health", "password"), ("speed_test", "password")];
+/// If the key has a table, each of its values is a secret.
+const SECRET: [(&str, &str); 5] = [
+    ("exit", "password"),
+    ("health", "send"),
+    ("health", "password"),
+    ("health", "request_headers"),
+    ("speed_test", "password"),
+];
 
 /// Returns true if a key of a pool may contain a secret. The key has the form that differences use:
-/// `health.password`, `health[2].password`.
+/// `health.password`, `health[2].request_headers.Authorization`.
 pub(super) fn is_secret(key: &str) -> bool {
-    SECRET.iter().any(|(table, name)| {
-        let rest = key.strip_prefix(table).and_then(|rest| rest.strip_suffix(name)?.strip_suffix('.'));
-        rest.is_some_and(|number| number.is_empty() || (number.starts_with('[') && number.ends_with(']')))
-    })
+    let mut names = key.split('.');
+    let table = names.next().and_then(|numbered| numbered.split('[').next());
+
+    table.zip(names.next()).is_some_and(|found| SECRET.contains(&found))
 }
 
 /// Returns the desired state of a catalog with its secrets hidden.
@@ -34,9 +40,19 @@ pub fn hide_pool_secrets(pool: &mut JsonObject) {
             Some(Value::Array(tables)) => tables.iter_mut().collect(),
             table => Vec::from_iter(table),
         };
-        for secret in tables.into_iter().filter_map(|table| table.get_mut(key)).filter(|secret| **secret != "") {
-            *secret = NOT_SHOWN.into();
+        for secret in tables.into_iter().filter_map(|table| table.get_mut(key)) {
+            hide(secret);
         }
+    }
+}
+
+fn hide(secret: &mut Value) {
+    if let Value::Object(table) = secret {
+        for value in table.values_mut() {
+            hide(value);
+        }
+    } else if *secret != "" {
+        *secret = NOT_SHOWN.into();
     }
 }
 
@@ -51,7 +67,8 @@ mod tests {
             format!(
                 r#"{{"pool":[{{"name":"a","health":{{"type":"tcp","send":"{password}"}}}},
                 {{"name":"b","health":[{{"type":"tcp","send":""}},{{"type":"mqtt","user":"u","password":"{password}"}}],
-                  "speed_test":{{"user":"u","password":"{password}"}}}},{{"name":"c"}}]}}"#
+                  "speed_test":{{"user":"u","password":"{password}"}}}},{{"name":"c"}},
+                {{"name":"d","health":{{"type":"http","request_headers":{{"X-Key":"{password}"}}}}}}]}}"#
             )
         };
         let object = |password: &str| parse_object(text(password).as_bytes()).unwrap();
@@ -61,6 +78,7 @@ mod tests {
             ("health[2].password", true),
             ("speed_test.password", true),
             ("exit.password", true),
+            ("health[2].request_headers.X.Key", true),
             ("health.user", false),
             ("healthy.password", false),
             ("strategy", false),

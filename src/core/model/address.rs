@@ -87,6 +87,11 @@ impl NodeAddress {
             }
             None if text.trim().contains(' ') => Err(ValueError::new("it contains a space")
                 .with_hint("write only the address; settings such as weight are keys of a [[pool.node]]")),
+            None if ends_with_path(text) => {
+                let hint = "to add a path to requests, write rewrite = { prefix = \"/\", to = \"/app/\" } in the site \
+                            or route";
+                parse_text(text).map_err(|error| error.with_hint(hint))
+            }
             None => parse_text(text),
         },
         quote,
@@ -134,6 +139,11 @@ impl NodeAddress {
             Host::Name(name) => self.host.socket_path().map(|_| placeholder_address(name)),
         }
     }
+}
+
+/// Returns true for an address with the path of a URL, such as `10.0.1.10:8000/app`.
+fn ends_with_path(text: &str) -> bool {
+    matches!(text.parse::<NodeAddress>(), Err(AddressError::Trailing(rest)) if rest.starts_with('/') && rest != "/")
 }
 
 /// Returns the address in `100::/64` that stands for a name. It leads nowhere (RFC 6666).

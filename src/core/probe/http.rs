@@ -5,10 +5,11 @@ use std::pin::{Pin, pin};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use http::request::Builder;
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http2;
-use hyper::header::{CONNECTION, HOST, HeaderValue, USER_AGENT};
+use hyper::header::{CONNECTION, HOST, HeaderName, HeaderValue, USER_AGENT};
 use hyper::{Method, Request, Response, Uri};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use memchr::memmem;
@@ -128,9 +129,29 @@ fn build_request(target: &CheckTarget, check: &HttpCheck, is_http2: bool) -> Res
     } else {
         Request::builder().uri(&*check.path).header(HOST, authority)
     };
-    let request = request.method(method).header(USER_AGENT, http_client::USER_AGENT);
-    let request = if is_http2 { request } else { request.header(CONNECTION, "close") };
-    request.body(Empty::new()).map_err(|error| ProbeError::Own(sanitize_message(error)))
+
+    let mut request = request.method(method).header(USER_AGENT, http_client::USER_AGENT);
+    if !is_http2 {
+        request = request.header(CONNECTION, "close");
+    }
+    if let Some(scheme) = check.forwarded_proto {
+        request = request.header("x-forwarded-proto", scheme);
+    }
+
+    finish_request(request, check).map_err(|error| ProbeError::Own(sanitize_message(error)))
+}
+
+/// Sets the written headers of a check, which replace those that the request has.
+fn finish_request(request: Builder, check: &HttpCheck) -> http::Result<Request<Empty<Bytes>>> {
+    let mut request = request.body(Empty::new())?;
+
+    for (name, value) in check.request_headers.iter() {
+        let mut value = HeaderValue::from_bytes(value)?;
+        value.set_sensitive(true);
+        request.headers_mut().insert(HeaderName::try_from(name)?, value);
+    }
+
+    Ok(request)
 }
 
 fn check_head(answer: &Response<Incoming>, check: &HttpCheck, node: &NodeId) -> Result<ProbeSuccess, ProbeError> {
