@@ -13,7 +13,7 @@ use evenkeel_core::settings::{
 };
 
 use super::descriptions::descriptions;
-use super::file::read_file;
+use super::file::{STANDARD_INPUT, read_file, read_standard_input};
 use super::short_forms;
 use super::sites::{self, SitePlaces};
 
@@ -44,9 +44,15 @@ impl FileKind {
 
 /// Reads the catalog sections of a file. Every section must be one of a settings file, because a misspelled one would
 /// otherwise remove a pool. Only the values of sites are checked here, because the peer may run a later version.
+/// The path `-` is the standard input.
 pub(crate) fn read_catalog_sections(path: &Path) -> Result<(JsonObject, SitePlaces), DocumentError> {
-    let shown: Arc<str> = path.display().to_string().into();
-    let mut root = parse_toml(&shown, &read_file(path, CATALOG)?)?;
+    let (shown, text): (Arc<str>, String) = if path == Path::new("-") {
+        (STANDARD_INPUT.into(), read_standard_input()?)
+    } else {
+        (path.display().to_string().into(), read_file(path, CATALOG)?)
+    };
+    let mut root = parse_toml(&shown, &text)?;
+
     let mut errors = DocumentError::default();
     let names: Vec<&str> =
         descriptions().iter().map(|section| section.name.as_str()).filter(|name| !name.contains('.')).collect();

@@ -5,7 +5,7 @@ use evenkeel_cluster::catalog::schema::UnknownKeys;
 use evenkeel_core::route::Table;
 use evenkeel_core::settings::{DocumentReader, Warning};
 
-use super::{hosts, missing_parts, protocols, routes};
+use super::{hosts, missing_parts, protocols, routes, sites};
 use crate::peer::PeerSettings;
 
 /// Warns of routes and pools that do not fit each other or the listeners, which a file with only a catalog lacks.
@@ -13,6 +13,7 @@ pub(super) fn warn_of_catalog(reader: &mut DocumentReader, peer: &PeerSettings) 
     let table = Table::of(peer.catalog.routes());
     routes::warn_of_unmatched_requests(reader, &peer.proxy.listeners, peer.catalog.routes(), &table);
     hosts::warn_of_hosts(reader, peer, &table);
+    sites::warn_of_sites(reader, peer);
     protocols::warn_of_protocol_mismatches(reader, peer, &table);
     missing_parts::warn_of_missing_catalog_parts(reader, peer);
 }

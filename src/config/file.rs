@@ -1,30 +1,54 @@
 //! Reading of the settings file as a text.
 
 use std::borrow::Cow;
+use std::io::{self, Read};
 use std::path::Path;
 
 use evenkeel_core::model::bounds::SETTINGS_FILE_BYTES_MAX;
 use evenkeel_core::settings::{DocumentError, DocumentFault, ValueError, ValueOrigin, find_nearest, shorten};
 use evenkeel_core::sys::{TextError, decode_text, read_bounded};
 
+/// The name of the standard input in messages.
+pub(super) const STANDARD_INPUT: &str = "standard input";
+
 /// Reads a settings file. If it does not exist, the hint says how to create it: `creation`.
 pub(super) fn read_file(path: &Path, creation: &str) -> Result<String, DocumentError> {
-    let to_error = |line: usize, ValueError { why, hint }| {
-        let origin = ValueOrigin::File {
-            path: path.display().to_string().into(),
-            line: u32::try_from(line).unwrap_or(u32::MAX),
-        };
-        DocumentError::from(DocumentFault { hint, ..DocumentFault::new(origin, "", why) })
-    };
+    let name = path.display().to_string();
     let missing_hint = if path.exists() { String::new() } else { missing_hint(path, creation) };
+
     let mut bytes = Vec::new();
-    read_bounded(path, SETTINGS_FILE_BYTES_MAX, &mut bytes, &missing_hint).map_err(|error| to_error(0, error))?;
-    decode_text(&bytes).map(Cow::into_owned).map_err(|error| {
+    read_bounded(path, SETTINGS_FILE_BYTES_MAX, &mut bytes, &missing_hint)
+        .map_err(|error| to_error(&name, 0, error))?;
+
+    decode(&name, &bytes)
+}
+
+/// Reads settings from the standard input. It may be a socket, which cannot be opened as `/dev/stdin`.
+pub(super) fn read_standard_input() -> Result<String, DocumentError> {
+    let mut bytes = Vec::new();
+    let why = match io::stdin().take(SETTINGS_FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes) {
+        Ok(0) => "it is empty".to_owned(),
+        Ok(length) if length > SETTINGS_FILE_BYTES_MAX => format!("it is larger than {SETTINGS_FILE_BYTES_MAX} bytes"),
+        Ok(_) => return decode(STANDARD_INPUT, &bytes),
+        Err(error) => format!("it cannot be read: {error}"),
+    };
+
+    let hint = "send the file with < catalog.toml; `kubectl exec` and `docker exec` also need -i";
+    Err(to_error(STANDARD_INPUT, 0, ValueError::new(why).with_hint(hint)))
+}
+
+fn to_error(file: &str, line: usize, ValueError { why, hint }: ValueError) -> DocumentError {
+    let origin = ValueOrigin::File { path: file.into(), line: u32::try_from(line).unwrap_or(u32::MAX) };
+    DocumentError::from(DocumentFault { hint, ..DocumentFault::new(origin, "", why) })
+}
+
+fn decode(file: &str, bytes: &[u8]) -> Result<String, DocumentError> {
+    decode_text(bytes).map(Cow::into_owned).map_err(|error| {
         let (line, why) = match error {
             TextError::Utf8 { line } => (line, "the text is not valid UTF-8 from here on"),
             TextError::UnmarkedUtf16 => (0, "the text looks like UTF-16 without a byte order mark"),
         };
-        to_error(line, ValueError::new(why).with_hint("save it as plain text in UTF-8"))
+        to_error(file, line, ValueError::new(why).with_hint("save it as plain text in UTF-8"))
     })
 }
 

@@ -4,7 +4,8 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use evenkeel_cluster::catalog::{CatalogDiff, JsonObject, WriteReceipt};
+use evenkeel_cluster::catalog::{CatalogDiff, Etag, WriteReceipt, site_checks};
+use evenkeel_core::settings::CatalogLevel;
 use serde_json::{Value, json};
 
 use super::{
@@ -40,7 +41,7 @@ pub(crate) struct ShowArgs {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct DiffArgs {
-    /// Settings file, or a file with only the catalog sections
+    /// Settings file, or a file with only the catalog sections; - reads the standard input
     #[arg(value_name = "FILE")]
     file: PathBuf,
     #[command(flatten)]
@@ -89,8 +90,7 @@ pub(crate) async fn catalog(command: &CatalogCommand, color: bool) -> Result<(),
             request.print(&reply.json, &format!("{:#}\n", json!(desired)))
         }
         CatalogCommand::Diff(DiffArgs { file, request }) => {
-            let (desired, sites) = read_catalog_file(file)?;
-            let body = CatalogRequest::new(desired);
+            let PreparedFile { body, sites, .. } = prepare_file(file, request).await?;
             let difference = request.api.call(&DiffCatalog { body }).await?.read_verbatim()?.difference;
             let summary = if difference.is_empty() { "No differences\n" } else { "" };
             request.print(&json!(difference), &(difference_text(&difference, &sites) + summary))
@@ -151,10 +151,10 @@ async fn roll_back(RollbackArgs { revision, dry_run, yes, request }: &RollbackAr
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
 Applies [[site]], [[pool]], [[region]], [[server]], [[route]], [[certificate]], [acme], [failover] and [alerts]. \
-What the file does not contain is deleted. Drained nodes stay drained. If somebody else changes the catalog \
-before you confirm, nothing is applied.")]
+What the file does not contain is deleted. Drained nodes stay drained unless they are renamed. If somebody else \
+changes the catalog before you confirm, nothing is applied.")]
 pub(crate) struct ApplyArgs {
-    /// Settings file, or a file with only the catalog sections
+    /// Settings file, or a file with only the catalog sections; - reads the standard input
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Do not ask for confirmation
@@ -169,10 +169,11 @@ pub(crate) struct ApplyArgs {
 
 /// Runs `evenkeel apply`.
 pub(crate) async fn apply(ApplyArgs { file, yes, dry_run, request }: &ApplyArgs) -> Result<(), CliError> {
-    let (desired, sites) = read_catalog_file(file)?;
-    let diff = DiffCatalog { body: CatalogRequest::new(desired) };
-    let etag = request.api.call(&GetCatalog {}).await?.read()?.etag;
-    let DiffResponse { difference, warnings } = request.api.call(&diff).await?.read_verbatim()?;
+    let PreparedFile { body, sites, etag, mut warnings } = prepare_file(file, request).await?;
+    let diff = DiffCatalog { body };
+    let DiffResponse { difference, warnings: warnings_of_peer } = request.api.call(&diff).await?.read_verbatim()?;
+    warnings.extend(warnings_of_peer);
+
     let preview = difference_text(&difference, &sites) + &sites.reword(&format_warnings(&warnings));
     if difference.is_empty() || *dry_run {
         let summary = if difference.is_empty() { "No changes: the catalog matches the file\n" } else { "" };
@@ -201,9 +202,28 @@ fn difference_text(difference: &CatalogDiff, sites: &SitePlaces) -> String {
     text
 }
 
-/// Reads the catalog sections of a settings file.
-fn read_catalog_file(file: &Path) -> Result<(JsonObject, SitePlaces), CliError> {
-    config::read_catalog_sections(file).map_err(|error| CliError::Settings(error.to_string()))
+/// The catalog of a file, as the cluster can take it.
+struct PreparedFile {
+    body: CatalogRequest,
+    sites: SitePlaces,
+    /// The ETag of the catalog that it would replace.
+    etag: Option<Etag>,
+    warnings: Vec<String>,
+}
+
+/// Reads the catalog sections of a settings file, and fits its sites to the versions of the peers.
+async fn prepare_file(file: &Path, request: &RequestArgs) -> Result<PreparedFile, CliError> {
+    let (mut desired, sites) =
+        config::read_catalog_sections(file).map_err(|error| CliError::Settings(error.to_string()))?;
+    let stored = request.api.call(&GetCatalog {}).await?.read()?;
+
+    let mut warnings = Vec::new();
+    if stored.level.is_none_or(|level| level < CatalogLevel::V0_3) {
+        warnings.extend(site_checks::leave_out_new_keys(&mut desired, &stored.desired));
+    }
+    warnings.extend(site_checks::describe_changed_checks(&desired, &stored.desired));
+
+    Ok(PreparedFile { body: CatalogRequest::new(desired), sites, etag: stored.etag, warnings })
 }
 
 /// Returns the question with which a command asks for confirmation before it changes the catalog.

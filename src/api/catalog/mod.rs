@@ -4,6 +4,7 @@
 pub(crate) mod command;
 #[cfg(feature = "dashboard")]
 pub(crate) mod page;
+mod renames;
 pub(crate) mod resources;
 #[cfg(feature = "dashboard")]
 mod summary;
@@ -14,10 +15,10 @@ use std::sync::Arc;
 use evenkeel_cluster::catalog::schema::is_about_filled_pool;
 use evenkeel_cluster::catalog::{
     AppliedCatalog, CatalogChange, CatalogDiff, CatalogHistoryEntry, CatalogSource, Etag, JsonObject, ManagedState,
-    WriteReceipt, compare_documents, encode_canonical,
+    WriteReceipt, common_level, compare_documents, encode_canonical,
 };
 use evenkeel_core::model::{Catalog, Revision};
-use evenkeel_core::settings::Warning;
+use evenkeel_core::settings::{CatalogLevel, Warning};
 use evenkeel_core::telemetry::metrics;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -40,7 +41,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
 
 /// Keys in the response of `GET /api/v1/catalog` other than `desired`. A `PUT` request may send them back; they are
 /// ignored.
-const SHOWN: [&str; 8] = ["revision", "etag", "source", "managed", "behind", "warnings", "file", "as_of"];
+const SHOWN: [&str; 9] = ["revision", "etag", "source", "managed", "behind", "warnings", "file", "level", "as_of"];
 
 #[derive(Deserialize, JsonSchema, Serialize)]
 pub(crate) struct GetCatalog {}
@@ -71,6 +72,7 @@ impl Operation for GetCatalog {
             behind: unusable_revision(&applied),
             warnings: format_catalog_warnings(&call.handles, &applied.catalog, &applied.warnings),
             file: CatalogFileResponse::from_handles(&call.handles, &applied),
+            level: Some(common_level(&call.handles.state())),
             as_of: now_rfc3339(),
         };
         call.set_etag(etag);
@@ -94,6 +96,10 @@ pub(crate) struct CatalogResponse {
     behind: Option<UnusableRevision>,
     warnings: Vec<String>,
     pub(crate) file: CatalogFileResponse,
+    /// The keys that all peers understand: 2 for those of version 0.2, and 3 for those of 0.3.
+    #[serde(default)]
+    #[schemars(with = "Option<u16>")]
+    level: Option<CatalogLevel>,
     as_of: String,
 }
 
@@ -191,7 +197,10 @@ impl Operation for DiffCatalog {
         let read = call.handles.catalog.applied().check(&desired).map_err(write_error)?;
         let catalog = Arc::new(call.handles.state().discovered.add_to(&read.catalog, None).unwrap_or(read.catalog));
         let difference = difference_to_current(&call.handles, call.caller.as_ref(), &desired);
-        Ok(DiffResponse { difference, warnings: format_catalog_warnings(&call.handles, &catalog, &read.warnings) })
+
+        let mut warnings = renames::describe_renames(&call.handles.catalog.applied(), &catalog);
+        warnings.extend(format_catalog_warnings(&call.handles, &catalog, &read.warnings));
+        Ok(DiffResponse { difference, warnings })
     }
 }
 

@@ -9,6 +9,7 @@ use tokio::time::{sleep, timeout};
 
 use super::handle::CatalogHandle;
 use super::json::JsonObject;
+use super::site_checks::{describe_changed_checks, leave_out_new_keys};
 use super::write::{Author, CatalogChange, CatalogWrite, CatalogWriteError, WriteReceipt};
 use crate::supervise::{ChildSpec, next_change};
 
@@ -109,12 +110,12 @@ impl CatalogFile {
                 continue;
             };
             let change = CatalogChange::Apply { desired: (*to_apply).clone() };
-            let write = self.catalog.new_write(change, Author::new("settings file"));
+            let mut write = self.catalog.new_write(change, Author::new("settings file"));
             let is_newest = |state: &FileState| Arc::ptr_eq(&state.to_apply, &to_apply);
             // A newer file replaces this one only between two attempts, so that an older write is never in progress
             // beside a newer one.
             while is_newest(&self.state.borrow()) {
-                if let Some(revision) = try_apply_file(&self.catalog, &write).await {
+                if let Some(revision) = try_apply_file(&self.catalog, &mut write).await {
                     self.state.send_modify(|state| state.result = is_newest(state).then_some(revision));
                     break;
                 }
@@ -130,9 +131,27 @@ impl CatalogFile {
 
 /// Sends the catalog from a settings file to the leader. Returns the revision that contains it, or `Some(None)` if it
 /// was rejected permanently; `None`: it must be sent again.
-async fn try_apply_file(handle: &CatalogHandle, write: &CatalogWrite) -> Option<Option<u64>> {
-    match handle.write(write.clone()).await {
+async fn try_apply_file(handle: &CatalogHandle, write: &mut CatalogWrite) -> Option<Option<u64>> {
+    let stored = handle.applied();
+    let mut result = handle.write(write.clone()).await;
+
+    // A peer that has just started does not know the versions of the others, so it lets the leader decide. A leader
+    // of an earlier version finds a new key invalid.
+    if matches!(result, Err(CatalogWriteError::Conflict { .. } | CatalogWriteError::Invalid { .. }))
+        && let CatalogChange::Apply { desired } = &mut write.change
+        && let Some(warning) = leave_out_new_keys(desired, &committed_document(handle))
+    {
+        tracing::warn!(warning, "A part of the settings file is left out");
+        *write = handle.new_write(write.change.clone(), write.by.clone());
+        result = handle.write(write.clone()).await;
+    }
+
+    match result {
         Ok(written) if written.changed => {
+            if let Some(warning) = describe_changed_checks(handle.applied().desired(), stored.desired()) {
+                tracing::warn!(warning, "The settings file changes health checks");
+            }
+
             let revision = written.change_number.unwrap_or(written.revision);
             tracing::info!(revision, "Catalog updated from the settings file of this peer");
             Some(Some(written.revision))
@@ -155,6 +174,12 @@ async fn try_apply_file(handle: &CatalogHandle, write: &CatalogWrite) -> Option<
             Some(None)
         }
     }
+}
+
+/// Returns the catalog of the cluster. It is empty while this peer still serves its own file.
+fn committed_document(handle: &CatalogHandle) -> JsonObject {
+    let applied = handle.applied();
+    if applied.revision().is_some() { applied.desired().clone() } else { JsonObject::new() }
 }
 
 #[cfg(test)]

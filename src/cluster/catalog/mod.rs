@@ -48,6 +48,7 @@ mod replicated_value;
 mod resource;
 pub mod schema;
 mod secret;
+pub mod site_checks;
 mod versions;
 mod write;
 
@@ -66,6 +67,7 @@ pub use managed::{
     NodeLoad, NodeMove, PlanAttempt, PlanChange, ScalingResults, ServerFailures, ServerSnapshot, ShiftChange,
     SilenceChange, StartedNode, StrategySwitch,
 };
+pub use outdated_peers::common_level;
 pub use part::CatalogSetup;
 pub use read::{load_committed, load_with_file};
 pub use replicated_value::{CatalogBody, CatalogHistoryEntry, ResolvedCatalog, WriteEffect};

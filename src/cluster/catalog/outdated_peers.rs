@@ -10,6 +10,14 @@ use super::write::CatalogWriteError;
 use crate::gossip::PeerLevels;
 use crate::state::State;
 
+/// Returns the highest level whose keys a change may add now, because all peers understand them.
+pub fn common_level(state: &State) -> CatalogLevel {
+    let Readers { levels, unseen } = Readers::from_state(state);
+    let highest = if unseen.is_empty() { CatalogLevel::OWN } else { CatalogLevel::LOGINS };
+
+    levels.below(highest).filter_map(|peer| levels.get(peer)).min().unwrap_or(highest)
+}
+
 /// The peers that have to understand a change.
 #[derive(Debug)]
 pub(super) struct Readers {

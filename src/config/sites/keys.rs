@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 
 use evenkeel_core::model::bounds::{PATHS_PER_SITE_MAX, ROUTE_VALUES_MAX};
-use evenkeel_core::model::{HostPattern, PathPattern, SiteName};
+use evenkeel_core::model::{HostPattern, PathPattern, SiteName, parse_typed_host};
 use evenkeel_core::settings::{
     Bool, Custom, Declaration, DocumentTable, DocumentValue, Field, OneOrMore, SectionReader, SettingType, Text,
-    ValueContent, ValueError, ValueOrigin, inline, list, parse_text, quote, section,
+    ValueContent, ValueError, ValueOrigin, inline, integer, list, parse_text, quote, section,
 };
 
 use self::KeyUse::{Destination, Headers, Pool, Protection, Rewrite};
@@ -47,14 +47,8 @@ const KEYS: [(&str, KeyUse, &str); 16] = [
 ];
 const DESTINATIONS: &[&str] = &["nodes", "pool", "files", "redirect"];
 
-const HOST: Text<HostPattern> = Text::new(
-    "host names, \"shop.example.com\", and wildcards, \"*.example.com\"",
-    |text| match text.strip_prefix("*.").unwrap_or(text).contains('*') {
-        true => Err(ValueError::new("a wildcard has only one *, before the first dot")),
-        false => parse_text(text),
-    },
-    quote,
-);
+const HOST: Text<HostPattern> =
+    Text::new("host names, \"shop.example.com\", and wildcards, \"*.example.com\"", parse_typed_host, quote);
 
 const PATH: Text<PathPattern> = Text::new(
     "the beginning of a path, \"/api\"",
@@ -129,7 +123,7 @@ section! {
     /// A site, as it is written.
     pub(super) struct Site(has_acme: bool) {
         /// Hosts of the site. The first one is its name. Each host may be in one site only, and a wildcard leaves out
-        /// the hosts of other sites.
+        /// the hosts of other sites. An international name is converted to its ASCII form.
         hosts: Vec<HostPattern> = OneOrMore(HOST, ROUTE_VALUES_MAX)
             .required("shop.example.com")
             .unique_by(|hosts| hosts[0].clone())
@@ -137,6 +131,11 @@ section! {
         /// Redirects from HTTP to HTTPS. With `[acme]`, the site also gets a certificate for the hosts that no
         /// `[[certificate]]` covers. Without `[acme]`, set it if the listener has certificate files.
         https: bool = Bool.derived_default(has_acme, "true with `[acme]`, else false"),
+        /// Port in the redirect to HTTPS: the one that clients connect to, which a router may forward to another one.
+        https_port: Option<u16> = integer(1, 65_535).optional("443").only_with("https = true", https),
+        /// Gives the HTTP checks of the site and its paths the headers `Host` and `X-Forwarded-Proto` of the site's
+        /// requests. Keys in `health` win. With `false`, they are like the checks of a `[[pool]]`.
+        health_like_requests: bool = Bool.default(true),
         orders_certificate: bool = Field::fixed(has_acme && https == Some(true)),
         keys: PassedKeys = inline(PassedKeys::read),
         dashboard: Option<DocumentValue> = inline(read_dashboard),

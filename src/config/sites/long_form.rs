@@ -7,8 +7,13 @@ use evenkeel_core::model::{HostPattern, Route, SiteName};
 use evenkeel_core::settings::{DocumentTable, DocumentValue, ValueContent};
 use serde_json::{Value, json};
 
+use super::checks::complete_checks;
 use super::keys::{KeyUse, PassedKeys, Site};
+use super::last_slash::prefix_to_complete;
 use crate::config::short_forms::generated_name;
+
+/// The purpose of the route that adds the last slash to a path.
+const SLASH: &str = "slash";
 
 /// The elements that sites add to the lists of a catalog.
 #[derive(Default)]
@@ -54,7 +59,13 @@ impl Scope<'_> {
 
 impl LongForm {
     /// Adds one of all sites. `covered` has the names of the written certificates.
-    pub(super) fn add_site(&mut self, site: &Site, all: &[Site], covered: &[SiteName]) {
+    pub(super) fn add_site(
+        &mut self,
+        site: &Site,
+        all: &[Site],
+        covered: &[SiteName],
+        written_routes: &[DocumentValue],
+    ) {
         let of_hosts = host_conditions(site, all);
         let paths = site.paths.iter().map(|of| {
             let mut when = of_hosts.clone();
@@ -64,7 +75,14 @@ impl LongForm {
         let whole = Scope { site, path: "", keys: &site.keys, when: of_hosts.clone() };
         let mut scopes: Vec<Scope<'_>> = paths.chain([whole]).collect();
         scopes.sort_by_key(|scope| (Reverse(scope.path.len()), scope.path));
-        scopes.iter().filter(|_| site.dashboard.is_none()).for_each(|scope| self.add_destination(scope));
+
+        if site.dashboard.is_none() {
+            for scope in &scopes {
+                self.add_last_slash(scope, written_routes);
+                self.add_destination(scope);
+            }
+        }
+
         for scope in scopes.iter().rev() {
             if scope.path.is_empty() && site.https {
                 self.add_https(scope, covered);
@@ -76,7 +94,9 @@ impl LongForm {
     fn add_https(&mut self, whole: &Scope<'_>, covered: &[SiteName]) {
         let mut when = whole.when.clone();
         when["scheme"] = "http".into();
-        let then = whole.table(&json!({ "redirect": { "to": "https://{host}{target}", "status": 308 } }), []);
+        let port = whole.site.https_port.map(|port| format!(":{port}")).unwrap_or_default();
+        let url = format!("https://{{host}}{port}{{target}}");
+        let then = whole.table(&json!({ "redirect": { "to": url, "status": 308 } }), []);
         self.add_route(whole, "https", &when, then);
 
         let is_covered = |name: SiteName| name.covering_wildcard().iter().chain([&name]).any(|of| covered.contains(of));
@@ -113,7 +133,10 @@ impl LongForm {
         let destination = scope.keys.used_for(KeyUse::Destination).next().or(rest).map(|written| match written {
             nodes @ ("nodes", _) => {
                 let keys = scope.keys.used_for(KeyUse::Pool).chain([nodes]);
-                let pool = scope.table(&self.name_keys(scope, "pool", ""), keys);
+                let mut pool = scope.table(&self.name_keys(scope, "pool", ""), keys);
+                if let ValueContent::Table(pool) = &mut pool.content {
+                    complete_checks(pool, scope.site, scope.keys);
+                }
                 self.pools.push(pool);
                 ("pool", ValueContent::Text(scope.name("")).at(&scope.keys.origin))
             }
@@ -127,11 +150,22 @@ impl LongForm {
         }
     }
 
-    /// Adds a route. One without a `purpose` is a destination, and the others come first.
+    /// Lets a request for `/api` meet the rewrite of `/api/`, because both belong to the path `/api`.
+    fn add_last_slash(&mut self, scope: &Scope<'_>, written_routes: &[DocumentValue]) {
+        let Some(prefix) = prefix_to_complete(scope.path, scope.keys, written_routes) else { return };
+        let without_slash = prefix.trim_end_matches('/');
+
+        let mut when = scope.when.clone();
+        when["path"] = scope.path.into();
+        let then = scope.table(&json!({ "rewrite": { "prefix": without_slash, "to": prefix } }), []);
+        self.add_route(scope, SLASH, &when, then);
+    }
+
+    /// Adds a route. Destinations have no `purpose`. They and their rewrites come last, and the others first.
     fn add_route(&mut self, scope: &Scope<'_>, purpose: &str, when: &Value, then: DocumentValue) {
         let mut keys = self.name_keys(scope, "route", purpose);
         let (priority, routes) = match purpose {
-            "" => (Route::PRIORITY_OF_HOSTS, &mut self.last_routes),
+            "" | SLASH => (Route::PRIORITY_OF_HOSTS, &mut self.last_routes),
             _ => (0, &mut self.first_routes),
         };
         (keys["priority"], keys["when"]) = (priority.into(), when.clone());

@@ -2,19 +2,25 @@
 //!
 //! `keys.rs` reads the sites, and `long_form.rs` makes what the catalog gets. The values that are passed on keep their
 //! lines, and are checked like those of written pools and routes. [`SitePlaces`] then names the sites in the messages.
+//! `checks.rs` completes their health checks, and `warnings.rs` finds valid sites that cannot work.
 
+mod checks;
 mod keys;
+mod last_slash;
 mod long_form;
 #[cfg(test)]
 mod tests;
+mod warnings;
 
 use std::collections::BTreeMap;
 
+use evenkeel_core::model::bounds::{ORDERED_CERTIFICATES_MAX, POOLS_MAX, ROUTES_MAX};
 use evenkeel_core::settings::SectionReader;
 use evenkeel_core::settings::{DocumentError, DocumentReader, DocumentTable, DocumentValue, ValueContent, ValueOrigin};
 
 use self::keys::Sites;
 use self::long_form::LongForm;
+pub(super) use self::warnings::warn_of_sites;
 
 /// The places of the sites in a file.
 #[derive(Debug, Default)]
@@ -45,8 +51,16 @@ pub(super) fn expand(reader: &mut DocumentReader, root: &mut DocumentTable) -> S
     let certificates = root.get("certificate").into_iter().flat_map(DocumentValue::elements);
     let names = certificates.filter_map(|of| of.as_table()?.get("names")).flat_map(DocumentValue::elements);
     let covered: Vec<_> = names.filter_map(|name| name.content.as_text()?.parse().ok()).collect();
+    let written_routes = root.get("route").map(DocumentValue::elements).unwrap_or_default();
+
     let mut made = LongForm::default();
-    sites.iter().for_each(|site| made.add_site(site, &sites, &covered));
+    for site in &sites {
+        made.add_site(site, &sites, &covered, written_routes);
+    }
+    if !check_limits(reader, root, &made, sites.len()) {
+        return SitePlaces::default();
+    }
+
     let mut add = |key: &str, before: Vec<DocumentValue>, after: Vec<DocumentValue>| {
         if root.get(key).is_none() && before.len() + after.len() > 0 {
             root.set(key, ValueContent::List(Vec::new()).at(&origin));
@@ -62,6 +76,33 @@ pub(super) fn expand(reader: &mut DocumentReader, root: &mut DocumentTable) -> S
     add("certificate", Vec::new(), made.certificates);
     let origins = sites.into_iter().map(|site| (site.hosts[0].to_string(), site.keys.origin)).collect();
     SitePlaces { origins, labels: made.labels.into_iter().collect() }
+}
+
+/// Reports the first limit of a catalog that its sites exceed. Returns true if there is none.
+fn check_limits(reader: &mut DocumentReader, root: &DocumentTable, made: &LongForm, sites: usize) -> bool {
+    let routes = made.first_routes.len() + made.last_routes.len();
+    let limits = [
+        (
+            "certificate",
+            made.certificates.len(),
+            ORDERED_CERTIFICATES_MAX,
+            "cover them with a wildcard [[certificate]]",
+        ),
+        ("pool", made.pools.len(), POOLS_MAX, "let sites with the same nodes share one [[pool]]"),
+        ("route", routes, ROUTES_MAX, "remove paths, logins or limits, each of which is a route"),
+    ];
+
+    for (kind, needed, limit, advice) in limits {
+        let written = root.get(kind).map_or(0, |list| list.elements().len());
+        let room = limit.saturating_sub(written);
+        if needed > room {
+            let why = format!("{sites} sites need {needed} {kind}s, but the catalog has room for {room}");
+            reader.error("site", why, &format!("join sites, each of which can have several hosts, or {advice}"));
+            return false;
+        }
+    }
+
+    true
 }
 
 impl SitePlaces {
