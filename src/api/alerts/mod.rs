@@ -15,7 +15,7 @@ use self::silences::SilenceResponse;
 use super::metrics::writer::{EncodeResult, MetricsWriter};
 use super::operation::{
     ApiError, ApiRoute, Call, Endpoint, ListResponse, NameText, Operation, Operator, endpoints_of, parse_name,
-    rfc3339_from_ms,
+    parse_pool_filter, rfc3339_from_ms,
 };
 use crate::peer::Handles;
 
@@ -37,7 +37,7 @@ impl Operation for ListAlerts {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let (pool, region) = (
-            parse_name::<PoolName>("pool", self.pool.as_deref())?,
+            parse_pool_filter(&call.handles, self.pool.as_deref())?,
             parse_name::<RegionName>("region", self.region.as_deref())?,
         );
         let (problems, mut raised) = call.api.problems.current_with_alerts();

@@ -108,7 +108,7 @@ impl ListEvents {
             let hint = format!("Use one of {}.", EventKind::KINDS.join(", "));
             return Err(ApiError::bad_query(format!("Unknown event kind {kind:?}"), hint));
         }
-        let mut query = self.scope.to_query(&call.page, HistoryKind::Events, SINCE_MS)?;
+        let mut query = self.scope.to_query(call, HistoryKind::Events, SINCE_MS)?;
         query.only.kind.clone_from(&self.kind);
         Ok(query)
     }

@@ -18,7 +18,7 @@ use crate::api::election::command::warnings_text;
 use crate::api::operation::{Open, Operation, join_values};
 use crate::api::peers::cluster::ClusterResponse;
 use crate::api::pools::PoolResponse;
-use crate::api::pools::command::{pools_table, require_pool};
+use crate::api::pools::command::{pools_table, require_pool, selected_pool};
 use crate::api::problems::format_problem;
 
 #[derive(Clone, Debug, Args)]
@@ -82,7 +82,7 @@ fn format_problems(report: &HealthResponse) -> String {
 /// Runs `evenkeel status`. It succeeds with every valid response, even if the peer is not healthy.
 pub(crate) async fn status(args: &PoolArgs, color: bool) -> Result<(), CliError> {
     let mut report = args.request.api.call(&GetDetailedHealth {}).await?;
-    if let Some(name) = &args.pool {
+    if let Some(name) = &selected_pool(args).await {
         require_pool(&report.read()?.pools, name)?;
         retain_items(&mut report.json, "pools", |pool: &PoolResponse| pool.name.as_str() == name);
         retain_items(&mut report.json, "listeners", |listener: &ListenerResponse| listener.pool.as_str() == name);

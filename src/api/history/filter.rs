@@ -7,7 +7,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::api::operation::{
-    ApiError, ListResponse, NameText, PageRequest, TimeText, parse_name, parse_time, rfc3339_from_ms,
+    ApiError, Call, ListResponse, NameText, TimeText, parse_name, parse_node_filter, parse_pool_filter, parse_time,
+    rfc3339_from_ms,
 };
 
 /// Time by which the clocks of other peers may be ahead.
@@ -35,12 +36,7 @@ pub(crate) struct HistoryScope {
 
 impl HistoryScope {
     /// Creates the query for a page. Without `since`, the period is the last `since_ms`.
-    pub(crate) fn to_query(
-        &self,
-        page: &PageRequest,
-        kind: HistoryKind,
-        since_ms: u64,
-    ) -> Result<HistoryQuery, ApiError> {
+    pub(crate) fn to_query(&self, call: &Call, kind: HistoryKind, since_ms: u64) -> Result<HistoryQuery, ApiError> {
         let now_ms = sys::wall_now_ms();
         let at = |name: &str, text: &Option<TimeText>| {
             let hint = "Use a time such as 2026-11-21T03:00:00Z, milliseconds since 1970, or -2h for two hours ago.";
@@ -62,12 +58,13 @@ impl HistoryScope {
         }
         let only = HistoryFilter {
             kind: None,
-            node: parse_name("node", self.node.as_deref())?,
-            pool: parse_name("pool", self.pool.as_deref())?,
+            node: parse_node_filter(&call.handles, self.node.as_deref())?,
+            pool: parse_pool_filter(&call.handles, self.pool.as_deref())?,
             region: parse_name("region", self.region.as_deref())?,
         };
         let invalid =
             |after| ApiError::bad_parameter("after", after, "Use the value of `next` from the previous page.");
+        let page = &call.page;
         let after = page.after.as_deref().map(|after| after.parse().map_err(|_| invalid(after)));
         Ok(HistoryQuery { what: kind, from_ms, until_ms, after: after.transpose()?, limit: page.limit(), only })
     }

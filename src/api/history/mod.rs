@@ -60,7 +60,7 @@ impl Operation for ListSamples {
     type Response = ListResponse<SampleResponse>;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let mut query = self.scope.to_query(&call.page, HistoryKind::Events, SINCE_MS)?;
+        let mut query = self.scope.to_query(call, HistoryKind::Events, SINCE_MS)?;
         let resolution = parse_resolution(&call.handles, self.resolution.as_deref(), &query)?;
         query.what = HistoryKind::Samples(resolution);
         let of = self.peer.as_deref().map(|id| find_peer(&call.handles, id)).transpose()?;
@@ -100,7 +100,7 @@ impl Operation for ListRegionSamples {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let scope = HistoryScope { since: self.since, until: self.until, region: self.region, node: None, pool: None };
-        let mut query = scope.to_query(&call.page, HistoryKind::Events, 24 * SINCE_MS)?;
+        let mut query = scope.to_query(call, HistoryKind::Events, 24 * SINCE_MS)?;
         let resolution = parse_resolution(&call.handles, self.resolution.as_deref(), &query)?;
         if resolution == Resolution::Whole {
             return Err(ApiError::bad_query(

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use super::operation::{
     ApiError, ApiRoute, Call, Endpoint, ListResponse, Operation, Operator, endpoints_of, parse_duration_field,
-    rfc3339_from_ms, whole_ms,
+    rfc3339_from_ms, site_with_host, whole_ms,
 };
 use crate::peer::Handles;
 
@@ -160,9 +160,8 @@ fn resolve_host(handles: &Handles, text: &str) -> Result<(String, Vec<String>), 
 
 /// Returns the first host of the site that has this host, or else the host in lower case; `None`: it is no host.
 fn canonical_host(catalog: &Catalog, text: &str) -> Option<String> {
-    let host: HostPattern = text.parse().ok()?;
-    let mut of_sites = catalog.routes().iter().filter(|route| route.when.hosts.contains(&host));
-    Some(of_sites.find_map(|route| route.site.as_ref()).unwrap_or(&host).to_string())
+    let host = site_with_host(catalog.routes(), text).cloned().or_else(|| text.parse().ok())?;
+    Some(host.to_string())
 }
 
 /// Returns all hosts of the site with this first host, or else only this host.

@@ -6,6 +6,7 @@ use super::{ListNodes, NodeAddressResponse, NodeResponse, NodeStateResponse};
 use crate::api::client::{CliError, Column, PoolArgs, format_list, format_ms, format_number, or_dash};
 use crate::api::instances::{InstanceResponse, ListInstances, SourceResponse};
 use crate::api::operation::{NameText, Open};
+use crate::api::pools::command::selected_pool;
 
 /// Runs `evenkeel nodes`.
 pub(crate) async fn nodes(args: &PoolArgs, color: bool) -> Result<(), CliError> {
@@ -18,7 +19,8 @@ pub(crate) async fn nodes(args: &PoolArgs, color: bool) -> Result<(), CliError> 
 async fn refusal_hints(args: &PoolArgs) -> String {
     // Peers of earlier releases do not have this path.
     let mut instances = args.request.api.list_if_supported(&ListInstances {}).await;
-    instances.retain(|of| args.pool.is_none() || of.pool.as_ref().map(PoolName::as_str) == args.pool.as_deref());
+    let pool = selected_pool(args).await;
+    instances.retain(|of| pool.is_none() || of.pool.as_ref().map(PoolName::as_str) == pool.as_deref());
     let describe = |InstanceResponse { id, source, refusal, .. }| {
         Some(format!("  {id} at {} gets no requests from this peer: {}\n", or_dash(source.peer), refusal?))
     };

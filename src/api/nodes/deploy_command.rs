@@ -9,22 +9,23 @@ use std::io;
 use std::time::Duration;
 
 use clap::Args;
-use evenkeel_core::model::{Health, Host, NodeAddress, NodeId, PeerId, RunState, Verdict};
+use evenkeel_core::model::{Health, NodeAddress, NodeId, PeerId, RunState, Verdict};
 use evenkeel_core::settings::parse_duration;
 use evenkeel_core::sys;
 use serde::Serialize;
 use serde_json::json;
-use tokio::process::Command;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::process::{Child, Command};
 use tokio::time::sleep;
 
 use super::checks::{CheckNodes, EVERY, NodeCheckResponse};
+use super::deploy_environment::variables;
+use super::deploy_interruption::{Interruptions, stop_command};
 use super::drain::{DEPLOYMENT_AUTHOR, DrainNode, UndrainNode};
 use super::drain_command::wait_until_drained;
 use super::{GetNode, ListNodes, NodeResponse};
 use crate::api::client::{CliError, RequestArgs, format_count, format_duration, report_progress};
-use crate::api::operation::join_values;
-use crate::api::pools::ListPools;
+use crate::api::operation::{is_same_address, join_values};
+use crate::api::pools::{GetPool, PoolResponse};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of rounds of health checks in a row that a node has to pass. One would accept a program that ends soon.
@@ -38,12 +39,13 @@ The first failure ends the deployment, and its node stays drained. The next depl
 skips other drained nodes.
 
 Examples:
-  evenkeel deploy web -- sh -c 'ssh $EVENKEEL_HOST sudo systemctl restart shop'
-  evenkeel deploy web --node web-2 -- ./update.sh       # only one node")]
+  evenkeel deploy web -- sh -c 'ssh \"$EVENKEEL_HOST\" sudo systemctl restart shop'
+  sudo evenkeel deploy web -- runuser -u ada ./update.sh   # not as root
+  evenkeel deploy web --node web-2 -- ./update.sh          # only one node")]
 pub(crate) struct DeployArgs {
-    /// The pool; that of a site has the name of the site
+    /// A pool, any host of a site, or a path of a site such as shop.example.com/api
     pool: String,
-    /// Only this node, even if it is drained; may be repeated
+    /// Only the node with this id or address, even if it is drained; may be repeated
     #[arg(long = "node", value_name = "NODE")]
     nodes: Vec<String>,
     /// Time for the active requests of a node; then their connections are closed
@@ -74,19 +76,54 @@ struct Deployment {
     /// The nodes that the deployment has drained, and has not brought back: its current one, and those of other pools
     /// that have the same address.
     drained: Vec<NodeId>,
+    /// The latest run of the command.
+    #[serde(skip)]
+    command: Option<Child>,
+    #[serde(skip)]
+    has_warned_of_redirect: bool,
+}
+
+impl Deployment {
+    /// Warns once if a check has passed with a redirect.
+    fn warn_of_redirect(&mut self, results: &[NodeCheckResponse]) {
+        if self.has_warned_of_redirect {
+            return;
+        }
+
+        for NodeCheckResponse { row, .. } in results {
+            if let Some(status) = redirect_status(&row.result) {
+                report_progress(format_args!(
+                    "warning: the health check of node {} gets a redirect ({status}), so a version that responds only \
+                     with errors may reach all nodes. Set path, host or forwarded_proto in health so that the check \
+                     gets 200, and add statuses = 200.",
+                    row.node
+                ));
+                self.has_warned_of_redirect = true;
+                return;
+            }
+        }
+    }
 }
 
 /// Runs `evenkeel deploy`.
 pub(crate) async fn deploy(args: &DeployArgs) -> Result<(), CliError> {
-    let (mut deployment, pool) = (Deployment::default(), &args.pool);
-    let [mut interrupted, mut terminated] = [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?];
-    let canceled = || Err(CliError::new("The deployment was interrupted", ""));
+    let mut args = args.clone();
+    let mut deployment = Deployment::default();
+    let mut interruptions = Interruptions::install()?;
+
     let result = tokio::select! {
         result = args.deploy_all(&mut deployment) => result,
-        _ = interrupted.recv() => canceled(),
-        _ = terminated.recv() => canceled(),
+        signal = interruptions.next() => {
+            // The next deployment may start only when this command no longer changes the node.
+            if let Some(command) = &deployment.command {
+                stop_command(command, signal).await;
+            }
+            Err(CliError::new("The deployment was interrupted", ""))
+        }
     };
-    let Deployment { deployed, skipped, drained } = &deployment;
+
+    let pool = &args.pool;
+    let Deployment { deployed, skipped, drained, .. } = &deployment;
     for node in drained {
         // If this fails too, the next deployment refuses to start, and says how to go on.
         let _ = args.request.api.call(&DrainNode { node: node.to_string(), timeout: None, deployment: true }).await;
@@ -110,17 +147,28 @@ pub(crate) async fn deploy(args: &DeployArgs) -> Result<(), CliError> {
 }
 
 impl DeployArgs {
-    async fn deploy_all(&self, deployment: &mut Deployment) -> Result<(), CliError> {
+    async fn deploy_all(&mut self, deployment: &mut Deployment) -> Result<(), CliError> {
+        let pool = self.request.api.call(&GetPool { pool: self.pool.clone() }).await?.read()?.shown;
+        self.pool = pool.name.to_string();
+
         let mut nodes = self.request.api.call(&ListNodes { pool: Some(self.pool.clone().into()) }).await?.read()?.items;
-        if let Some(unknown) = self.nodes.iter().find(|id| nodes.iter().all(|node| node.id.as_str() != *id)) {
-            let hint = format!("`evenkeel nodes --pool {}` lists its nodes.", self.pool);
-            return Err(CliError::new(format_args!("Pool {} has no node {unknown:?}", self.pool), hint));
-        }
+        self.nodes = self.nodes.iter().map(|text| self.find_node_id(text, &nodes)).collect::<Result<_, _>>()?;
         nodes.retain(|node| self.nodes.is_empty() || self.is_named(node));
+
+        // A refusal in the middle would leave the pool with two versions.
+        for node in &nodes {
+            variables(node)?;
+        }
+
         // The failed node comes first, then those that serve nobody: a broken version does no harm there.
         let failed = self.find_failed_nodes(&nodes, deployment).await?;
         nodes.sort_by_key(|node| (!failed.contains(&node.id), is_usable(node)));
-        let has_checks = self.warn_about_checks().await?;
+
+        let has_checks = warn_about_checks(&pool);
+        if let Some(node) = nodes.iter().find(|node| is_usable(node)) {
+            deployment.warn_of_redirect(&self.check_now(&node.id).await.unwrap_or_default());
+        }
+
         for (number, NodeResponse { id, .. }) in (1..).zip(&nodes) {
             let report = |step: &str| report_progress(format_args!("[{number}/{}] {id}: {step}", nodes.len()));
             let Some(node) = self.drain(id, deployment, &report).await? else {
@@ -131,7 +179,7 @@ impl DeployArgs {
             report("running the command");
             self.run_command(&node, deployment).await?;
             report("waiting for health checks");
-            self.wait_until_healthy(&deployment.drained, has_checks).await?;
+            self.wait_until_healthy(deployment, has_checks).await?;
             self.undrain(deployment).await?;
             report("back in service");
             deployment.deployed.push(id.clone());
@@ -140,6 +188,27 @@ impl DeployArgs {
             CliError::new(format_args!("Pool {} has no node to deploy", self.pool), "Name a drained one with --node.")
         };
         deployment.deployed.first().map(drop).ok_or_else(none)
+    }
+
+    /// Returns the id of the node that a value of `--node` names, among the nodes of the pool.
+    fn find_node_id(&self, text: &str, nodes: &[NodeResponse]) -> Result<String, CliError> {
+        let is_meant = |node: &&NodeResponse| {
+            let address = (NodeAddress::SETTING.parse)(node.address.as_str());
+            node.id.as_str() == text || address.is_ok_and(|address| is_same_address(text, &address))
+        };
+        let found: Vec<&NodeId> = nodes.iter().filter(is_meant).map(|node| &node.id).collect();
+
+        match found[..] {
+            [id] => Ok(id.to_string()),
+            [] => Err(CliError::new(
+                format_args!("Pool {} has no node {text:?}", self.pool),
+                format_args!("`evenkeel nodes --pool {}` lists its nodes.", self.pool),
+            )),
+            _ => Err(CliError::new(
+                format_args!("Several nodes of pool {} have the address {text}", self.pool),
+                format_args!("Name one of them: {}.", join_values(found)),
+            )),
+        }
     }
 
     fn is_named(&self, node: &NodeResponse) -> bool {
@@ -151,21 +220,10 @@ impl DeployArgs {
         Ok(self.request.api.call(&ListNodes { pool: None }).await?.read()?.items)
     }
 
-    /// Warns if the health checks cannot tell a broken version from a good one. Returns false if there are none.
-    async fn warn_about_checks(&self) -> Result<bool, CliError> {
-        let pools = self.request.api.call(&ListPools {}).await?.read()?.items;
-        let checks = pools.into_iter().filter(|pool| pool.name.as_str() == self.pool);
-        let checks: Vec<String> = checks.flat_map(|pool| pool.checks.into_iter().chain([pool.check])).collect();
-        let has_checks = checks.iter().any(|check| check != "none");
-        if checks.iter().all(|check| check == "none" || check == "tcp") {
-            report_progress(format_args!(
-                "warning: pool {} has {}, so a version that responds only with errors would reach all nodes. Add \
-                 health = {{ type = \"http\", path = \"/health\" }}.",
-                self.pool,
-                if has_checks { "only a TCP check" } else { "no health check" },
-            ));
-        }
-        Ok(has_checks)
+    /// Runs the health checks of a node at all peers that monitor it.
+    async fn check_now(&self, id: &NodeId) -> Result<Vec<NodeCheckResponse>, CliError> {
+        let checks = CheckNodes { node: Some(id.to_string()), from: Some(EVERY.to_owned()), ..CheckNodes::default() };
+        Ok(self.request.api.call(&checks).await?.read()?.items)
     }
 
     /// Drains a node at all peers, together with the nodes of other pools that have its address. Returns the node;
@@ -184,9 +242,7 @@ impl DeployArgs {
         };
         // After a failure, these are still drained too.
         let is_same_server = |other: &&NodeResponse| {
-            other.pool != node.pool
-                && other.address.as_str() == node.address.as_str()
-                && (is_enabled(other) || !is_enabled(node))
+            other.pool != node.pool && is_same_program(node, other) && (is_enabled(other) || !is_enabled(node))
         };
         let taken = Vec::from_iter([node].into_iter().chain(nodes.iter().filter(is_same_server)));
         self.keep_last_nodes(&taken, &nodes)?;
@@ -265,11 +321,16 @@ impl DeployArgs {
 
     async fn run_command(&self, node: &NodeResponse, deployment: &mut Deployment) -> Result<(), CliError> {
         let mut command = Command::new(&self.command[0]);
-        command.args(&self.command[1..]).envs(variables(node));
+        command.args(&self.command[1..]).envs(variables(node)?);
         if self.request.json {
             command.stdout(io::stderr());
         }
-        match command.status().await {
+
+        let status = match command.spawn() {
+            Ok(child) => deployment.command.insert(child).wait().await,
+            Err(error) => Err(error),
+        };
+        match status {
             Ok(status) if status.success() => Ok(()),
             Ok(status) => Err(CliError::new(format_args!("The command has failed for node {}: {status}", node.id), "")),
             Err(error) => {
@@ -283,16 +344,18 @@ impl DeployArgs {
         }
     }
 
-    /// Waits until checks that begin from now on pass, and the cluster counts all of these nodes as healthy. The
+    /// Waits until checks that begin from now on pass, and the cluster counts all drained nodes as healthy. The
     /// first one is the node of this pool.
-    async fn wait_until_healthy(&self, ids: &[NodeId], has_checks: bool) -> Result<(), CliError> {
+    async fn wait_until_healthy(&self, deployment: &mut Deployment, has_checks: bool) -> Result<(), CliError> {
+        let ids = deployment.drained.clone();
         let Some(id) = ids.first() else { return Ok(()) };
-        let checks = CheckNodes { node: Some(id.to_string()), from: Some(EVERY.to_owned()), ..CheckNodes::default() };
         let (deadline, mut good_rounds) = (sys::now() + self.check_timeout, 0);
         loop {
             // A discovered node is unknown while its container restarts, and the peer may restart too.
             let round = async {
-                let results = self.request.api.call(&checks).await?.read()?.items;
+                let results = self.check_now(id).await?;
+                deployment.warn_of_redirect(&results);
+
                 let nodes = self.list_nodes().await?;
                 let not_up = ids.iter().find(|id| !nodes.iter().any(|node| node.id == **id && is_healthy(node)));
                 let not_up = not_up.map(|id| format!("the regular checks have not found {id} up yet"));
@@ -310,6 +373,43 @@ impl DeployArgs {
             }
         }
     }
+}
+
+/// Warns if the health checks cannot tell a broken version from a good one. Returns false if there are none.
+fn warn_about_checks(pool: &PoolResponse) -> bool {
+    let checks = || pool.checks.iter().chain([&pool.check]);
+    let has_checks = checks().any(|check| check != "none");
+
+    if checks().all(|check| check == "none" || check == "tcp") {
+        report_progress(format_args!(
+            "warning: pool {} has {}, so a version that responds only with errors would reach all nodes. Add \
+             health = {{ type = \"http\", path = \"/health\" }}.",
+            pool.name,
+            if has_checks { "only a TCP check" } else { "no health check" },
+        ));
+    }
+
+    has_checks
+}
+
+/// Returns the status of a redirect in the result of a check, which peers of all versions write as `ok 301 in 2 ms`.
+fn redirect_status(result: &str) -> Option<u16> {
+    let status = result.strip_prefix("ok ")?.split(' ').next()?.parse().ok()?;
+    (300..400).contains(&status).then_some(status)
+}
+
+/// Returns true if two nodes have the same address in the same network, so that one command restarts both.
+fn is_same_program(one: &NodeResponse, other: &NodeResponse) -> bool {
+    if one.address.as_str() != other.address.as_str() {
+        return false;
+    }
+    if !one.private && !other.private {
+        return true;
+    }
+
+    // The containers of each machine have a network of their own.
+    let are_on_two_machines = one.source.local && other.source.local && one.source.peer != other.source.peer;
+    one.region == other.region && !are_on_two_machines
 }
 
 fn is_healthy(node: &NodeResponse) -> bool {
@@ -333,22 +433,6 @@ fn find_failure(results: &[NodeCheckResponse]) -> Option<String> {
     }
     let failed: Vec<&str> = failures.values().copied().flatten().collect();
     (2 * failed.len() >= failures.len()).then(|| failed.first().unwrap_or(&"no peer has checked it").to_string())
-}
-
-/// Returns the environment of the command for a node.
-fn variables(node: &NodeResponse) -> [(&'static str, String); 5] {
-    let (host, port) = match node.address.as_str().parse() {
-        Ok(NodeAddress { host: Host::Ip(ip), port, .. }) => (ip.to_string(), port),
-        Ok(NodeAddress { host, port, .. }) => (host.to_string(), port),
-        Err(_) => (node.address.to_string(), 0),
-    };
-    [
-        ("EVENKEEL_NODE", node.id.to_string()),
-        ("EVENKEEL_HOST", host),
-        ("EVENKEEL_PORT", port.to_string()),
-        ("EVENKEEL_NODE_REGION", node.region.to_string()),
-        ("EVENKEEL_POOL", node.pool.to_string()),
-    ]
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ pub(super) const DEPLOYMENT_AUTHOR: &str = "deploy (";
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Drain")]
 pub(super) struct DrainNode {
-    /// The node.
+    /// The id or the address of the node.
     pub(super) node: String,
     /// Time for active requests to finish, such as 30s; then their connections are closed. Default: no limit.
     #[cfg_attr(feature = "cli", arg(long, value_name = "TIME"))]
@@ -69,7 +69,7 @@ fn outage_warning(view: &View, id: &NodeId) -> Option<String> {
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[cfg_attr(feature = "cli", derive(clap::Args))]
 pub(crate) struct UndrainNode {
-    /// The node.
+    /// The id or the address of the node.
     pub(super) node: String,
 }
 

@@ -12,6 +12,10 @@ pub(crate) mod command;
 pub(crate) mod counts;
 #[cfg(feature = "cli")]
 pub(crate) mod deploy_command;
+#[cfg(feature = "cli")]
+mod deploy_environment;
+#[cfg(feature = "cli")]
+mod deploy_interruption;
 pub(crate) mod drain;
 #[cfg(feature = "cli")]
 pub(crate) mod drain_command;
@@ -35,7 +39,7 @@ use evenkeel_cluster::catalog::{ResourceKind, ResourceName};
 use evenkeel_core::balance::NodeCounts;
 use evenkeel_core::balance::score::HealthRating;
 use evenkeel_core::model::{
-    AdminState, NodeAddress, NodeId, PeerId, PoolName, RegionName, RunState, ServerId, Verdict,
+    AdminState, NodeAddress, NodeId, NodeScope, PeerId, PoolName, RegionName, RunState, ServerId, Verdict,
 };
 use evenkeel_core::view::{LocalStatus, NodeView, PoolView};
 use schemars::JsonSchema;
@@ -117,7 +121,7 @@ impl Operation for GetNode {
             node: NodeResponse::from_view(pool, node, &call.handles, &NodeSources::new(&call.handles)),
             drain,
         };
-        let name = ResourceName { kind: ResourceKind::Node, id: self.node };
+        let name = ResourceName { kind: ResourceKind::Node, id: node_id.to_string() };
         Ok(ResourceResponse::new(call, applied.as_deref(), &name, shown))
     }
 }
@@ -132,6 +136,9 @@ pub(crate) struct NodeResponse {
     pub(crate) address: Open<NodeAddress>,
     /// The addresses to which its host name resolves now; empty if it does not resolve.
     pub(crate) addresses: Vec<SocketAddr>,
+    /// True if the address is that of a private region, or of the machine of one peer. Elsewhere, it is another node.
+    #[serde(default)]
+    pub(crate) private: bool,
     /// The server that it runs on, if known.
     pub(crate) server: Option<ServerId>,
     #[serde(default)]
@@ -292,6 +299,11 @@ impl NodeResponse {
             region: node.region.as_ref().unwrap_or(&handles.region).clone(),
             address: node.address.clone().into(),
             addresses: if node.has_placeholder_address() { Vec::new() } else { view.addresses.to_vec() },
+            private: match node.scope {
+                NodeScope::Cluster => false,
+                NodeScope::Region => node.region.is_some(),
+                NodeScope::Peer(_) => true,
+            },
             server: node.server.clone(),
             source: sources.of(node),
             weight: node.weight.get(),

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use evenkeel_core::model::{NodeId, PeerId, PoolName, RegionName};
 use evenkeel_core::view::{NodeView, PoolView, View};
 
+use super::aliases::{node_with_address, pool_of_site};
 use super::error::ApiError;
+use super::parse_name;
 use crate::peer::Handles;
 
 /// Returns the error for a node that does not exist.
@@ -15,14 +17,37 @@ pub(crate) fn unknown_node(view: &View, id: &str) -> ApiError {
     ApiError::unknown("node", id, view.pools().flat_map(|pool| pool.nodes.iter().map(|node| node.node.id.as_str())))
 }
 
-/// Parses the id of a node that this peer may not know yet, or not any more.
+/// Parses the id of a node that this peer may not know yet, or not any more. Takes the address of a known node too.
 pub(crate) fn parse_node_id(handles: &Handles, id: &str) -> Result<NodeId, ApiError> {
-    id.parse().map_err(|_| unknown_node(&handles.view.load(), id))
+    let view = handles.view.load();
+    match node_with_address(&view, id)? {
+        Some(id) => Ok(id),
+        None => id.parse().map_err(|_| unknown_node(&view, id)),
+    }
 }
 
-/// Returns a node with its pool.
+/// Parses the parameter `node` of a list: an address, or an id that need not exist.
+pub(crate) fn parse_node_filter(handles: &Handles, text: Option<&str>) -> Result<Option<NodeId>, ApiError> {
+    let Some(name) = text else { return Ok(None) };
+    match node_with_address(&handles.view.load(), name)? {
+        Some(id) => Ok(Some(id)),
+        None => parse_name("node", text),
+    }
+}
+
+/// Parses the parameter `pool` of a list: a host of a site, or a name that need not exist.
+pub(crate) fn parse_pool_filter(handles: &Handles, text: Option<&str>) -> Result<Option<PoolName>, ApiError> {
+    let Some(name) = text else { return Ok(None) };
+    match pool_of_site(&handles.view.load(), name) {
+        Ok(Some(pool)) => Ok(Some(pool)),
+        // A site without nodes may have had a pool, which is still in the history.
+        Ok(None) | Err(_) => parse_name("pool", text),
+    }
+}
+
+/// Returns the node with this id or address, with its pool.
 pub(crate) fn find_node<'v>(view: &'v View, id: &str) -> Result<(&'v PoolView, &'v NodeView), ApiError> {
-    let found = id.parse().ok().and_then(|id| view.node(&id));
+    let found = node_with_address(view, id)?.or_else(|| id.parse().ok()).and_then(|id| view.node(&id));
     found.map(|(pool, node)| (&**pool, &**node)).ok_or_else(|| unknown_node(view, id))
 }
 
@@ -39,12 +64,21 @@ pub(crate) fn find_name<'n, T: Clone + Display + 'n>(
 
 /// Returns the name of a pool in the view; `None` without a name.
 pub(crate) fn find_pool(view: &View, name: Option<&str>) -> Result<Option<PoolName>, ApiError> {
-    name.map(|name| find_name("pool", name, view.pools().map(|pool| &pool.pool.name))).transpose()
+    name.map(|name| find_pool_view(view, name).map(|found| found.pool.name.clone())).transpose()
+}
+
+/// Returns the pool with this name, or that of the site with this host.
+pub(crate) fn find_pool_view<'v>(view: &'v View, text: &str) -> Result<&'v Arc<PoolView>, ApiError> {
+    let name = pool_of_site(view, text)?.or_else(|| text.parse().ok());
+    let unknown = || ApiError::unknown("pool", text, view.pools().map(|pool| pool.pool.name.as_str()));
+
+    name.and_then(|name| view.pool(&name)).ok_or_else(unknown)
 }
 
 /// Returns the name of a pool in the catalog, which the view may not have yet.
 pub(crate) fn find_catalog_pool(handles: &Handles, name: &str) -> Result<PoolName, ApiError> {
-    find_name("pool", name, handles.catalog.applied().catalog.pools().iter().map(|pool| &pool.name))
+    let found = find_name("pool", name, handles.catalog.applied().catalog.pools().iter().map(|pool| &pool.name));
+    found.or_else(|unknown| pool_of_site(&handles.view.load(), name)?.ok_or(unknown))
 }
 
 /// Returns the id of this peer, or of one that it knows.

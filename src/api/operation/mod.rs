@@ -4,6 +4,7 @@
 //! `input.rs` assigns their fields to the path, the query and the body, and `endpoint.rs` makes a list of them
 //! possible. The other files have what many operations need: errors, lists, writes to the catalog, and lookups by name.
 
+mod aliases;
 pub(crate) mod body_error;
 pub(crate) mod endpoint;
 pub(crate) mod error;
@@ -38,6 +39,9 @@ use super::problems::finder::Problems;
 use super::restart::control::RestartCell;
 use crate::peer::Handles;
 
+#[cfg(feature = "cli")]
+pub(crate) use self::aliases::is_same_address;
+pub(crate) use self::aliases::site_with_host;
 pub(crate) use self::endpoint::{Endpoint, endpoints_of};
 pub(crate) use self::error::{ApiError, ErrorResponse, PlanRejection, SERVER_ERROR_CODES, ServerErrorCode};
 pub(crate) use self::input::{
@@ -45,8 +49,8 @@ pub(crate) use self::input::{
 };
 pub(crate) use self::list::{ListResponse, PageRequest};
 pub(crate) use self::lookup::{
-    PoolNode, find_catalog_pool, find_name, find_node, find_peer, find_pool, group_by_region, parse_node_id,
-    scaled_regions,
+    PoolNode, find_catalog_pool, find_name, find_node, find_peer, find_pool, find_pool_view, group_by_region,
+    parse_node_filter, parse_node_id, parse_pool_filter, scaled_regions,
 };
 pub(crate) use self::streaming::{stream_channel, streaming_response};
 pub(crate) use self::values::{

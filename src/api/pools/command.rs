@@ -1,16 +1,24 @@
 //! `evenkeel pools`: the pools with their state and load.
 
-use super::{ListPools, PoolResponse};
+use super::{GetPool, ListPools, PoolResponse};
 use crate::api::client::{CliError, Column, PoolArgs, format_list};
 
 /// Runs `evenkeel pools`.
 pub(crate) async fn pools(args: &PoolArgs, color: bool) -> Result<(), CliError> {
     let mut list = args.request.api.call(&ListPools {}).await?;
-    if let Some(name) = &args.pool {
+    if let Some(name) = &selected_pool(args).await {
         require_pool(&list.read()?.items, name)?;
         list.retain(|pool| pool.name.as_str() == name);
     }
     args.request.print_reply(&list, |list| pools_table(&list.items, color))
+}
+
+/// Returns the name of the pool that `--pool` selects, which may be a host of its site. An unknown name is unchanged.
+pub(crate) async fn selected_pool(args: &PoolArgs) -> Option<String> {
+    let text = args.pool.clone()?;
+    let reply = args.request.api.call(&GetPool { pool: text.clone() }).await;
+
+    Some(reply.and_then(|reply| reply.read()).map_or(text, |pool| pool.shown.name.to_string()))
 }
 
 const COLUMNS: [Column<PoolResponse>; 11] = [

@@ -6,18 +6,18 @@ pub(crate) mod metrics;
 #[cfg(feature = "dashboard")]
 pub(crate) mod page;
 
-use std::sync::Arc;
-
 use evenkeel_cluster::catalog::{ResourceKind, ResourceName};
 use evenkeel_core::model::{ListenerName, NodeId, PoolName, Strategy};
-use evenkeel_core::view::{PoolView, View};
+use evenkeel_core::view::PoolView;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::resources::ResourceResponse;
 use super::nodes::counts::VerdictCounts;
 use super::operation::write::wait_for_current_view;
-use super::operation::{ApiError, ApiRoute, Call, Endpoint, ListResponse, Open, Operation, endpoints_of};
+use super::operation::{
+    ApiError, ApiRoute, Call, Endpoint, ListResponse, Open, Operation, endpoints_of, find_pool_view,
+};
 use crate::peer::Handles;
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
@@ -41,9 +41,9 @@ impl Operation for ListPools {
     }
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct GetPool {
-    pool: String,
+#[derive(Deserialize, JsonSchema, Serialize)]
+pub(crate) struct GetPool {
+    pub(crate) pool: String,
 }
 
 impl Operation for GetPool {
@@ -53,8 +53,10 @@ impl Operation for GetPool {
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let (view, applied) = wait_for_current_view(&call.handles).await;
         let pool = find_pool_view(&view, &self.pool)?;
-        let (name, shown) =
-            (ResourceName { kind: ResourceKind::Pool, id: self.pool }, PoolResponse::from_view(pool, &call.handles));
+        let (name, shown) = (
+            ResourceName { kind: ResourceKind::Pool, id: pool.pool.name.to_string() },
+            PoolResponse::from_view(pool, &call.handles),
+        );
         Ok(ResourceResponse::new(call, applied.as_deref(), &name, shown))
     }
 }
@@ -98,9 +100,4 @@ impl PoolResponse {
             retries_refused_total: pool.live.retries_refused.load(Relaxed),
         }
     }
-}
-
-fn find_pool_view<'v>(view: &'v View, name: &str) -> Result<&'v Arc<PoolView>, ApiError> {
-    let unknown = || ApiError::unknown("pool", name, view.pools().map(|pool| pool.pool.name.as_str()));
-    view.pools().find(|pool| pool.pool.name.as_str() == name).ok_or_else(unknown)
 }

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::operation::{
     ApiError, ApiRoute, Call, Endpoint, ListResponse, NameText, Open, Operation, endpoints_of, parse_name,
-    rfc3339_from_ms,
+    parse_pool_filter, rfc3339_from_ms,
 };
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
@@ -39,7 +39,7 @@ impl Operation for ListProblems {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let (pool, region) = (
-            parse_name::<PoolName>("pool", self.pool.as_deref())?,
+            parse_pool_filter(&call.handles, self.pool.as_deref())?,
             parse_name::<RegionName>("region", self.region.as_deref())?,
         );
         let mut found = call.api.problems.current();

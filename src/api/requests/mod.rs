@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::access::RequiredAccess;
 use super::operation::{
     ApiError, ApiRoute, Call, Endpoint, ListResponse, Operation, Operator, endpoints_of, join_values, rfc3339_from_ms,
+    site_with_host,
 };
 use crate::peer::requests::RequestFilter;
 
@@ -94,9 +95,15 @@ impl Operation for ListRequests {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let invalid = |text: &str| ApiError::bad_parameter("status", text, "Use a status such as 502, or 5xx.");
+        let applied = call.handles.catalog.applied();
+        let site_or_host = |text: String| match site_with_host(applied.catalog.routes(), &text) {
+            Some(site) => site.to_string(),
+            None => text.to_ascii_lowercase(),
+        };
+
         let filter = RequestFilter {
             id: self.id.map(|id| id.trim().to_ascii_lowercase()),
-            site: self.site.map(|site| site.to_ascii_lowercase()),
+            site: self.site.map(site_or_host),
             client: self.client,
             statuses: self.status.map(|text| parse_statuses(&text).ok_or_else(|| invalid(&text))).transpose()?,
             count: self.count.unwrap_or(COUNT_DEFAULT).into(),

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::history::filter::{HistoryScope, page_response};
 use super::operation::{
     ApiError, ApiRoute, Call, Endpoint, HOUR_MS, ListResponse, NameText, Open, Operation, endpoints_of, find_node,
-    now_rfc3339, parse_name, parse_node_id, rfc3339_from_ms,
+    now_rfc3339, parse_name, parse_node_filter, parse_node_id, parse_pool_filter, rfc3339_from_ms,
 };
 use crate::peer::Handles;
 
@@ -53,8 +53,8 @@ impl Operation for ListSpeedTests {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let (node, in_pool) = (
-            parse_name::<NodeId>("node", self.node.as_deref())?,
-            parse_name::<PoolName>("pool", self.pool.as_deref())?,
+            parse_node_filter(&call.handles, self.node.as_deref())?,
+            parse_pool_filter(&call.handles, self.pool.as_deref())?,
         );
         let region = parse_name::<RegionName>("region", self.region.as_deref())?;
         let (found, missing) = call.handles.speed_tests.all_results(None).await;
@@ -85,7 +85,7 @@ impl Operation for ListPastSpeedTests {
     type Response = ListResponse<SpeedTestSummary>;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let query = self.scope.to_query(&call.page, HistoryKind::SpeedTests, HOURS_DEFAULT * HOUR_MS)?;
+        let query = self.scope.to_query(call, HistoryKind::SpeedTests, HOURS_DEFAULT * HOUR_MS)?;
         let (page, missing) = call.handles.past_speed_tests(query).await;
         Ok(page_response(page, SpeedTestSummary::from, missing))
     }

@@ -262,7 +262,7 @@ async fn a_node_has_the_expected_json() {
     assert_eq!(status, StatusCode::OK);
     let expected = json!({
         "id": "web-1", "pool": "web", "region": "eu-west", "address": "10.0.0.1:8001", "addresses": ["10.0.0.1:8001"],
-        "server": null,
+        "private": false, "server": null,
         "source": {"kind": "catalog", "peer": null, "local": false, "until": null},
         "weight": 3, "effective_weight": 3.0, "backup": false,
         "state": {"admin": "enabled", "run": "running", "verdict": "up", "local": "admitted"},
