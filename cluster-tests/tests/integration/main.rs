@@ -66,6 +66,7 @@ mod server_names;
 mod settings;
 mod several_addresses;
 mod simulation;
+mod sites;
 mod spellings;
 mod static_files;
 mod sticky;

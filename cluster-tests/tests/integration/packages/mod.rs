@@ -9,6 +9,7 @@ use serde_json::Value;
 
 mod compose;
 mod debian;
+mod django;
 mod kubernetes;
 mod three_machines;
 

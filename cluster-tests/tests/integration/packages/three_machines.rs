@@ -55,7 +55,7 @@ fn start_surroundings(engine: &Engine, machine: &Machine<'_>, authority: &Author
 }
 
 #[test]
-#[ignore = "system: needs docker and pebble"]
+#[ignore = "system: needs docker, pebble and gunicorn"]
 fn three_machines_serve_two_sites_over_https_after_nine_commands_and_any_one_may_fail() {
     let page = fs::read_to_string(Path::new(SOURCE).join("docs/manual/cluster.md")).unwrap();
     assert!(page.split_whitespace().count() <= 900);
@@ -129,4 +129,6 @@ fn three_machines_serve_two_sites_over_https_after_nine_commands_and_any_one_may
         let list = machine.sh("evenkeel certificates");
         assert!(certificates(machine) == before && list.matches(" renew").count() == 2, "{list}");
     }
+
+    super::django::serve_and_deploy_broken_version(&engine, &machines[0], &catalog, ["lb-2", "lb-3"]);
 }
