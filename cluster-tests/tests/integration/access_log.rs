@@ -425,3 +425,25 @@ fn startup_fails_if_the_log_cannot_be_written() {
     );
     assert!(printed.err.contains("create its folder first"), "{}", printed.err);
 }
+
+#[test]
+fn parameters_of_a_path_are_left_out_like_the_query() {
+    let node = TestNode::start("a");
+    let folder = tempfile::tempdir().unwrap();
+    let routes = "[[route]]\nname = 'closed'\nwhen.path = '/cart*'\nthen.refuse = 403\n";
+
+    for (format, with_query) in [("json", false), ("combined", false), ("json", true)] {
+        let file = folder.path().join(format!("{format}-{with_query}"));
+        let log = format!("to = 'file:{}', format = '{format}', query = {with_query}", file.display());
+        let peer = start_peer("http", &node, &log, routes);
+
+        let request = "GET /cart;sid=secret/items;v=secret HTTP/1.1\r\nHost: a\r\nReferer: http://a/;s=secret\r\n\r\n";
+        assert_eq!(RawClient::connect(peer.listener("web")).request(request).unwrap().status, 403);
+
+        wait_until("a line in the log", || !read_lines(&file).is_empty());
+        let line = &read_lines(&file)[0];
+        assert_eq!(line.contains("secret"), with_query, "{line}");
+        assert_eq!(line.contains("/cart/items"), !with_query, "{line}");
+        assert_eq!(peer.json("/api/v1/requests")["items"][0]["path"], "/cart/items");
+    }
+}

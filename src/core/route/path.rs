@@ -8,6 +8,19 @@ pub fn without_query(target: &[u8]) -> &[u8] {
     memchr::memchr(b'?', target).map_or(target, |question| &target[..question])
 }
 
+/// Returns a target or a URL as logs show it: without the query and without parameters such as `;jsessionid=1`, because
+/// both often contain secrets.
+pub fn without_secrets(target: &[u8]) -> Cow<'_, [u8]> {
+    let path = memchr::memchr2(b'?', b'#', target).map_or(target, |end| &target[..end]);
+    if path.contains(&b';') { Cow::Owned(remove_parameters(path)) } else { Cow::Borrowed(path) }
+}
+
+/// Removes `;` and what follows from each segment, like servlet containers (Jakarta Servlet 6.0 section 3.5.2).
+pub(super) fn remove_parameters(path: &[u8]) -> Vec<u8> {
+    let names = path.split(|&byte| byte == b'/').filter_map(|segment| segment.split(|&byte| byte == b';').next());
+    names.collect::<Vec<_>>().join(&b'/')
+}
+
 /// Returns the value of a parameter in any segment of the path, as in `/cart;sid=1` (RFC 3986 section 3.3).
 pub fn find_path_parameter<'a>(path: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
     let parameters = path.split(|&byte| byte == b'/').flat_map(|segment| segment.split(|&byte| byte == b';').skip(1));

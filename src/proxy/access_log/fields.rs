@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use evenkeel_core::model::bounds::LOG_FIELD_BYTES_MAX;
 use evenkeel_core::model::{ListenerName, RouteName};
+use evenkeel_core::route::path::without_secrets;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
@@ -209,6 +210,17 @@ fn without_query(target: &[u8]) -> &[u8] {
     memchr::memchr2(b'?', b'#', target).map_or(target, |at| &target[..at])
 }
 
+/// Returns a target or a URL for the log. Parameters of its path are left out together with the query.
+fn url_value(url: Option<&[u8]>, with_query: bool) -> LogFieldValue<'_> {
+    match url {
+        Some(url) if !with_query => match without_secrets(url) {
+            Cow::Borrowed(url) => LogFieldValue::from_bytes(Some(url)),
+            changed => LogFieldValue::Bytes(changed),
+        },
+        _ => LogFieldValue::from_bytes(url),
+    }
+}
+
 impl<'a> AccessLogRecord<'a> {
     fn field_value(&self, field: &Field, with_query: bool) -> LogFieldValue<'a> {
         let (note, request) = (self.note, self.request.as_ref());
@@ -233,7 +245,7 @@ impl<'a> AccessLogRecord<'a> {
             Field::Scheme => LogFieldValue::from_text(Some(self.scheme)),
             Field::Method => LogFieldValue::from_bytes(request.map(|request| request.method)),
             Field::Host => LogFieldValue::from_bytes(request.map(|request| request.authority)),
-            Field::Path => LogFieldValue::from_bytes(target.map(without_query)),
+            Field::Path => url_value(target.map(without_query), with_query),
             Field::Query => {
                 LogFieldValue::from_bytes(target.and_then(|target| target.get(without_query(target).len() + 1..)))
             }
@@ -241,9 +253,9 @@ impl<'a> AccessLogRecord<'a> {
             Field::Protocol => LogFieldValue::from_text(request.map(|request| request.protocol)),
             Field::Request => match request {
                 Some(request) => {
-                    let target = if with_query { request.target } else { without_query(request.target) };
+                    let target = if with_query { request.target.into() } else { without_secrets(request.target) };
                     LogFieldValue::Bytes(
-                        [request.method, b" ", target, b" ", request.protocol.as_bytes()].concat().into(),
+                        [request.method, b" ", &target, b" ", request.protocol.as_bytes()].concat().into(),
                     )
                 }
                 None => LogFieldValue::Nothing,
@@ -262,10 +274,7 @@ impl<'a> AccessLogRecord<'a> {
             Field::NodeMs => note.node_time.map_or(LogFieldValue::Nothing, LogFieldValue::Duration),
             Field::Retries => LogFieldValue::Number(note.retries.into()),
             Field::UserAgent => LogFieldValue::from_bytes(of_request("user-agent")),
-            Field::Referer => {
-                let referer = of_request("referer");
-                LogFieldValue::from_bytes(if with_query { referer } else { referer.map(without_query) })
-            }
+            Field::Referer => url_value(of_request("referer"), with_query),
             Field::RequestId => LogFieldValue::from_bytes(of_request("x-request-id")),
             Field::TraceId => {
                 note.trace.as_ref().map_or(LogFieldValue::Nothing, |trace| LogFieldValue::Plain(trace.id().into()))

@@ -50,7 +50,8 @@ section! {
         /// Share of requests that are logged, chosen at random. Responses with a status of 500 or above are always
         /// logged.
         sample: SamplingRate = SamplingRate::SETTING.default(1),
-        /// Makes `json`, `common` and `combined` include the queries of URLs and referers, which often contain secrets.
+        /// Makes `json`, `common` and `combined` include the queries of URLs and referers, and parameters of their
+        /// paths such as `;jsessionid=`. Both often contain secrets.
         query: bool = Bool.default(false),
     }
     check: Self::check

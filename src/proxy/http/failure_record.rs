@@ -105,7 +105,7 @@ fn keep(
             client: client.to_canonical(),
             method: text(request.method.as_bytes()),
             host: text(host_of(&request.authority)).to_ascii_lowercase(),
-            path: text(path),
+            path: text(&path::without_secrets(path)),
             site: site.map(ToString::to_string),
             route: route.cloned(),
             status,

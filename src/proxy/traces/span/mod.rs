@@ -8,6 +8,7 @@ use std::time::{Instant, SystemTime};
 
 use evenkeel_core::model::RouteName;
 use evenkeel_core::route::host_of;
+use evenkeel_core::route::path::without_secrets;
 
 use super::request_trace::{RequestTrace, TracedAttempt};
 use crate::access_log::{AccessLogRecord, ExchangeEnd, LoggedRequest};
@@ -94,7 +95,7 @@ fn server_span(trace: &RequestTrace, request: &LoggedRequest<'_>, record: &Acces
     let mut attributes: Vec<(&'static str, AttributeValue)> = vec![
         ("http.request.method", method.into()),
         ("url.scheme", record.scheme.into()),
-        ("url.path", truncated_text(without_query(request.target))),
+        ("url.path", truncated_text(&without_secrets(request.target))),
         ("client.address", record.client.to_string().into()),
         ("network.peer.address", record.sender.ip().to_string().into()),
         ("network.peer.port", record.sender.port().into()),
@@ -188,16 +189,11 @@ fn method_for_span_name(method: &'static str) -> &'static str {
     if method == OTHER_METHOD { "HTTP" } else { method }
 }
 
-/// Returns a request target without its query, because queries often contain secrets.
-fn without_query(target: &[u8]) -> &[u8] {
-    target.split(|byte| matches!(byte, b'?' | b'#')).next().unwrap_or_default()
-}
-
 /// Returns the URL that was requested from a node.
 fn attempt_url(attempt: &TracedAttempt) -> AttributeValue {
     let scheme = if attempt.address.tls { "https://" } else { "http://" };
     truncated_text(
-        &[scheme.as_bytes(), attempt.address.authority().as_bytes(), without_query(&attempt.target)].concat(),
+        &[scheme.as_bytes(), attempt.address.authority().as_bytes(), &without_secrets(&attempt.target)].concat(),
     )
 }
 
