@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use cluster_tests::front::Front;
 use cluster_tests::mosquitto::{self, Mosquitto};
+use cluster_tests::node::{Behavior, TestNode};
 use cluster_tests::pattern::Pattern;
 use cluster_tests::peer::Peer;
 use cluster_tests::postgres::Postgres;
 use cluster_tests::raw::{End, RawClient, ResponseError, SILENCE_MAX};
 use cluster_tests::settings::{Pool, Settings};
-use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_until};
+use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_for, wait_until};
 use cluster_tests::{ports, procfs, report};
 use evenkeel::sys;
 
@@ -389,6 +390,40 @@ fn connections_are_closed_if_the_machine_of_their_node_is_dead() {
     assert_eq!(usual.state(), End::Open, "the node may only be slow");
     assert_eq!(usual.end(Duration::from_secs(60)), End::Reset);
     assert!(began.elapsed() >= Duration::from_secs(30), "{:?}", began.elapsed());
+}
+
+#[test]
+fn connections_leave_a_node_that_is_down_once_another_is_up() {
+    let nodes = [TestNode::start("replica"), TestNode::start("promoted")];
+    for node in &nodes {
+        node.set_behavior("/health", Behavior::status(503));
+    }
+    let pool = |name: &str| Pool::new(name).checked_fast().nodes(nodes.iter().map(TestNode::address));
+    let settings = Settings::default().serve("tcp", pool("usual"));
+    let peer = Peer::start(&settings.serve("tcp", pool("cut").line("cut_when_down = true")));
+    for node in ["usual-1", "usual-2", "cut-1", "cut-2"] {
+        wait_until("the node to be down", || peer.json(&format!("/api/v1/nodes/{node}"))["state"]["verdict"] == "down");
+    }
+
+    let connect_to_replica = |listener: &str| {
+        let connect = || {
+            let mut client = RawClient::connect(peer.listener(listener));
+            let response = client.request("GET / HTTP/1.1\r\nHost: a\r\n\r\n").ok()?;
+            (response.text() == "replica\n").then_some(client)
+        };
+        wait_for("a connection to the replica", WAIT_TIMEOUT, connect).0
+    };
+
+    // The peer closes connections once when the node goes down. This one has to be from after that.
+    let mut cut = connect_to_replica("cut");
+    if cut.end(Duration::from_millis(1_200)) != End::Open {
+        cut = connect_to_replica("cut");
+    }
+    let mut usual = connect_to_replica("usual");
+
+    nodes[1].reset_behavior();
+    assert_eq!(cut.end(WAIT_TIMEOUT), End::Reset);
+    assert_eq!(usual.get("/").text(), "replica\n");
 }
 
 #[test]

@@ -1,5 +1,5 @@
 //! Closes the long-lived connections to nodes whose machine no longer responds, so that their clients connect again.
-//! The kernel would wait for a quarter of an hour.
+//! The kernel would wait for a quarter of an hour. With `cut_when_down`, it is enough that the node is down.
 
 use std::collections::HashSet;
 use std::future::poll_fn;
@@ -36,13 +36,17 @@ pub fn dead_nodes_child(view: ViewCell) -> ChildSpec {
             let now_view = view.load();
             let down_before = std::mem::take(&mut down);
             for pool in now_view.pools() {
+                // While all nodes are down, clients may connect to any of them. They must leave once they can.
+                let can_move =
+                    pool.pool.cut_when_down && pool.instances.iter().any(|node| node.is_usable() && works(node));
+
                 for node in pool.instances.iter().filter(|node| !works(node)) {
                     let is_down = node.state.verdict == Verdict::Down;
                     let is_new = is_down && down.insert(node.key) && !down_before.contains(&node.key);
                     if node.live.in_flight() == 0 {
                         continue;
                     }
-                    if is_new && pool.pool.cut_when_down {
+                    if pool.pool.cut_when_down && is_down && (is_new || can_move) {
                         tokio::spawn(close_connections(view.clone(), Arc::clone(node)));
                     } else if watched.insert(node.key) {
                         tasks.spawn(watch(view.clone(), Arc::clone(node)));
