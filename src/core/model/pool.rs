@@ -161,7 +161,8 @@ section! {
         /// closed.
         cut_lagging_after: Option<Duration> = duration("10ms", "24h").optional("never"),
         /// Closes TCP connections and WebSockets to a node as soon as it is down, so that their clients connect to
-        /// another one. Otherwise, they are closed when the machine of the node has not responded for 30 s.
+        /// another one. Connections that reach it while no node is up are closed as soon as another node is up. Without
+        /// this key, connections are closed when the machine of the node has not responded for 30 s.
         cut_when_down: bool = Bool.default(false),
         /// The nodes as exits, for listeners with `protocol = "proxy"`. Without this section, they are HTTP proxies
         /// without a login.
@@ -217,6 +218,15 @@ impl Pool {
     }
 }
 
+/// Warns of `max_body = 0`, because the same value means "no limit" in nginx.
+pub(super) fn warn_of_zero_max_body(max_body: Option<u64>, s: &mut SectionReader<'_>) {
+    if max_body == Some(0) {
+        let message = "with 0, every request with a body gets 413; for no limit, remove the key, or write \
+            max_body = false in a path of a site";
+        s.warn("max_body", message);
+    }
+}
+
 const MYSQL_PORT: u16 = 3306;
 
 impl Pool {
@@ -226,6 +236,7 @@ impl Pool {
         s.warn_if_unused("hash", self.strategy != Strategy::ConsistentHash, "only consistent_hash uses it");
         s.warn_if_unused("exact", !has_scores, "only health_score uses it");
         s.warn_if_unused("queue_timeout", self.queue == 0, "no request waits with queue = 0");
+        warn_of_zero_max_body(self.max_body, s);
         let reason = "only a check of type \"postgres\" measures how far a replica lags behind";
         s.warn_if_unused("cut_lagging_after", self.checks.postgres().is_none(), reason);
         if self.proxy_protocol.is_some() && self.speed_test.is_some() {

@@ -10,6 +10,7 @@ use super::local_response::FixedResponse;
 use super::login::Login;
 use super::subrequest::{ExternalAuth, Mirror};
 use crate::model::http_check::parse_target;
+use crate::model::pool::warn_of_zero_max_body;
 use crate::model::{NodeId, PoolName, SecurityHeaders};
 use crate::settings::{
     BYTES, Bool, CatalogLevel, SectionReader, SettingType, Text, ValueError, inline, optional_table, quote, section,
@@ -91,6 +92,7 @@ impl Actions {
             let hint = "write what the route does, such as then = { pool = \"web\" }";
             s.error("", "it is missing or empty, so the route does nothing", hint);
         }
+        warn_of_zero_max_body(self.max_body, s);
         if let Some(roles) = &self.dashboard {
             roles.check_with_login(self.login.as_ref(), s);
             if self.end.is_some() {
