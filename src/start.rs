@@ -1,5 +1,6 @@
 //! A whole peer with its API, for `evenkeel run`, for the demo, and for programs that embed it.
 
+use std::fmt;
 use std::future::ready;
 use std::io;
 use std::net::SocketAddr;
@@ -47,7 +48,6 @@ pub enum StartError {
 
 /// A running peer. One process can have several. Dropping it closes all connections immediately;
 /// [`Peer::stop`] drains first.
-#[derive(Debug)]
 pub struct Peer {
     /// It is dropped first, while the peer still runs.
     _goodbye: Option<Goodbye>,
@@ -57,6 +57,16 @@ pub struct Peer {
     pub(crate) caller: Arc<ProgramCaller>,
     pub(crate) registrations: Registrations,
     pub(crate) warnings: Vec<Warning>,
+}
+
+/// Leaves out the state of the peer, which is large and has secrets.
+impl fmt::Debug for Peer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Peer")
+            .field("id", &self.handles().id)
+            .field("region", &self.handles().region)
+            .finish_non_exhaustive()
+    }
 }
 
 /// Runtime of the API. Dropping it shuts it down in the background, because a runtime must not be dropped inside

@@ -9,7 +9,7 @@ use evenkeel_core::settings::{DocumentError, Setting, Warning};
 use super::settings::Settings;
 
 /// Valid settings, with which a peer can start.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct LoadedSettings {
     /// The settings.
     pub settings: Settings,
@@ -19,6 +19,16 @@ pub struct LoadedSettings {
     pub values: Vec<Setting>,
     /// Other files that were read, such as certificates and keys.
     pub files: BTreeSet<PathBuf>,
+}
+
+/// Leaves out the list of all values, which is long.
+impl fmt::Debug for LoadedSettings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LoadedSettings")
+            .field("settings", &self.settings)
+            .field("warnings", &self.warnings)
+            .finish_non_exhaustive()
+    }
 }
 
 /// Error for invalid settings.

@@ -2,6 +2,7 @@
 //! functions here read those of the real process.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::net::IpAddr;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
@@ -85,10 +86,17 @@ impl SettingsFlags {
 }
 
 /// Environment variables. Those with an empty value count as not set, because templates without a value produce them.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct Environment {
     values: BTreeMap<String, String>,
     unreadable: BTreeSet<String>,
+}
+
+/// Leaves out the variables, because any of them may be a secret.
+impl fmt::Debug for Environment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Environment").field("variables", &self.values.len()).finish_non_exhaustive()
+    }
 }
 
 impl Environment {

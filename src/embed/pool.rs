@@ -1,5 +1,6 @@
 //! A pool, as a program calls and watches it.
 
+use std::fmt;
 use std::sync::Arc;
 
 use evenkeel_core::balance::hash::hash_bytes;
@@ -19,11 +20,18 @@ use crate::Peer;
 const LISTS_MAX: usize = 16;
 
 /// A pool whose nodes a program calls. Cheap to clone.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Pool {
     target: CallTarget,
     view: ViewCell,
     runtime: runtime::Handle,
+}
+
+/// Leaves out the state of the peer, which is large and has secrets.
+impl fmt::Debug for Pool {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Pool").field("target", &self.target).finish_non_exhaustive()
+    }
 }
 
 /// A node of a pool, as a peer sees it.

@@ -142,9 +142,15 @@ impl fmt::Debug for RegistrationBuilder<'_> {
 }
 
 /// A registered service. It gets traffic until it is drained or dropped, or its peer ends.
-#[derive(Debug)]
 #[must_use = "the service is registered only until this is dropped"]
 pub struct Registration(Arc<ServiceLease>);
+
+/// Leaves out the state of the peer, which is large and has secrets.
+impl fmt::Debug for Registration {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Registration").field("id", &self.0.id).finish_non_exhaustive()
+    }
+}
 
 impl Registration {
     /// Returns the id of the node: `<pool>-<peer>-<port>`.

@@ -1,5 +1,6 @@
 //! The open listeners of a peer.
 
+use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use evenkeel_proxy::{FailureCounts, ListenerCounts};
 use tokio::sync::watch;
 
 /// A listener of the peer, bound to its address.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct BoundListener {
     /// Name of the listener.
     pub name: ListenerName,
@@ -30,6 +31,17 @@ pub struct BoundListener {
     pub(crate) failures: Arc<FailureCounts>,
     /// Access log of the listener; `None`: its traffic is not logged.
     pub(crate) log: Option<Arc<AccessLog>>,
+}
+
+/// Leaves out the counters and the access log.
+impl fmt::Debug for BoundListener {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("BoundListener")
+            .field("name", &self.name)
+            .field("address", &self.address)
+            .field("protocol", &self.protocol)
+            .finish_non_exhaustive()
+    }
 }
 
 /// The listeners of a peer, which a reload may change.

@@ -1,5 +1,6 @@
 //! Handles to a running peer, for other parts of the process such as the API. Reading them is cheap and never blocks.
 
+use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -42,7 +43,7 @@ use super::bound_listeners::BoundListeners;
 use super::settings_status::SettingsStatus;
 
 /// Handles to the parts of a running peer.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Handles {
     /// ID of the peer.
     pub id: PeerId,
@@ -97,6 +98,13 @@ pub struct Handles {
     pub(crate) data_folder: DataFolder,
 }
 
+/// Leaves out the state of the peer, which is large and has secrets.
+impl fmt::Debug for Handles {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Handles").field("id", &self.id).field("region", &self.region).finish_non_exhaustive()
+    }
+}
+
 impl Handles {
     /// Returns the context that all parts of the peer share.
     pub(crate) fn context(&self) -> &PeerContext {
@@ -141,7 +149,7 @@ impl Handles {
 }
 
 /// Handles to the cluster side of a running peer.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct ClusterHandles {
     /// Name of the cluster.
     pub name: ClusterName,
@@ -164,10 +172,27 @@ pub struct ClusterHandles {
     pub(crate) gossip: Arc<GossipCounters>,
 }
 
+/// Leaves out the state of the peer, which is large and has secrets.
+impl fmt::Debug for ClusterHandles {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClusterHandles")
+            .field("name", &self.name)
+            .field("advertise", &self.advertise)
+            .finish_non_exhaustive()
+    }
+}
+
 /// The earlier place of [`Handles::election_status`], for programs that embed a peer.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 #[doc(hidden)]
 pub struct ConsensusHandles(pub(crate) StateCell);
+
+/// Leaves out the state of the peer, which is large and has secrets.
+impl fmt::Debug for ConsensusHandles {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ConsensusHandles").finish_non_exhaustive()
+    }
+}
 
 impl ConsensusHandles {
     /// Returns the election status of this peer.

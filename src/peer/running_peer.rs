@@ -1,5 +1,6 @@
 //! A running peer: it opens its listeners, and stops its data plane before its control plane.
 
+use std::fmt;
 use std::future::ready;
 use std::io;
 use std::sync::Arc;
@@ -22,7 +23,6 @@ use super::opening::wait_until_informed;
 use super::paths::PathsGuard;
 
 /// A running peer. Dropping it ends the peer without a drain; [`Peer::stop`] drains.
-#[derive(Debug)]
 pub struct Peer {
     pub(super) handles: Handles,
     pub(super) control: ControlPlane,
@@ -32,6 +32,13 @@ pub struct Peer {
     pub(super) dns: Option<PeerDns>,
     /// The settings of speed tests, such as the addresses that they may reach.
     pub(super) speed: watch::Sender<Arc<PeerSpeedSettings>>,
+}
+
+/// Leaves out the state of the peer, which is large and has secrets.
+impl fmt::Debug for Peer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Peer").field("id", &self.handles.id).finish_non_exhaustive()
+    }
 }
 
 /// The DNS server of a peer.

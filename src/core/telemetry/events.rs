@@ -2,6 +2,7 @@
 //! history.
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::fmt;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -132,12 +133,18 @@ pub struct SkippedError(pub u64);
 
 /// A subscription to the events of a peer. It is a [`Stream`] that ends with the peer. A subscriber that is behind by
 /// more than a thousand events misses the oldest ones.
-#[derive(Debug)]
 pub struct EventSubscription {
     log: EventLog,
     /// The number of events before the next one.
     next: usize,
     added: WatchStream<()>,
+}
+
+/// Leaves out the events, of which there may be a thousand.
+impl fmt::Debug for EventSubscription {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("EventSubscription").field("next", &self.next).finish_non_exhaustive()
+    }
 }
 
 impl EventSubscription {

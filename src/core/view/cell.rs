@@ -1,5 +1,6 @@
 //! The cell with the current view, the routing state of a peer.
 
+use std::fmt;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -19,7 +20,7 @@ impl Drop for RelayCheckGuard {
 
 /// Shared cell that holds the current view, the routing state of a peer. One writer replaces it, and all threads read
 /// it.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct ViewCell {
     view: Arc<ArcSwap<View>>,
     changes: watch::Sender<()>,
@@ -27,6 +28,13 @@ pub struct ViewCell {
     roles: watch::Sender<()>,
     /// Number of reasons for which long-lived connections have to check whether they close.
     relays: watch::Sender<u32>,
+}
+
+/// Leaves out the view, which has the whole catalog.
+impl fmt::Debug for ViewCell {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ViewCell").finish_non_exhaustive()
+    }
 }
 
 impl ViewCell {

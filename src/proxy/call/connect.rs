@@ -1,6 +1,6 @@
 //! Opens connections to nodes for a program. Unlike those of workers, they can move between threads.
 
-use std::fmt::Debug;
+use std::fmt::{self, Debug};
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -89,11 +89,17 @@ async fn open(picked: &PickedNode) -> Result<(Opened, Option<ConnectionInfo>), C
 }
 
 /// A connection to a node.
-#[derive(Debug)]
 pub struct NodeStream {
     pub(super) io: Box<dyn Io>,
     /// Makes the connection count for its node.
-    pub(super) _permit: Arc<PickedNode>,
+    pub(super) permit: Arc<PickedNode>,
+}
+
+/// Leaves out the state of the peer, which is large and has secrets.
+impl Debug for NodeStream {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NodeStream").field("node", &self.permit.node().node.id).finish_non_exhaustive()
+    }
 }
 
 impl AsyncRead for NodeStream {

@@ -1,5 +1,6 @@
 //! Picks a node for a program, and records the outcome that it reports.
 
+use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -28,7 +29,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 const LAST_RESORT_AFTER: Duration = Duration::from_secs(1);
 
 /// A pool as the target of calls.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct CallTarget {
     /// The state of all calls through the peer.
     pub caller: Arc<ProgramCaller>,
@@ -36,6 +37,13 @@ pub struct CallTarget {
     pub pool: Result<PoolName, String>,
     /// The hash of the key whose calls stay at one node.
     pub session: Option<u64>,
+}
+
+/// Leaves out the state of the peer, which is large and has secrets.
+impl fmt::Debug for CallTarget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CallTarget").field("pool", &self.pool).finish_non_exhaustive()
+    }
 }
 
 impl CallTarget {
@@ -137,10 +145,16 @@ fn has_failed(node: &NodeView, ask: &PickContext) -> bool {
 
 /// A node that was picked. It counts as one connection of the node, for strategies and drains, until it and its
 /// streams are dropped.
-#[derive(Debug)]
 pub struct Node {
     picked: Arc<PickedNode>,
     caller: Arc<ProgramCaller>,
+}
+
+/// Leaves out the state of the peer, which is large and has secrets.
+impl fmt::Debug for Node {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Node").field("id", &self.id()).finish_non_exhaustive()
+    }
 }
 
 impl Node {
@@ -165,7 +179,7 @@ impl Node {
     /// private region. A failure is reported for the node.
     pub async fn connect(&self) -> Result<NodeStream, CallError> {
         match self.caller.connect(&self.picked, InnerProtocol::Bytes).await {
-            Ok((io, _)) => Ok(NodeStream { io, _permit: Arc::clone(&self.picked) }),
+            Ok((io, _)) => Ok(NodeStream { io, permit: Arc::clone(&self.picked) }),
             Err(error) => Err(self.caller.report_connect_failure(self.picked.node(), error)),
         }
     }

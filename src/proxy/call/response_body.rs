@@ -1,5 +1,6 @@
 //! The body of a response to a program. The request counts for its node until the body has ended.
 
+use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -16,7 +17,6 @@ use super::{CallError, ProgramCaller};
 use crate::http::exchange::count_response;
 
 /// The body of a response from a node.
-#[derive(Debug)]
 pub struct PoolResponseBody {
     pub(super) body: Incoming,
     pub(super) caller: Arc<ProgramCaller>,
@@ -24,6 +24,13 @@ pub struct PoolResponseBody {
     pub(super) exchange: Option<(PickedNode, CallConnection)>,
     /// The status that counts for the node.
     pub(super) status: u16,
+}
+
+/// Leaves out the state of the peer, which is large and has secrets.
+impl fmt::Debug for PoolResponseBody {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PoolResponseBody").field("status", &self.status).finish_non_exhaustive()
+    }
 }
 
 /// Returns the HTTP status for a gRPC call that has failed at its server, which responds with 200 all the same.

@@ -2,6 +2,7 @@
 //! `calls.rs` the requests that they send.
 
 mod calls;
+mod debug_output;
 mod joining;
 mod services;
 
