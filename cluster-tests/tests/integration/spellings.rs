@@ -215,6 +215,7 @@ fn a_request_is_rejected_only_if_another_reading_has_another_protection() {
         "when = { host = 'docs.test', not.path = ['/open/*', '/*.css'] }, then.login.users = '*'",
         "when.path = '/v1*', then.rewrite = { prefix = '/v1', to = '/' }",
         "when.path = '/a/b/*', then.rewrite = { prefix = '/a/b/', to = '/tenant/' }",
+        "when.path = '/repo/*', then.rewrite = { prefix = '/repo/', to = '/team%2Fshop/' }",
         "when.host = ['shop.test', 'docs.test'], then.pool = 'web'",
         "then.refuse = 404",
     ];
@@ -242,6 +243,9 @@ fn a_request_is_rejected_only_if_another_reading_has_another_protection() {
         ("shop.test", "/a/b/..;/staff/a", Err(400)),
         ("docs.test", "/open/caf%C3%A9;a", Ok("/open/caf%C3%A9;a")),
         ("docs.test", "/open/..;/plans", Err(400)),
+        ("docs.test", "/open%2Fplans", Err(400)),
+        ("docs.test", "/open/a%2fb?c=%2f", Ok("/open/a%2fb?c=%2f")),
+        ("shop.test", "/repo/tags", Ok("/team%2Fshop/tags")),
         ("docs.test", "/plans;.css", Err(400)),
     ] {
         web.forget();

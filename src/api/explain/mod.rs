@@ -110,7 +110,17 @@ impl Operation for Explain {
         })?;
         let warnings =
             Vec::from_iter(describe_missing_certificate(&call.handles, self.url.as_deref(), &question, &answer));
-        Ok(ExplainResponse { warnings, ..ExplainResponse::from_explanation(&answer, &call.handles.id) })
+        let mut response = ExplainResponse { warnings, ..ExplainResponse::from_explanation(&answer, &call.handles.id) };
+
+        if let ExplainedAction::File(request) = &answer.end
+            && answer.rejection().is_none()
+        {
+            let finding = request.look_up().await;
+            response.end.status = Some(finding.status);
+            response.end.file = finding.file;
+            response.end.reason = finding.reason;
+        }
+        Ok(response)
     }
 }
 

@@ -230,6 +230,9 @@ pub(crate) struct ExplainedEnd {
     pub(crate) location: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) folder: Option<String>,
+    /// The path on the disk of the file that is sent. `reason` says why that is not the requested file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) file: Option<String>,
     #[serde(flatten)]
     pub(crate) forward: Option<Forwarding>,
 }
@@ -275,7 +278,9 @@ impl ExplainedEnd {
             ExplainedAction::Dashboard => of("dashboard", None),
             ExplainedAction::Direct => of("direct", None),
             ExplainedAction::Decrypt => of("decrypt", None),
-            ExplainedAction::File(folder) => Self { folder: Some(folder.to_string()), ..of("file", None) },
+            ExplainedAction::File(request) => {
+                Self { folder: Some(request.files.folder.to_string()), ..of("file", None) }
+            }
             ExplainedAction::Forward { pool, role, is_passthrough, target, pick, regions, home, fallback, retry } => {
                 let forward = Forwarding {
                     pool: pool.clone(),

@@ -29,6 +29,10 @@ pub(crate) fn describe_explanation(explanation: &ExplainResponse) -> Vec<String>
         let version = explanation.proxy_protocol.as_ref();
         lines.extend(version.map(|version| format!("The node gets a PROXY header ({version}) that names the client")));
     }
+    if end.action == "file" {
+        lines.extend(end.reason.clone());
+        lines.extend(end.file.as_ref().map(|file| format!("The client gets {file}")));
+    }
     lines.push(describe_result(explanation));
     lines
 }
@@ -97,6 +101,9 @@ fn describe_result(ExplainResponse { end, ended_by, candidates, .. }: &ExplainRe
         ("maintenance", _) => "The host is in maintenance; `evenkeel maintenance` shows until when".to_owned(),
         ("dashboard", _) => "The peer shows the dashboard to users who have a role in it".to_owned(),
         ("decrypt", _) => "The listener decrypts the connection; explain a URL to see where its requests go".to_owned(),
+        ("file", _) if end.status.is_some_and(|status| status != 200) => {
+            format!("{by} looks for a file in folder {}, and responds with {status}", or_dash(end.folder.as_ref()))
+        }
         ("file", _) => format!("{by} serves a file from folder {}", or_dash(end.folder.as_ref())),
         (_, Some(forward)) => format!("{by} {}", describe_forwarding(forward, candidates.iter().find(|of| of.picked))),
         (action, None) => format!("{by} has the action {action}"),

@@ -1,7 +1,8 @@
 //! The paths that common servers may read in a path that is not normalized. A route that protects `/admin/*` must also
 //! stop `/admin;x/users` and `/a/..;/admin/users` (Tomcat), and `/admin\users` and `//x/admin/users` (Node.js).
+//! For Express, `/pub%2Fa` is one segment, and so not below an open `/pub`.
 
-use super::path::{decode, remove_dot_segments};
+use super::path::{decode, remove_dot_segments, remove_parameters, without_query};
 use crate::model::bounds::TARGET_BYTES_MAX;
 
 /// Maximum total length of the readings of a path, which limits the work for one request.
@@ -16,13 +17,36 @@ const STEPS: [Step; 4] = [replace_backslashes, remove_authority, remove_paramete
 /// Returns whether servers may read another path than `normalized` in the target that they get. Does not allocate.
 pub fn has_readings(normalized: &[u8], target: &[u8]) -> bool {
     memchr::memchr2(b';', b'\\', normalized).is_some()
-        || matches!(target, [b'/', b'/', ..] | [b'/', b'%', b'2', b'f' | b'F', ..])
+        || matches!(target, [b'/', b'/', ..])
+        || find_encoded_slash(without_query(target)).is_some()
+}
+
+fn find_encoded_slash(path: &[u8]) -> Option<usize> {
+    memchr::memchr_iter(b'%', path).find(|&at| matches!(path[at + 1..], [b'2', b'f' | b'F', ..]))
+}
+
+/// Decodes a path like routers that first split it into segments, for which `%2F` is no slash.
+pub fn decode_except_slashes(path: &[u8]) -> Vec<u8> {
+    const ENCODED_SLASH: &[u8] = b"%2F";
+
+    let mut decoded = Vec::with_capacity(path.len());
+    let mut rest = path;
+    while let Some(at) = find_encoded_slash(rest) {
+        decoded.extend_from_slice(&decode(&rest[..at]));
+        decoded.extend_from_slice(ENCODED_SLASH);
+        rest = &rest[at + ENCODED_SLASH.len()..];
+    }
+
+    decoded.extend_from_slice(&decode(rest));
+    decoded
 }
 
 /// Returns the decoded paths that servers may read in a path; `None` if there are too many.
 pub fn find_paths(path: &[u8]) -> Option<Vec<Vec<u8>>> {
     let before_decoding = apply_steps(vec![path.to_vec()])?;
-    let paths = apply_steps(before_decoding.iter().map(|path| decode(path).into_owned()).collect())?;
+    let decoded = before_decoding.iter().flat_map(|path| [decode(path).into_owned(), decode_except_slashes(path)]);
+    let paths = apply_steps(decoded.collect())?;
+
     // Some routers of applications compare a path with its dot segments.
     let last_steps: [Step; 3] = [remove_dot_segments, resolve_like_servlet, merge_slashes];
     Some(without_duplicates(paths.iter().flat_map(|path| last_steps.map(|step| step(path))).collect()))
@@ -65,12 +89,6 @@ fn split_authority(path: &[u8]) -> Option<(&[u8], &[u8])> {
 
 fn remove_authority(path: &[u8]) -> Vec<u8> {
     split_authority(path).map_or(path, |(_, rest)| rest).to_vec()
-}
-
-/// Removes `;` and what follows from each segment, like servlet containers (Jakarta Servlet 6.0 section 3.5.2).
-fn remove_parameters(path: &[u8]) -> Vec<u8> {
-    let names = path.split(|&byte| byte == b'/').filter_map(|segment| segment.split(|&byte| byte == b';').next());
-    names.collect::<Vec<_>>().join(&b'/')
 }
 
 /// Resolves dot segments like URL parsers, for which an empty segment counts, and `%2F` does not end one.
@@ -117,7 +135,8 @@ mod tests {
             ("/a/b%20c", "/a/b c"),
             ("/a;x/b", "/a/b,/a;x/b"),
             ("/a%3Bx/b", "/a/b,/a;x/b"),
-            ("/a;x%2Fy/b", "/a/b,/a/y/b,/a;x/y/b"),
+            ("/a;x%2Fy/b", "/a/b,/a/y/b,/a;x%2Fy/b,/a;x/y/b"),
+            ("/%61%2fb", "/a%2Fb,/a/b"),
             ("/a/%2e%2e;/b", "/a/../b,/a/..;/b,/b"),
             ("/a/.;", "/a,/a/,/a/.,/a/.;"),
             ("/a/..;", "/,/a/..,/a/..;"),
@@ -126,7 +145,7 @@ mod tests {
             ("//x", "/,/x"),
             ("/\\x/a", "/\\x/a,/a,/x/a"),
             ("/a//..\\b", "/a/../b,/a/..\\b,/a/b,/b"),
-            ("/a%2fb\\..\\c", "/a/b/../c,/a/b\\..\\c,/a/c,/c"),
+            ("/a%2fb\\..\\c", "/a%2Fb/../c,/a%2Fb\\..\\c,/a/b/../c,/a/b\\..\\c,/a/c,/c"),
         ] {
             assert_eq!(
                 String::from_utf8(find_paths(path.as_bytes()).unwrap().join(&b',')).unwrap(),

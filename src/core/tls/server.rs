@@ -243,6 +243,11 @@ impl TlsServer {
         self.certificates.iter().position(|(_, of)| Arc::ptr_eq(of, config))
     }
 
+    /// Returns whether clients are asked for a certificate.
+    pub fn asks_for_client_certificates(&self) -> bool {
+        self.client_rules.is_some()
+    }
+
     /// Returns whether both have the same settings for client certificates, and so accept the same clients.
     pub fn accepts_same_clients(&self, other: &Self) -> bool {
         self.client_rules == other.client_rules

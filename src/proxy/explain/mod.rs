@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use evenkeel_core::geo::GeoCell;
 use evenkeel_core::model::{
-    FolderName, ListenerName, ListenerRole, NodeId, PoolName, ProxyHeaderError, RegionName, RouteName, Scheme,
+    ListenerName, ListenerRole, NodeId, PoolName, ProxyHeaderError, RegionName, RouteName, Scheme,
 };
 use evenkeel_core::rate_limit::Limiter;
 use evenkeel_core::route::{Destination, RouteEntry};
@@ -33,6 +33,8 @@ use crate::request_limits;
 use crate::tcp::pick_inputs::TcpPickInputs;
 use crate::tcp::routing::{client_region, match_proxy_routes, match_routes};
 use crate::upstream_target::RouteAction;
+
+pub use crate::http::static_files::explain::{FileFinding, FileRequest};
 
 /// A request or connection to explain.
 #[derive(Clone, Debug)]
@@ -100,8 +102,8 @@ pub enum ExplainedAction {
     Decrypt,
     /// The peer connects the client of a proxy listener to its destination, without an exit.
     Direct,
-    /// The peer serves a file from this folder, or responds that there is none.
-    File(FolderName),
+    /// The peer serves a file from a folder, or responds that there is none.
+    File(FileRequest),
     /// The request is forwarded to a node of this pool.
     Forward {
         /// The pool whose node gets the request.

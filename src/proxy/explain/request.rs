@@ -9,7 +9,9 @@ use evenkeel_core::route::render;
 use evenkeel_core::sys::{self, Rng};
 use evenkeel_core::view::{PickContext, View};
 
-use super::{ExplainContext, ExplainedAction, ExplainedTraffic, Explanation, NoRetryReason, explain_forward};
+use super::{
+    ExplainContext, ExplainedAction, ExplainedTraffic, Explanation, FileRequest, NoRetryReason, explain_forward,
+};
 use crate::http::h1::head;
 use crate::http::message::{Length, RequestHead};
 use crate::http::origin::RequestOrigin;
@@ -98,7 +100,14 @@ pub(super) fn explain_request(
                 Some(RouteAction::Answer(response)) => ExplainedAction::Answer(response.status),
                 // Only the file system can tell which file it is.
                 Some(RouteAction::Files(files)) if static_files::supports_method(&request.method) => {
-                    ExplainedAction::File(files.folder.clone())
+                    let folder = settings.folders.iter().find(|folder| folder.name == files.folder);
+                    let protections = routed.fallback_protections.iter();
+                    ExplainedAction::File(FileRequest {
+                        files: files.clone(),
+                        root: folder.map(|folder| folder.root.clone()),
+                        target: routed.target_for_node(&request).to_vec(),
+                        fallback_protections: protections.map(|entry| entry.route.name.clone()).collect(),
+                    })
                 }
                 Some(RouteAction::Files(_)) => ExplainedAction::Answer(405),
                 Some(RouteAction::Refuse(status)) => ExplainedAction::Refuse(status),

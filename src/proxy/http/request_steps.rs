@@ -38,6 +38,9 @@ pub(super) async fn run_steps(connection: &mut ClientConnection<'_>, is_new: boo
     if exchange.routed.has_logins && login::is_own_path(&exchange.request) {
         return Break(Box::pin(login::answer_own_path(connection)).await);
     }
+    if !exchange.routed.fallback_protections.is_empty() && Box::pin(static_files::is_missing(context, exchange)).await {
+        exchange.routed.protect_fallback();
+    }
     let (worker, listener) = (context.worker, context.listener);
     let entry = exchange.routed.decision.end.clone();
     let shows_dashboard = exchange.routed.requires_authorization && exchange.routed.decision.dashboard().is_some();

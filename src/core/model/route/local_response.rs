@@ -104,11 +104,13 @@ section! {
         /// Name of the folder, a `[[files]]` in the file of each peer. A peer without it responds with 404. The file is
         /// selected by the path of the request, after `rewrite`; for a folder, it is `index.html`.
         folder: FolderName = FolderName::SETTING.required("site").refers_to(&["files"]),
-        /// Time for which clients may use a file without asking again (`Cache-Control: public, max-age`).
+        /// Time for which clients may use a file without asking again (`Cache-Control: public, max-age`). Behind a
+        /// login, a `check` or client certificates, files are always `private`.
         cache: Option<Duration> = duration("0s", "3650d").optional("no `Cache-Control`"),
         /// Tells clients that a file never changes under the same name, for example because its name contains a hash.
         immutable: bool = Bool.default(false).only_with_keys("`cache`", &["cache"]),
-        /// File to send if the requested one does not exist, such as `/index.html` for a single-page application.
+        /// File to send if the requested one does not exist, such as `/index.html` for a single-page application. It
+        /// has `Cache-Control: no-cache`, and keeps the login of its own path.
         fallback: Option<Arc<str>> = REQUEST_PATH.optional("404"),
     }
 }

@@ -18,7 +18,7 @@ use super::earlier::MatchFrequency;
 use super::facts::{RequestFacts, Undecrypted};
 use super::trie::{ForestBuilder, NodeValues, RadixForest, TreeId, TrieTexts};
 use crate::model::bounds::HOST_BYTES_MAX;
-use crate::model::{FieldName, FinalAction, HostPattern, ListenerName, PathPattern, Route};
+use crate::model::{FieldName, FinalAction, HostPattern, ListenerName, PathPattern, Route, StaticFiles};
 use crate::sys::Rng;
 
 /// Maximum number of index entries for one route. If its listeners, hosts and paths have more combinations, the index
@@ -115,6 +115,11 @@ impl MatchedRoutes<'_> {
         self.end.is_some()
     }
 
+    /// Returns the matching routes in order, without copying them.
+    pub fn entries(&self) -> impl Iterator<Item = &Arc<RouteEntry>> {
+        self.before.iter().chain(&self.end).map(|&route_index| &self.table.entries[route_index as usize])
+    }
+
     /// Returns the matching routes themselves, which remain valid when the table is replaced.
     pub fn decision(&self) -> RouteDecision {
         let entry = |&route_index: &u32| Arc::clone(&self.table.entries[route_index as usize]);
@@ -140,6 +145,14 @@ impl RouteDecision {
     /// Returns all matching routes with their counters, in order.
     pub fn entries(&self) -> impl DoubleEndedIterator<Item = &Arc<RouteEntry>> {
         self.before.iter().chain(&self.end)
+    }
+
+    /// Returns the settings for static files, if the final action serves such files.
+    pub fn files(&self) -> Option<&StaticFiles> {
+        match &self.end.as_ref()?.route.then.end {
+            Some(FinalAction::Files(files)) => Some(files),
+            _ => None,
+        }
     }
 
     /// Returns the first host and the counters of the site to which the request belongs.
@@ -336,6 +349,22 @@ impl Table {
 
     /// Finds the routes that match a request, up to the first one with a final action.
     pub fn find<F: RequestFacts + ?Sized>(&self, facts: &F, rng: &mut Rng) -> MatchedRoutes<'_> {
+        self.find_until(facts, rng, |_| true)
+    }
+
+    /// Finds routes like [`Self::find`], but goes on after those that reject the request. The last route then shows
+    /// what they protect.
+    pub fn find_past_rejections<F: RequestFacts + ?Sized>(&self, facts: &F, rng: &mut Rng) -> MatchedRoutes<'_> {
+        self.find_until(facts, rng, |route_index| !self.entries[route_index as usize].route.then.rejects())
+    }
+
+    /// Finds the matching routes, up to the first one with a final action for whose position `stops` returns true.
+    fn find_until<F: RequestFacts + ?Sized>(
+        &self,
+        facts: &F,
+        rng: &mut Rng,
+        stops: impl Fn(u32) -> bool,
+    ) -> MatchedRoutes<'_> {
         let mut lists = CandidateLists::default();
         match facts.head() {
             Some(head) => {
@@ -363,7 +392,7 @@ impl Table {
             if is_skipped || !self.checks.all_hold(header.checks, facts, rng) {
                 continue;
             }
-            if header.ends {
+            if header.ends && stops(route_index) {
                 matched.end = Some(route_index);
                 break;
             }

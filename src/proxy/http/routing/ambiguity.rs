@@ -2,11 +2,12 @@
 
 use std::borrow::Cow;
 
-use evenkeel_core::model::{Actions, FinalAction, Rewrite, Route};
+use evenkeel_core::model::{Actions, FinalAction, Route};
 use evenkeel_core::route::{RouteDecision, Table, host_of, path, readings};
 use evenkeel_core::sys::Rng;
 
-use super::{HttpRequestFacts, apply_rewrite, resolve_dot_segments};
+use super::rewrites::{AppliedRewrites, adds_slash};
+use super::{HttpRequestFacts, resolve_dot_segments};
 
 /// Returns true if a common reading of a request meets a protection that `decision` lacks. The node gets `target`.
 /// `rng` is as it was before the decision, so that shares are drawn alike. Leaves `facts` with one of the readings.
@@ -32,16 +33,12 @@ pub(super) fn is_ambiguous(
     let (Some(paths), other_host) = (readings::find_paths(sent), readings::find_authority(sent)) else { return true };
     // Routes name the paths of clients, so each reading is translated back. One that leaves the `to` of a rewrite may
     // be anything.
-    let (mut now, mut applied) = (resolve_dot_segments(&facts.request.target), Vec::new());
-    for rewrite in rewrites() {
-        if let Some(next) = apply_rewrite(rewrite, &now) {
-            applied.push((rewrite, std::mem::replace(&mut now, Cow::Owned(next))));
-        }
-    }
-    let undo = |read| applied.iter().try_rfold(read, |read: Vec<u8>, (rewrite, old)| undo_rewrite(rewrite, old, &read));
-    let Some(mut paths) = paths.into_iter().map(undo).collect::<Option<Vec<_>>>() else { return true };
+    let applied = AppliedRewrites::new(decision, resolve_dot_segments(&facts.request.target));
+    let Some(mut paths) = paths.into_iter().map(|read| applied.undo(read)).collect::<Option<Vec<_>>>() else {
+        return true;
+    };
     // Authorization servers get the path before the rewrites, and applications may get it in a header.
-    if let Some((_, original)) = applied.first() {
+    if let Some(original) = applied.original_target() {
         let Some(more) = readings::find_paths(path::without_query(original)) else { return true };
         paths.extend(more);
     }
@@ -64,22 +61,8 @@ pub(super) fn is_ambiguous(
 }
 
 /// Returns true if the actions of a route have a protection that the routes of a decision do not have.
-fn lacks_protection(decision: &RouteDecision, then: &Actions) -> bool {
+pub(super) fn lacks_protection(decision: &RouteDecision, then: &Actions) -> bool {
     then.rejects()
         || (then.login.is_some() && decision.routes().all(|route| route.then.login != then.login))
         || (then.check.is_some() && decision.routes().all(|route| route.then.check != then.check))
-}
-
-/// Returns true if a rewrite gives one path for two: from `/app` to `/`, `/appadmin` is the same as `/app/admin`.
-fn adds_slash(rewrite: &Rewrite) -> bool {
-    rewrite.to.ends_with('/') && !rewrite.prefix.ends_with('/')
-}
-
-/// Returns the path that a rewrite changes to `read`; `None` if there is none. `old` is the target that it was given.
-fn undo_rewrite(rewrite: &Rewrite, old: &[u8], read: &[u8]) -> Option<Vec<u8>> {
-    let (prefix, to) = (path::normalize(rewrite.prefix.as_bytes()), path::normalize(rewrite.to.as_bytes()));
-    let rest = read.strip_prefix(&*to)?;
-    let is_bare = rest.is_empty() && path::normalize(path::without_query(old)) == prefix;
-    let slash: &[u8] = if adds_slash(rewrite) && !is_bare { b"/" } else { b"" };
-    Some(readings::merge_slashes(&[&*prefix, slash, rest].concat()))
 }

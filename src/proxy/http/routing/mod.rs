@@ -3,20 +3,25 @@
 
 mod ambiguity;
 mod field_edits;
+mod file_protections;
+mod rewrites;
 
 use std::borrow::Cow;
 use std::cell::{Cell, OnceCell};
 use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
 
 use evenkeel_core::geo::GeoCell;
 use evenkeel_core::login::Claims;
-use evenkeel_core::model::{Actions, ListName, ListenerName, RegionName, Rewrite, Scheme, SecurityHeaders};
+use evenkeel_core::model::{Actions, ListName, ListenerName, RegionName, Scheme, SecurityHeaders};
 use evenkeel_core::rate_limit::ConcurrencyPermit;
-use evenkeel_core::route::{RequestFacts, RequestTarget, RouteDecision, host_of, path};
+use evenkeel_core::route::{RequestFacts, RequestTarget, RouteDecision, RouteEntry, host_of, path};
 use evenkeel_core::sys::{self, Rng};
 use evenkeel_core::view::View;
 use jiff::Timestamp;
 
+use self::file_protections::FileProtections;
+use self::rewrites::rewrite_target;
 use super::fields::eq_ignore_case_and_separator;
 use super::message::{Length, RequestHead};
 use super::origin::RequestOrigin;
@@ -44,6 +49,8 @@ pub(crate) struct RoutingResult {
     pub(crate) has_logins: bool,
     /// True if a route requires a login or external authorization.
     pub(crate) requires_authorization: bool,
+    /// The routes that protect the `fallback` file, but not the path of the request. They apply if that file is sent.
+    pub(crate) fallback_protections: Vec<Arc<RouteEntry>>,
     /// True if a node may read another path or host in the request, which has a protection that these routes lack.
     pub(crate) is_ambiguous: bool,
     /// True if a CORS preflight request has passed a login without a user.
@@ -76,6 +83,7 @@ impl Default for RoutingResult {
             lacks_claims: false,
             has_logins: false,
             requires_authorization: false,
+            fallback_protections: Vec::new(),
             is_ambiguous: false,
             is_preflight: false,
             is_mirrored: false,
@@ -133,9 +141,17 @@ impl RoutingResult {
             Cow::Owned(target) => Some(target),
         });
         let sent = target.as_deref().unwrap_or(&request.target);
+
+        let protections = match decision.files() {
+            Some(files) if view.routes().has_protections() => {
+                FileProtections::find(view.routes(), &decision, files, &mut facts, sent, &rng_before)
+            }
+            _ => FileProtections::default(),
+        };
         let is_ambiguous = view.routes().has_protections()
             && ambiguity::is_ambiguous((view.routes(), &decision), &mut facts, sent, &rng_before);
-        Self {
+
+        let mut routed = Self {
             decision,
             client,
             client_scheme,
@@ -145,6 +161,7 @@ impl RoutingResult {
             lacks_claims: facts.lacks_claims.get(),
             has_logins: !view.routes().identity_fields().is_empty(),
             requires_authorization,
+            fallback_protections: protections.of_fallback,
             is_ambiguous,
             is_preflight: false,
             is_mirrored,
@@ -154,6 +171,27 @@ impl RoutingResult {
             authorization_cookies: Vec::new(),
             region: facts.region,
             permits: Vec::new(),
+        };
+        for entry in protections.of_file {
+            routed.add_protection(entry);
+        }
+        routed
+    }
+
+    /// Makes the request pass the protections of the `fallback` file too.
+    pub(crate) fn protect_fallback(&mut self) {
+        for entry in std::mem::take(&mut self.fallback_protections) {
+            self.add_protection(entry);
+        }
+    }
+
+    /// Adds a route that protects the file which the request gets.
+    fn add_protection(&mut self, entry: Arc<RouteEntry>) {
+        if entry.route.then.rejects() {
+            self.decision.end = Some(entry);
+        } else if ambiguity::lacks_protection(&self.decision, &entry.route.then) {
+            self.requires_authorization = true;
+            self.decision.before.push(entry);
         }
     }
 
@@ -213,44 +251,6 @@ fn normalize_path(target: &[u8]) -> Vec<u8> {
     path::encode(&path::normalize(path), &mut out);
     out.extend_from_slice(query);
     out
-}
-
-/// Applies the rewrites of the routes to the start of the request path, one after the other. Returns `None` if the
-/// target does not change.
-fn rewrite_target(decision: &RouteDecision, target: &[u8]) -> Option<Vec<u8>> {
-    let mut now: Cow<'_, [u8]> = Cow::Borrowed(target);
-    for rewrite in decision.routes().filter_map(|route| route.then.rewrite.as_ref()) {
-        now = apply_rewrite(rewrite, &now).map_or(now, Cow::Owned);
-    }
-    match now {
-        Cow::Borrowed(_) => None,
-        Cow::Owned(target) => Some(target),
-    }
-}
-
-/// Returns the target after one rewrite; `None` if the rewrite does not apply to it.
-fn apply_rewrite(rewrite: &Rewrite, target: &[u8]) -> Option<Vec<u8>> {
-    let (path, query) = target.split_at(path::without_query(target).len());
-    // Two slashes would form an empty segment. At the start of a path, some programs take the following segment for a
-    // host.
-    let changed = |rest: &[u8]| {
-        let slashes = if rewrite.to.ends_with('/') { rest.iter().take_while(|&&byte| byte == b'/').count() } else { 0 };
-        [rewrite.to.as_bytes(), &rest[slashes..], query].concat()
-    };
-    let next = match path.strip_prefix(rewrite.prefix.as_bytes()) {
-        Some(rest) => changed(rest),
-        // The route matched the normalized path, so the prefix may be written differently in this one.
-        None => {
-            let plain = path::normalize(path);
-            let rest = plain.strip_prefix(path::normalize(rewrite.prefix.as_bytes()).as_ref())?;
-            let mut encoded = Vec::with_capacity(rest.len());
-            path::encode(rest, &mut encoded);
-            changed(&encoded)
-        }
-    };
-    // The rest may be part of a segment and become a dot segment, which would bypass the routes that protect its
-    // target.
-    (!path::has_dot_segments(path::without_query(&next))).then_some(next)
 }
 
 /// The properties of an HTTP request that routes match.

@@ -19,6 +19,7 @@ use tokio::time::{sleep, timeout};
 use super::folder::FolderEntry;
 use super::reader::on_disk_thread;
 use crate::StaticFolder;
+use crate::log_limit::LogThrottle;
 
 /// Time after which the cache is emptied, and so a changed file is served.
 const LIFETIME: Duration = Duration::from_secs(1);
@@ -46,6 +47,8 @@ pub(crate) struct FileCache {
     /// The time at which the cache is emptied; `None`: it is empty.
     expires: Cell<Option<Instant>>,
     threads: RefCell<BTreeMap<FolderName, Arc<Semaphore>>>,
+    /// Limits the log messages about files that do not exist.
+    pub(super) not_found: LogThrottle,
 }
 
 impl FileCache {

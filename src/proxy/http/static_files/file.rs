@@ -7,6 +7,7 @@ use std::sync::LazyLock;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::{Duration, UNIX_EPOCH};
 
+use evenkeel_core::balance::hash::hash_bytes;
 use evenkeel_core::model::bounds::RELAY_BUFFER_BYTES;
 use evenkeel_core::sys;
 use httpdate::HttpDate;
@@ -37,6 +38,8 @@ static CLOSING: LazyLock<SyncSender<File>> = LazyLock::new(|| {
 pub(super) struct StaticFile {
     pub(super) content: FileContent,
     pub(super) length: u64,
+    /// The time of its last change, in seconds and nanoseconds.
+    modified: (i64, i64),
     /// Value of `Content-Type`. A compressed file has that of its original.
     pub(super) media_type: String,
     pub(super) encoding: Option<CompressionAlgorithm>,
@@ -50,8 +53,6 @@ pub(super) enum FileContent {
     Memory(Vec<u8>),
     Open {
         file: File,
-        /// The time of its last change, in seconds and nanoseconds.
-        modified: (i64, i64),
         /// True on tmpfs, which has no disk, but cannot read with `RWF_NOWAIT`.
         is_in_memory: bool,
     },
@@ -84,22 +85,36 @@ impl StaticFile {
             }
             _ => {
                 let is_in_memory = fstatfs(&file).is_ok_and(|system| system.f_type == TMPFS_MAGIC);
-                FileContent::Open { file, modified: (metadata.mtime(), metadata.mtime_nsec()), is_in_memory }
+                FileContent::Open { file, is_in_memory }
             }
         };
         let since_1970 = metadata.modified()?.duration_since(UNIX_EPOCH).ok().filter(|time| *time < DATES_END);
-        let validators = since_1970.map(|time| Validators::new(time, length));
-        Ok(Self { content, length, media_type, encoding, validators })
+        let validators = since_1970.map(|time| match &content {
+            FileContent::Memory(bytes) => Validators::from_content(time, bytes),
+            FileContent::Open { .. } => Validators::new(time, length),
+        });
+
+        let modified = (metadata.mtime(), metadata.mtime_nsec());
+        Ok(Self { content, length, modified, media_type, encoding, validators })
+    }
+
+    /// Returns true if the original of this compressed copy has changed after the copy was made.
+    pub(super) fn is_older_than(&self, original: &Self) -> bool {
+        match self.modified {
+            // Some compressors give a copy the time of its original, but only in whole seconds.
+            (seconds, 0) => seconds < original.modified.0,
+            modified => modified < original.modified,
+        }
     }
 
     /// Returns true if the open file was overwritten, so that its bytes no longer match its length and validators. The
     /// kernel answers from its memory, also for a network file system.
     pub(super) fn has_changed(&self) -> bool {
-        let FileContent::Open { file, modified, .. } = &self.content else { return false };
+        let FileContent::Open { file, .. } = &self.content else { return false };
         let now =
             statx(file, c"", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::SIZE | StatxFlags::MTIME);
         !now.is_ok_and(|now| {
-            now.stx_size == self.length && (now.stx_mtime.tv_sec, now.stx_mtime.tv_nsec.into()) == *modified
+            now.stx_size == self.length && (now.stx_mtime.tv_sec, now.stx_mtime.tv_nsec.into()) == self.modified
         })
     }
 
@@ -123,6 +138,13 @@ impl Validators {
     pub(super) fn new(since_1970: Duration, length: u64) -> Self {
         let modified = HttpDate::from(UNIX_EPOCH + since_1970);
         let tag = format!("\"{:x}.{:08x}-{length:x}\"", since_1970.as_secs(), since_1970.subsec_nanos());
+        Self { tag, modified, modified_text: modified.to_string() }
+    }
+
+    /// Creates validators whose tag depends only on the content, because some builds give all files a fixed time.
+    fn from_content(since_1970: Duration, content: &[u8]) -> Self {
+        let modified = HttpDate::from(UNIX_EPOCH + since_1970);
+        let tag = format!("\"{:016x}-{:x}\"", hash_bytes(content), content.len());
         Self { tag, modified, modified_text: modified.to_string() }
     }
 }

@@ -1,106 +1,122 @@
 //! Opens static files. Decides which files of a folder clients can get. All of this may wait for the disk.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::io::{self, ErrorKind};
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use cap_std::ambient_authority;
 use cap_std::fs::{Dir, OpenOptions, OpenOptionsExt};
-use evenkeel_core::model::sanitize_line;
 use evenkeel_core::route::path;
-use evenkeel_core::sys::closed_folder;
 use rustix::fs::OFlags;
 use rustix::io::Errno;
 
 use super::file::StaticFile;
+use super::missing::{MissingCause, MissingFile};
+use super::names::{ENDINGS, INDEX};
 use crate::http::compress::CompressionAlgorithm;
 
 /// The only name with a leading dot that is served, and only at the root of a folder (RFC 8615). Other hidden files are
 /// not accessible.
 const WELL_KNOWN: &str = ".well-known";
 
-/// The endings of compressed files beside their original, the preferred one first.
-const ENDINGS: [(&str, CompressionAlgorithm); 3] =
-    [(".zst", CompressionAlgorithm::Zstd), (".br", CompressionAlgorithm::Brotli), (".gz", CompressionAlgorithm::Gzip)];
-
 /// The content of a folder at the path of a request.
 #[derive(Debug)]
 pub(super) enum FolderEntry {
-    /// The file and its compressed neighbors, as far as they exist.
+    /// The file, and those of its compressed copies that are up to date.
     Files {
-        plain: Option<Arc<StaticFile>>,
+        plain: Arc<StaticFile>,
         compressed: Vec<Arc<StaticFile>>,
-        /// Path of a file that this process has no permission to read, or of the folder that is closed, as the log
-        /// shows it.
-        forbidden: Option<String>,
     },
     /// A folder, whose path in the request lacks the slash at its end.
     Folder,
+    Missing(MissingFile),
     Broken(io::Error),
 }
 
 impl FolderEntry {
-    const NOTHING: Self = Self::Files { plain: None, compressed: Vec::new(), forbidden: None };
-
     /// Opens the files for the path of a request. No symbolic link leads out of `root`, even if somebody changes links
     /// at the same time.
     pub(super) fn open(root: &Path, requested: &[u8]) -> Self {
-        let Some(inside) = path_in_folder(requested) else { return Self::NOTHING };
-        let folder = Dir::open_ambient_dir(root, ambient_authority());
-        let media_type = media_type(&inside);
-        let (mut plain, mut compressed, mut forbidden) = (None, Vec::new(), None);
-        for (ending, encoding) in [("", None)].into_iter().chain(ENDINGS.map(|(ending, of)| (ending, Some(of)))) {
-            let mut name = OsString::from(&inside);
-            name.push(ending);
-            let opened = match &folder {
-                Ok(folder) => open_file(folder, name.as_ref(), &media_type, encoding),
-                Err(error) => Err(error.raw_os_error().map_or(error.kind().into(), io::Error::from_raw_os_error)),
-            };
-            match opened.map_err(|error| (Errno::from_io_error(&error), error)) {
-                Ok(file) if encoding.is_none() => plain = Some(Arc::new(file)),
-                Ok(file) => compressed.push(Arc::new(file)),
-                Err((Some(Errno::ISDIR), _)) if encoding.is_none() && !requested.ends_with(b"/") => {
-                    return Self::Folder;
-                }
-                Err((Some(Errno::ACCESS | Errno::PERM), _)) => {
-                    let file = root.join(name);
-                    let shown = || sanitize_line(&closed_folder(&file).as_deref().unwrap_or(&file).to_string_lossy());
-                    forbidden.get_or_insert_with(shown);
-                }
-                // Errors of the operating system have a number. An error without one means that the path leads out of
-                // the folder, or is no valid name.
-                Err((None | Some(Errno::NOENT | Errno::NOTDIR | Errno::ISDIR), _)) => {}
-                Err((Some(Errno::LOOP | Errno::NAMETOOLONG | Errno::INVAL | Errno::NXIO), _)) => {}
-                Err((_, error)) => return Self::Broken(error),
-            }
+        let decoded = path::decode(requested);
+        let inside = path_in_folder(&decoded);
+        if let Some(cause) = find_refusal(&inside) {
+            return Self::Missing(MissingFile::new(&root.join(inside), cause));
         }
-        Self::Files { plain, compressed, forbidden }
+
+        let folder = match Dir::open_ambient_dir(root, ambient_authority()) {
+            Ok(folder) => folder,
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                return Self::Missing(MissingFile::new(root, MissingCause::NoRoot));
+            }
+            Err(error) => return Self::from_error(root, error),
+        };
+        let plain = match open_file(&folder, &inside, &media_type(&inside), None) {
+            Ok(file) => Arc::new(file),
+            Err(error) if error.kind() == ErrorKind::IsADirectory && !decoded.ends_with(b"/") => return Self::Folder,
+            Err(error) => return Self::from_error(&root.join(inside), error),
+        };
+
+        let compressed = open_copies(&folder, &inside, &plain);
+        Self::Files { plain, compressed }
+    }
+
+    fn from_error(file: &Path, error: io::Error) -> Self {
+        match MissingCause::from_error(&error) {
+            Some(cause) => Self::Missing(MissingFile::new(file, cause)),
+            None => Self::Broken(error),
+        }
     }
 
     /// Returns all files of the entry.
     pub(super) fn files(&self) -> impl Iterator<Item = &Arc<StaticFile>> {
-        let files =
-            if let Self::Files { plain, compressed, .. } = self { Some(plain.iter().chain(compressed)) } else { None };
+        let files = match self {
+            Self::Files { plain, compressed } => Some(std::iter::once(plain).chain(compressed)),
+            _ => None,
+        };
         files.into_iter().flatten()
     }
 }
 
-/// Returns the relative path of the file for the path of a request; `None` if no such file may be served.
-fn path_in_folder(requested: &[u8]) -> Option<PathBuf> {
-    let decoded = path::decode(&requested[requested.iter().take_while(|&&byte| byte == b'/').count()..]);
-    let decoded = std::str::from_utf8(&decoded).ok().filter(|path| !path.starts_with('/'))?;
-    let mut inside = PathBuf::from(".");
-    for (at, name) in decoded.split('/').filter(|name| !matches!(*name, "" | ".")).enumerate() {
-        if name.starts_with('.') && (at, name) != (0, WELL_KNOWN) {
-            return None;
+/// Returns the relative path of the file for the decoded path of a request.
+pub(super) fn path_in_folder(decoded: &[u8]) -> PathBuf {
+    let names = decoded.split(|&byte| byte == b'/').filter(|name| !matches!(*name, b"" | b"."));
+    let mut inside: PathBuf = names.map(OsStr::from_bytes).collect();
+
+    // Routes read `/report%2F` as `/report/`, so it must not be the file `/report`.
+    if decoded.ends_with(b"/") {
+        inside.push(INDEX);
+    }
+    inside
+}
+
+/// Returns the reason why no file with this relative path may be served.
+fn find_refusal(inside: &Path) -> Option<MissingCause> {
+    let Some(inside) = inside.to_str() else { return Some(MissingCause::InvalidName) };
+
+    for (depth, name) in inside.split('/').enumerate() {
+        if name.starts_with('.') && (depth, name) != (0, WELL_KNOWN) {
+            return Some(MissingCause::Hidden);
         }
-        inside.push(name);
     }
-    if requested.ends_with(b"/") {
-        inside.push("index.html");
+    None
+}
+
+/// Opens the compressed copies of a file. Clients get the original in place of a copy that is outdated or unreadable.
+fn open_copies(folder: &Dir, inside: &Path, original: &StaticFile) -> Vec<Arc<StaticFile>> {
+    let mut copies = Vec::new();
+    for (ending, encoding) in ENDINGS {
+        let mut name = OsString::from(inside);
+        name.push(ending);
+
+        if let Ok(copy) = open_file(folder, name.as_ref(), &original.media_type, Some(encoding))
+            && !copy.is_older_than(original)
+        {
+            copies.push(Arc::new(copy));
+        }
     }
-    Some(inside)
+    copies
 }
 
 /// Returns the value of `Content-Type` for a file with this name.
@@ -124,7 +140,7 @@ fn open_file(
     let file = opened.map_err(|error| if is_folder(&error) { Errno::ISDIR.into() } else { error })?.into_std();
     match file.metadata()? {
         found if found.is_file() => StaticFile::load(file, &found, media_type.to_owned(), encoding),
-        found => Err(if found.is_dir() { Errno::ISDIR } else { Errno::NOENT }.into()),
+        found => Err(if found.is_dir() { Errno::ISDIR } else { Errno::NXIO }.into()),
     }
 }
 
@@ -162,13 +178,17 @@ mod tests {
             ("%2e%2e/secret", false),
             (&outside.to_string_lossy().replace('/', "%2f"), false),
             ("a/", false),
+            ("a%2f", false),
             ("a%00", false),
             (&"a".repeat(5_000), false),
             ("none", false),
         ] {
             let opened = FolderEntry::open(&root, format!("/{path}").as_bytes());
-            let is_expected =
-                matches!(&opened, FolderEntry::Files { plain, forbidden: None, .. } if plain.is_some() == can_open);
+            let is_expected = match &opened {
+                FolderEntry::Files { .. } => can_open,
+                FolderEntry::Missing(missing) => !can_open && missing.cause != MissingCause::Forbidden,
+                _ => false,
+            };
             assert!(is_expected, "{path}: {opened:?}");
         }
     }
@@ -182,7 +202,9 @@ mod tests {
         std::fs::set_permissions(&closed, std::fs::Permissions::from_mode(0o600)).unwrap();
         let opened =
             evenkeel_testing::without_privileges(|| FolderEntry::open(root.path(), b"/a%0AERROR%20forged/file"));
-        let FolderEntry::Files { plain: None, forbidden: Some(file), .. } = opened else { panic!("{opened:?}") };
+        let FolderEntry::Missing(MissingFile { path: file, cause: MissingCause::Forbidden }) = opened else {
+            panic!("{opened:?}")
+        };
         assert!(file.ends_with("/a ERROR forged"), "{file}");
     }
 

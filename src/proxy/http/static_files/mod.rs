@@ -3,14 +3,22 @@
 //! `folder.rs` decides which files may be opened, `cache.rs` keeps them for a moment, `selection.rs` applies the
 //! conditions and the range of a request, and `reader.rs` reads the bytes. No call that may wait for a disk runs on the
 //! thread of the worker.
+//!
+//! `names.rs` has the files that a path stands for, `ranges.rs` the syntax of ranges, and `missing.rs` the causes of a
+//! 404, which the log and `explain.rs` report.
 
 mod cache;
+pub(crate) mod explain;
 mod file;
 mod folder;
+mod missing;
+pub(crate) mod names;
+mod ranges;
 mod reader;
 mod selection;
 
 use std::future::poll_fn;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
@@ -22,6 +30,9 @@ use tokio::sync::Semaphore;
 
 use self::file::StaticFile;
 use self::folder::FolderEntry;
+use self::missing::MissingFile;
+use self::names::file_path;
+use self::ranges::Multipart;
 use self::reader::FileReader;
 use self::selection::Selection;
 use super::body::Decoder;
@@ -46,7 +57,9 @@ pub(crate) use cache::FileCache;
 pub(crate) struct FoundFile {
     /// The file, and the part of it that the client gets; `None`: a redirect to the path of a folder.
     selected: Option<(Arc<StaticFile>, Selection)>,
-    /// Value of `Cache-Control`, if the route sets one.
+    /// The body, if the client gets several parts.
+    multipart: Option<Multipart>,
+    /// Value of `Cache-Control`, if the response has one.
     cache_control: Option<String>,
     threads: Arc<Semaphore>,
 }
@@ -77,18 +90,56 @@ pub(super) async fn find_file(
     if !supports_method(&request.method) {
         return Err(StatusReply::NOT_OF_FILES);
     }
-    let (mut found, mut is_fallback) =
-        (look_up(context, request, folder, routed.target_for_node(request)).await, false);
-    if let Some(fallback) = files.fallback.as_ref().filter(|_| matches!(found, Err(StatusReply::NO_FILE))) {
-        (found, is_fallback) = (look_up(context, request, folder, fallback.as_bytes()).await, true);
+
+    let target = routed.target_for_node(request);
+    let mut entry = look_up(context, folder, target).await;
+
+    // Protections are left only if the file was deleted just now. The client has not passed them.
+    let fallback = files.fallback.as_deref().filter(|_| routed.fallback_protections.is_empty());
+    let mut is_fallback = false;
+    if let (FolderEntry::Missing(missing), Some(fallback)) = (&*entry, fallback) {
+        if missing.cause.is_fault_of_folder() {
+            log_missing(context, missing);
+        }
+        entry = look_up(context, folder, fallback.as_bytes()).await;
+        is_fallback = true;
     }
+
     // A client that requests a range of the fallback page has the rest of another file.
     let has_ranges = request.method == Method::Get && !is_fallback;
-    let selected = found?.map(|file| {
-        let selection = Selection::new(&request.fields, has_ranges, file.length, file.validators.as_ref());
-        (file, selection)
-    });
-    Ok(FoundFile { selected, cache_control: cache_control(files, is_fallback), threads: worker.files.threads(folder) })
+    let selected = match &*entry {
+        FolderEntry::Files { plain, compressed } => Some(select(request, has_ranges, plain, compressed)),
+        FolderEntry::Folder => None,
+        FolderEntry::Missing(missing) => {
+            log_missing(context, missing);
+            return Err(StatusReply::NO_FILE);
+        }
+        FolderEntry::Broken(error) => {
+            if let Some(times) = worker.files_unreadable.count_and_take_if_due(sys::now()) {
+                tracing::warn!(folder = %folder.name, %error, times,
+                    "Cannot read a static file. Clients get 500. Check the disk of its folder, and LimitNOFILE.");
+            }
+            return Err(StatusReply::FILE_BROKEN);
+        }
+    };
+    let multipart = match &selected {
+        Some((file, Selection::Parts(ranges))) => Some(Multipart::new(file, ranges, worker.rng.borrow_mut().bits())),
+        _ => None,
+    };
+
+    let is_start_page = is_fallback || names_fallback(files, target);
+    let cache_control = cache_control(files, is_start_page, is_private(context, exchange));
+    Ok(FoundFile { selected, multipart, cache_control, threads: worker.files.threads(folder) })
+}
+
+/// Returns true if a request asks for a static file that is not there.
+pub(super) async fn is_missing(context: &ConnectionContext<'_>, exchange: &Exchange) -> bool {
+    let Exchange { request, routed, .. } = exchange;
+    let Some(files) = routed.decision.files() else { return false };
+    let Some(folder) = context.settings.folders.iter().find(|folder| folder.name == files.folder) else { return false };
+
+    let entry = look_up(context, folder, routed.target_for_node(request)).await;
+    matches!(*entry, FolderEntry::Missing(_))
 }
 
 /// Returns true if static files support this HTTP method.
@@ -96,36 +147,42 @@ pub(crate) fn supports_method(method: &Method) -> bool {
     matches!(method, Method::Get | Method::Head)
 }
 
-/// Returns the file for a request target, in the best encoding that the client accepts. `None`: it is a folder.
-async fn look_up(
-    context: &ConnectionContext<'_>,
+/// Returns the content of a folder for a request target.
+async fn look_up(context: &ConnectionContext<'_>, folder: &StaticFolder, target: &[u8]) -> Rc<FolderEntry> {
+    context.worker.files.look_up(folder, path::without_query(target), context.settings.stream_idle_timeout).await
+}
+
+/// Returns the file in the best encoding that the client accepts, and the part of it that the client gets.
+fn select(
     request: &RequestHead,
-    folder: &StaticFolder,
-    target: &[u8],
-) -> Result<Option<Arc<StaticFile>>, StatusReply> {
-    let ConnectionContext { worker, settings, .. } = context;
-    let entry = worker.files.look_up(folder, path::without_query(target), settings.stream_idle_timeout).await;
-    match &*entry {
-        FolderEntry::Folder => Ok(None),
-        FolderEntry::Files { plain, compressed, forbidden } => {
-            if let Some(file) = forbidden
-                && let Some(times) = worker.files_unreadable.count_and_take_if_due(sys::now())
-            {
-                tracing::warn!(%file, times,
-                    "Cannot read a static file: permission denied. Clients get 404. Change its owner or mode.");
-            }
-            let algorithms: Vec<_> = compressed.iter().filter_map(|file| file.encoding).collect();
-            let chosen = algorithms.first().and_then(|_| negotiate_named_algorithm(&algorithms, &request.fields));
-            let file = compressed.iter().chain(plain).find(|file| file.encoding == chosen);
-            file.map(|file| Some(Arc::clone(file))).ok_or(StatusReply::NO_FILE)
+    has_ranges: bool,
+    plain: &Arc<StaticFile>,
+    compressed: &[Arc<StaticFile>],
+) -> (Arc<StaticFile>, Selection) {
+    let select_from =
+        |file: &StaticFile| Selection::new(&request.fields, has_ranges, file.length, file.validators.as_ref());
+
+    let algorithms: Vec<_> = compressed.iter().filter_map(|file| file.encoding).collect();
+    let chosen = algorithms.first().and_then(|_| negotiate_named_algorithm(&algorithms, &request.fields));
+    if let Some(copy) = compressed.iter().find(|file| file.encoding == chosen) {
+        let selection = select_from(copy);
+        // Clients would apply `Content-Encoding` to the whole multipart body.
+        if !matches!(selection, Selection::Parts(_)) {
+            return (Arc::clone(copy), selection);
         }
-        FolderEntry::Broken(error) => {
-            if let Some(times) = worker.files_unreadable.count_and_take_if_due(sys::now()) {
-                tracing::warn!(folder = %folder.name, %error, times,
-            "Cannot read a static file. Clients get 500. Check the disk of its folder, and LimitNOFILE.");
-            }
-            Err(StatusReply::FILE_BROKEN)
+    }
+
+    (Arc::clone(plain), select_from(plain))
+}
+
+/// Logs why a file is not served. Faults of the folder have their own limit, so that scanners cannot hide them.
+fn log_missing(context: &ConnectionContext<'_>, MissingFile { path, cause }: &MissingFile) {
+    if cause.is_fault_of_folder() {
+        if let Some(times) = context.worker.files_unreadable.count_and_take_if_due(sys::now()) {
+            tracing::warn!(file = %path, times, "Cannot read a static file: {}.", cause.describe());
         }
+    } else if let Some(times) = context.worker.files.not_found.count_and_take_if_due(sys::now()) {
+        tracing::info!(file = %path, times, "A static file gets 404: {}.", cause.describe());
     }
 }
 
@@ -142,7 +199,8 @@ pub(super) async fn send_file(connection: &mut ClientConnection<'_>, found: Foun
     increment(&context.listener.counts.answers_own);
     let status = exchange.response.status;
     exchange.record(|note| note.record_response(status));
-    let sent = write_body(connection, FileReader::new(body, found.threads)).await;
+    let parts = found.multipart.map(|multipart| multipart.parts).unwrap_or_default();
+    let sent = write_body(connection, FileReader::new(body, parts, found.threads)).await;
     let bytes_sent = connection.exchange.download.body_bytes_sent();
     connection.context.listener.counts.bytes_sent.fetch_add(bytes_sent, Relaxed);
     let end = match sent {
@@ -186,7 +244,13 @@ fn set_response_head(request: &RequestHead, found: &FoundFile, response: &mut Re
         None => fields.push(b"Location", &folder_redirect_target(&request.target)),
     }
     let bytes = found.selected.as_ref().map_or(0..0, |(_, selection)| selection.bytes());
-    response.declared_length = (response.status != 304).then_some(bytes.end - bytes.start);
+    let mut length = bytes.end - bytes.start;
+    if let Some(multipart) = &found.multipart {
+        fields.push(b"Content-Type", multipart.media_type.as_bytes());
+        length = multipart.length();
+    }
+
+    response.declared_length = (response.status != 304).then_some(length);
     if let Some(length) = response.declared_length {
         fields.push(b"Content-Length", length.to_string().as_bytes());
     }
@@ -197,15 +261,33 @@ fn set_response_head(request: &RequestHead, found: &FoundFile, response: &mut Re
         response.declared_length.filter(|_| request.method != Method::Head).map_or(Length::None, Length::Counted);
 }
 
-/// Returns the value of `Cache-Control`. Clients must revalidate the fallback page each time, because it names the
-/// files that are cached for long.
-fn cache_control(files: &StaticFiles, is_fallback: bool) -> Option<String> {
-    let cache = files.cache?;
-    if is_fallback {
-        return Some("no-cache".to_owned());
+/// Returns true if a target is the path of the fallback file, or of the folder whose index that file is.
+fn names_fallback(files: &StaticFiles, target: &[u8]) -> bool {
+    files.fallback.as_ref().is_some_and(|fallback| file_path(fallback.as_bytes()) == file_path(target))
+}
+
+/// Returns true if the client may have proved who it is, so that a shared cache must not give the response to others.
+fn is_private(context: &ConnectionContext<'_>, exchange: &Exchange) -> bool {
+    let tls = context.listener.settings().tls.as_ref();
+    exchange.routed.requires_authorization || tls.is_some_and(|tls| tls.server.asks_for_client_certificates())
+}
+
+/// Returns the value of `Cache-Control`.
+fn cache_control(files: &StaticFiles, is_start_page: bool, is_private: bool) -> Option<String> {
+    // Clients must revalidate the start page each time, because it names the files that are cached for long.
+    if is_start_page {
+        let value = if is_private { "private, no-cache" } else { "no-cache" };
+        return Some(value.to_owned());
     }
+
+    let Some(cache) = files.cache else {
+        // Without the header, a shared cache chooses a lifetime itself (RFC 9111 section 4.2.2).
+        return is_private.then(|| "private".to_owned());
+    };
+
+    let audience = if is_private { "private" } else { "public" };
     let immutable = if files.immutable { ", immutable" } else { "" };
-    Some(format!("public, max-age={}{immutable}", cache.as_secs()))
+    Some(format!("{audience}, max-age={}{immutable}", cache.as_secs()))
 }
 
 enum FileSendResult {

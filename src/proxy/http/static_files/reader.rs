@@ -1,5 +1,6 @@
 //! Reads the bytes of a static file: at once if they are in memory, and otherwise on another thread.
 
+use std::collections::VecDeque;
 use std::io::{self, IoSliceMut};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
@@ -14,6 +15,7 @@ use tokio::io::{AsyncRead, ReadBuf};
 use tokio::sync::Semaphore;
 
 use super::file::{FileContent, StaticFile};
+use super::ranges::BodyPart;
 use crate::stream::Framed;
 
 /// Runs work that may wait for a disk on a blocking thread, as soon as `threads` has a permit for it.
@@ -29,10 +31,12 @@ pub(super) async fn on_disk_thread<T: Send + 'static>(
     sys::spawn_blocking(with_permit).await.map_err(io::Error::other)?
 }
 
-/// A reader for a part of a static file.
+/// A reader for parts of a static file.
 pub(super) struct FileReader {
     /// The file, and the bytes of it that are still to be returned; `None`: the response has no body.
     rest: Option<(Arc<StaticFile>, Range<u64>)>,
+    /// The parts of a multipart body that follow these bytes.
+    parts: VecDeque<BodyPart>,
     threads: Arc<Semaphore>,
     /// A read on another thread.
     reading: Option<Pin<Box<dyn Future<Output = io::Result<Bytes>>>>>,
@@ -41,8 +45,25 @@ pub(super) struct FileReader {
 }
 
 impl FileReader {
-    pub(super) fn new(rest: Option<(Arc<StaticFile>, Range<u64>)>, threads: Arc<Semaphore>) -> Self {
-        Self { rest, threads, reading: None, read: Bytes::new() }
+    pub(super) fn new(
+        rest: Option<(Arc<StaticFile>, Range<u64>)>,
+        parts: VecDeque<BodyPart>,
+        threads: Arc<Semaphore>,
+    ) -> Self {
+        Self { rest, parts, threads, reading: None, read: Bytes::new() }
+    }
+
+    /// Returns the head of the next part, if there is one. After all of it, the bytes of that part are next.
+    fn read_part_head(&mut self, into: &mut ReadBuf<'_>) {
+        let (Some(part), Some((_, rest))) = (self.parts.front_mut(), &mut self.rest) else { return };
+
+        let count = part.head.len().min(into.remaining());
+        into.put_slice(&part.head.split_to(count));
+
+        if part.head.is_empty() {
+            *rest = part.range.clone();
+            self.parts.pop_front();
+        }
     }
 
     /// Fills the beginning of `into` with the bytes of the file from `at` on, and returns their number.
@@ -99,6 +120,7 @@ impl Framed for FileReader {}
 impl AsyncRead for FileReader {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let Some((file, rest)) = self.rest.clone().filter(|(_, rest)| !rest.is_empty()) else {
+            self.read_part_head(buf);
             return Poll::Ready(Ok(()));
         };
         let length = buf.remaining().min(usize::try_from(rest.end - rest.start).unwrap_or(usize::MAX));

@@ -5,6 +5,7 @@ use std::ops::Range;
 use httpdate::HttpDate;
 
 use super::file::{StaticFile, Validators};
+use super::ranges::{content_range, parse_ranges};
 use crate::http::fields::{Fields, list_elements};
 
 /// The part of a static file that a request gets.
@@ -13,6 +14,8 @@ pub(super) enum Selection {
     /// All of its bytes, with their number.
     Whole(u64),
     Part(Range<u64>),
+    /// Several ranges, which a multipart body frames.
+    Parts(Vec<Range<u64>>),
     NotModified,
     PreconditionFailed,
     /// Nothing, because the requested range is outside of the file.
@@ -49,11 +52,11 @@ impl Selection {
             validators.is_some_and(|of| [of.tag.as_bytes(), of.modified_text.as_bytes()].contains(&named))
         };
         let range = value("range").filter(|_| has_ranges && value("if-range").is_none_or(is_this_file));
-        match range.and_then(|range| parse_range(range, length)) {
-            None => Self::Whole(length),
-            Some(Range { start: 0, .. }) if length == 0 => Self::Whole(0),
-            Some(range) if range.is_empty() => Self::Unsatisfiable,
-            Some(range) => Self::Part(range),
+        let Some(ranges) = range.and_then(|range| parse_ranges(range, length)) else { return Self::Whole(length) };
+        match &ranges[..] {
+            [] => Self::Unsatisfiable,
+            [range] => Self::Part(range.clone()),
+            _ => Self::Parts(ranges),
         }
     }
 
@@ -61,19 +64,19 @@ impl Selection {
     pub(super) fn status(&self) -> u16 {
         match self {
             Self::Whole(_) => 200,
-            Self::Part(_) => 206,
+            Self::Part(_) | Self::Parts(_) => 206,
             Self::NotModified => 304,
             Self::PreconditionFailed => 412,
             Self::Unsatisfiable => 416,
         }
     }
 
-    /// Returns the bytes of the file that are the body of the response.
+    /// Returns the bytes of the file that are the body of the response, unless that has several parts.
     pub(super) fn bytes(&self) -> Range<u64> {
         match self {
             Self::Whole(length) => 0..*length,
             Self::Part(range) => range.clone(),
-            Self::NotModified | Self::PreconditionFailed | Self::Unsatisfiable => 0..0,
+            Self::Parts(_) | Self::NotModified | Self::PreconditionFailed | Self::Unsatisfiable => 0..0,
         }
     }
 
@@ -82,7 +85,7 @@ impl Selection {
         let mut add = |name: &str, value: &str| fields.push(name.as_bytes(), value.as_bytes());
         match self {
             Self::PreconditionFailed => return,
-            Self::NotModified => {}
+            Self::Parts(_) | Self::NotModified => {}
             Self::Unsatisfiable => add("Content-Range", &format!("bytes */{}", file.length)),
             Self::Whole(_) | Self::Part(_) => {
                 add("Content-Type", &file.media_type);
@@ -90,7 +93,7 @@ impl Selection {
             }
         }
         if let Self::Part(range) = self {
-            add("Content-Range", &format!("bytes {}-{}/{}", range.start, range.end - 1, file.length));
+            add("Content-Range", &content_range(range, file));
         }
         add("Accept-Ranges", "bytes");
         add("Vary", "accept-encoding");
@@ -101,27 +104,11 @@ impl Selection {
     }
 }
 
-/// Returns the bytes that `Range` requests of a file of this length; none if it has none of them. `None`: the response
-/// is the whole file. Several ranges may be ignored, and invalid ones must be (RFC 9110 section 14.2).
-fn parse_range(value: &[u8], length: u64) -> Option<Range<u64>> {
-    let number = |text: &str| text.parse::<u64>().ok().filter(|_| !text.starts_with('+'));
-    let (_, range) =
-        std::str::from_utf8(value).ok()?.split_once('=').filter(|(unit, _)| unit.eq_ignore_ascii_case("bytes"))?;
-    match range.trim_ascii().split_once('-')? {
-        ("", count) => Some(length.checked_sub(number(count)?)?..length),
-        (first, "") => Some(number(first)?..length),
-        (first, last) => {
-            let (first, last) = (number(first)?, number(last)?);
-            (first <= last).then_some(first..last.saturating_add(1).min(length))
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
-    use super::Selection::{NotModified, Part, PreconditionFailed, Unsatisfiable, Whole};
+    use super::Selection::{NotModified, Part, Parts, PreconditionFailed, Unsatisfiable, Whole};
     use super::*;
 
     const TAG: &str = "\"3b9aca00.00000007-a\"";
@@ -136,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_single_valid_range_is_served() {
+    fn every_form_of_a_range_is_served() {
         for (range, expected) in [
             ("bytes=0-5", Part(0..6)),
             ("bytes=5-", Part(5..10)),
@@ -145,15 +132,22 @@ mod tests {
             ("Bytes=0-0", Part(0..1)),
             ("bytes= 1-2 ", Part(1..3)),
             ("bytes=9-18446744073709551615", Part(9..10)),
+            ("bytes=-11", Part(0..10)),
+            ("bytes=1-99999999999999999999", Part(1..10)),
+            ("bytes=,2-3,", Part(2..4)),
+            ("bytes=2-3,40-", Part(2..4)),
+            ("bytes=1-2,6-7,3-6", Part(1..8)),
+            ("bytes=0-0,-1", Parts(vec![0..1, 9..10])),
+            ("bytes= 7-8, 1-2, 8-", Parts(vec![7..10, 1..3])),
+            ("bytes=10-11,99999999999999999999-", Unsatisfiable),
             ("bytes=10-", Unsatisfiable),
             ("bytes=10-20", Unsatisfiable),
             ("bytes=-0", Unsatisfiable),
         ] {
             assert_eq!(select(&[("Range", range)]), expected, "{range}");
         }
-        let ignored =
-            ["bytes=-11", "items=0-5", "bytes=abc", "bytes=5-2", "bytes=0-1,3-4", "bytes=-", "bytes=", "0-5", ""];
-        for range in ignored.into_iter().chain(["bytes=+1-2", "bytes=1-99999999999999999999"]) {
+        let ignored = ["items=0-5", "bytes=abc", "bytes=5-2", "bytes=0-1,4-3", "bytes=-", "bytes=", "0-5", ""];
+        for range in ignored.into_iter().chain(["bytes=+1-2", &format!("bytes={}", "1-2,".repeat(65))]) {
             assert_eq!(select(&[("Range", range)]), Whole(10), "{range}");
         }
     }

@@ -1,5 +1,8 @@
 //! Tests of static files: range and conditional requests, caching, and files that must not be served.
 
+mod protections;
+mod releases;
+
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -81,10 +84,10 @@ fn files_support_range_and_conditional_requests() {
     assert_eq!((part.body.len(), Pattern::shared().difference(1_000_000, &part.body)), (1_000_000, None));
     let end = client.request(request("/static/large.bin", "Range: bytes=-5\r\n")).unwrap();
     assert_eq!((end.status, end.body.len()), (206, 5));
-    for (file, range, bytes) in [("large.bin", "-9000000", 3_000_000), ("empty.txt", "0-", 0), ("empty.txt", "-5", 0)] {
+    for (file, range, bytes) in [("empty.txt", "0-", 0), ("empty.txt", "-5", 0)] {
         let all = client.request(request(&format!("/static/{file}"), &format!("Range: bytes={range}\r\n"))).unwrap();
         let result = (all.status, all.body.len(), all.field("content-range"));
-        assert_eq!(result, (200, bytes, None), "{file} {range}: a range that covers the whole file returns all of it");
+        assert_eq!(result, (200, bytes, None), "{file} {range}: no range describes an empty file");
     }
     assert_eq!(client.request(request("/static/empty.txt", "Range: bytes=5-\r\n")).unwrap().status, 416);
     assert_eq!(client.request(request("/static/large.bin", "Range: bytes=-0\r\n")).unwrap().status, 416);
@@ -262,7 +265,7 @@ fn the_best_compressed_neighbor_that_the_client_accepts_is_served() {
         ("app.js", "gzip, br;q=0.5", Some((Some("gzip"), "app.js.gz"))),
         ("app.js", "zstd, gzip;q=0", Some((None, "let a = 1;\n"))),
         ("app.js", "*", Some((None, "let a = 1;\n"))),
-        ("only.css", "zstd", Some((Some("zstd"), "only.css.zst"))),
+        ("only.css", "zstd", None),
         ("only.css", "gzip", None),
     ] {
         let request = format!("GET /static/{name} HTTP/1.1\r\nHost: a\r\nAccept-Encoding: {accepted}\r\n\r\n");
@@ -353,4 +356,79 @@ fn many_large_files_take_few_descriptors_and_threads() {
     let limit = Rlimit { current: Some(150), maximum: Some(150) };
     prlimit(Pid::from_raw(peer.pid().cast_signed()), Resource::Nofile, limit).unwrap();
     request_all();
+}
+
+#[test]
+fn long_suffixes_and_several_ranges_get_206() {
+    let folder = tempfile::tempdir().unwrap();
+    let site = create_site(folder.path());
+    fs::write(site.join("app.js.gz"), "a compressed copy").unwrap();
+    let node = TestNode::start("a");
+    let peer = start(&node, &site);
+
+    let mut client = RawClient::connect(peer.listener("web"));
+    let mut get = |name: &str, ranges: &str| {
+        let fields = format!("Host: a\r\nAccept-Encoding: gzip\r\nRange: bytes={ranges}\r\n");
+        let response = client.request(format!("GET /static/{name} HTTP/1.1\r\n{fields}\r\n")).unwrap();
+        assert_eq!(response.status, 206, "{ranges}");
+        response
+    };
+
+    assert_eq!(get("index.html", "-900").field("content-range"), Some("bytes 0-7/8"));
+    assert_eq!(get("index.html", "3-4,5-6").text(), "inde");
+
+    for (name, media_type, ranges, parts) in [
+        ("app.js", "text/javascript; charset=utf-8", "0-2, -3", [(0, 2), (8, 10)]),
+        ("large.bin", "application/octet-stream", "2800000-,7-99999", [(2_800_000, 2_999_999), (7, 99_999)]),
+    ] {
+        let content = fs::read(site.join(name)).unwrap();
+        let response = get(name, ranges);
+        let boundary = response.field("content-type").unwrap().strip_prefix("multipart/byteranges; boundary=").unwrap();
+
+        let mut expected = Vec::new();
+        for (first, last) in parts {
+            let range = format!("Content-Range: bytes {first}-{last}/{}", content.len());
+            expected.extend(format!("\r\n--{boundary}\r\nContent-Type: {media_type}\r\n{range}\r\n\r\n").bytes());
+            expected.extend(&content[first..=last]);
+        }
+        expected.extend(format!("\r\n--{boundary}--\r\n").bytes());
+
+        assert!(response.body == expected, "{name}");
+        assert_eq!(response.field("content-encoding"), None);
+    }
+}
+
+#[test]
+fn only_operators_learn_why_a_file_gets_404() {
+    let folder = tempfile::tempdir().unwrap();
+    let site = create_site(folder.path());
+    symlink("circle", site.join("circle")).unwrap();
+    let node = TestNode::start("a");
+    let peer = start(&node, &site);
+    let on_disk = |name: &str| site.join(name).display().to_string();
+
+    let causes = [
+        ("gone.css", "it does not exist"),
+        ("link.txt", "a symbolic link in its path is absolute"),
+        (".env", "names that begin with a dot"),
+        ("circle", "the symbolic links in its path form a loop"),
+    ];
+    for (name, cause) in causes {
+        let response = RawClient::connect(peer.listener("web")).get(&format!("/static/{name}"));
+        assert_eq!(response.status, 404);
+        assert!(!response.text().contains(cause) && !response.text().contains(name), "{}", response.text());
+
+        let explanation = peer.explain(&format!("http://a/static/{name}"));
+        assert!(explanation.contains(&format!("{}: {cause}", on_disk(name))), "{explanation}");
+        assert!(explanation.contains("responds with 404"), "{explanation}");
+    }
+
+    // The log leaves out further messages of each level for some seconds.
+    for (name, cause) in &causes[..2] {
+        wait_until(cause, || peer.log().lines().any(|line| line.contains(cause) && line.contains(&on_disk(name))));
+    }
+
+    let fallback = peer.json("/api/v1/explain?url=http://a/app/orders");
+    assert_eq!(fallback["end"]["file"], on_disk("index.html"));
+    assert!(peer.explain("http://a/elsewhere/a").contains("do not define the folder"));
 }

@@ -1,0 +1,82 @@
+//! Tells `evenkeel explain` which file on the disk a request gets, or why it gets none.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use evenkeel_core::model::{RouteName, StaticFiles};
+use evenkeel_core::route::path;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use super::folder::{FolderEntry, path_in_folder};
+use super::missing::show_path;
+use super::reader::on_disk_thread;
+
+/// Maximum time for which an explanation waits for a disk.
+const DISK_TIME_MAX: Duration = Duration::from_secs(3);
+/// The permits for threads that wait for a disk, so that a disk that hangs does not take all threads of the API.
+static THREADS: LazyLock<Arc<Semaphore>> = LazyLock::new(|| Arc::new(Semaphore::new(4)));
+
+/// A request for a static file, after its routes.
+#[derive(Clone, Debug)]
+pub struct FileRequest {
+    /// The settings of the route.
+    pub files: StaticFiles,
+    /// The path of the folder; `None`: this peer does not define the folder.
+    pub(crate) root: Option<PathBuf>,
+    /// The target after all rewrites.
+    pub(crate) target: Vec<u8>,
+    /// The routes that protect the fallback file, but not the path of the request.
+    pub(crate) fallback_protections: Vec<RouteName>,
+}
+
+/// The result of looking for a static file.
+#[derive(Debug)]
+pub struct FileFinding {
+    /// The status for a request without conditions that passes all protections.
+    pub status: u16,
+    /// The path on the disk of the file that is sent.
+    pub file: Option<String>,
+    /// The reason why the requested file is not sent, with its path on the disk.
+    pub reason: Option<String>,
+}
+
+impl FileRequest {
+    /// Opens the file as a worker would.
+    pub async fn look_up(&self) -> FileFinding {
+        let Some(root) = &self.root else {
+            let reason = "The settings of this peer do not define the folder; add it as [[files]]";
+            return FileFinding { status: 404, file: None, reason: Some(reason.to_owned()) };
+        };
+
+        let requested = look_up(root, &self.target).await;
+        let (404, Some(fallback)) = (requested.status, &self.files.fallback) else { return requested };
+        let fallback = look_up(root, fallback.as_bytes()).await;
+
+        let mut reasons: Vec<String> = requested.reason.into_iter().chain(fallback.reason).collect();
+        reasons.dedup();
+        for route in &self.fallback_protections {
+            reasons.push(format!("Route {route} protects the fallback file, and so applies too"));
+        }
+        FileFinding { reason: Some(reasons.join(". ")), ..fallback }
+    }
+}
+
+async fn look_up(root: &Path, target: &[u8]) -> FileFinding {
+    let requested = path::without_query(target).to_vec();
+    let file = show_path(&root.join(path_in_folder(&path::decode(&requested))));
+
+    let root = root.to_owned();
+    let opening = on_disk_thread(Arc::clone(&THREADS), move || Ok(FolderEntry::open(&root, &requested)));
+    let opened = timeout(DISK_TIME_MAX, opening).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+
+    let (status, reason) = match opened.unwrap_or_else(FolderEntry::Broken) {
+        FolderEntry::Files { .. } => return FileFinding { status: 200, file: Some(file), reason: None },
+        FolderEntry::Folder => (307, format!("{file} is a folder, so its URL needs a slash at the end")),
+        FolderEntry::Missing(missing) => (404, format!("Cannot serve {}: {}", missing.path, missing.cause.describe())),
+        FolderEntry::Broken(error) => (500, format!("Cannot read {file}: {error}; check the disk")),
+    };
+    FileFinding { status, file: None, reason: Some(reason) }
+}
