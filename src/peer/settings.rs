@@ -151,7 +151,7 @@ impl PeerSettings {
         let names = || [&host].into_iter().chain(&wildcard).map(String::as_str);
         let mut ordered = catalog.certificates().iter().map(|certificate| &certificate.names);
         let ordered = ordered.find(|of| of.iter().any(|name| names().any(|wanted| wanted == name.as_str())));
-        // A listener with files gets only those ordered certificates that share a name with a file.
+        // Every listener gets the ordered certificates that share a name with one of its files.
         let serves = |file: &Certificate| {
             names().chain(ordered.into_iter().flatten().map(SiteName::as_str)).any(|name| file.lists_name(name))
         };
@@ -160,9 +160,9 @@ impl PeerSettings {
         let is_served = match self.proxy.listeners[..] {
             // Without listeners, a catalog that orders no certificates may rely on files.
             [] => ordered.is_some() || catalog.certificates().is_empty(),
-            _ => servers.any(|server| match server.certificates().next() {
-                None => ordered.is_some(),
-                Some(_) => server.certificates().any(serves),
+            _ => servers.any(|server| {
+                let gets_ordered = ordered.is_some() && server.uses_cluster_certificates();
+                gets_ordered || server.certificates().any(serves)
             }),
         };
         // Nodes have the certificates for connections that are not decrypted.
@@ -171,8 +171,8 @@ impl PeerSettings {
         let is_passed = passed.any(|name| matches_pattern(name.as_str().as_bytes(), host.as_bytes(), true));
         let advice = match (has_tls || self.proxy.listeners.is_empty(), ordered) {
             (false, _) => "add a listener with `tls`",
-            (true, None) => "add the name to a [[certificate]], or its files to the listener",
-            (true, Some(_)) => "write tls = {} in the listener, so that it uses the certificates of the catalog",
+            (true, None) => "add the name to a [[certificate]], or run `evenkeel certificates import`",
+            (true, Some(_)) => "remove `cluster_certificates = false` from the listener",
         };
         (!is_served && !is_passed).then(|| format!("there is no certificate for {host}; {advice}"))
     }

@@ -146,6 +146,13 @@ impl Certificate {
         self
     }
 
+    /// Limits the names for which listeners choose the certificate.
+    #[must_use]
+    pub fn retain_names(mut self, keep: impl FnMut(&CertificateName) -> bool) -> Self {
+        self.names.retain(keep);
+        self
+    }
+
     /// Returns the names for which the certificate is valid.
     pub fn names(&self) -> &[CertificateName] {
         &self.names

@@ -60,8 +60,10 @@ pub struct ClientCertificates {
 /// The TLS settings of a listener.
 #[derive(Clone, Debug)]
 pub struct TlsServerSettings {
-    /// The certificates of the listener's files. Without any, it uses all that the cluster has ordered.
+    /// The certificates of the listener's files.
     pub certificates: Vec<Certificate>,
+    /// True if names that no file covers get the certificates of the cluster. Without files, they always do.
+    pub cluster_certificates: bool,
     /// A name of the default certificates. They are for clients that request no name, or one that no certificate has.
     pub default: Option<String>,
     /// The minimum TLS version.
@@ -105,18 +107,14 @@ impl TlsServer {
         Self::build(settings, None)
     }
 
-    /// Returns this server with the ticket keys of the cluster, and with the ordered certificates that it uses: all if
-    /// it has none of its own, and otherwise those that replace its own.
+    /// Returns this server with the ticket keys of the cluster, and with those of its certificates that it uses.
     pub fn with_shared(self: &Arc<Self>, shared: &SharedTls) -> Arc<Self> {
         let ordered = shared.certificates.load();
         if let Some(extended) = self.extended.load().as_ref().filter(|of| Arc::ptr_eq(&of.ordered, &ordered)) {
             return Arc::clone(&extended.server);
         }
-        let own = &self.settings.certificates;
-        let is_used = |of: &&Certificate| {
-            own.is_empty() || own.iter().flat_map(Certificate::names).any(|name| of.names().contains(name))
-        };
-        let certificates = ordered.iter().filter(is_used).chain(own).cloned().collect();
+
+        let certificates = self.merge_certificates(&ordered);
         let built = Self::build(TlsServerSettings { certificates, ..self.settings.clone() }, Some(&shared.tickets));
         // Certificates cannot make it fail: this server was built from the same settings.
         let Ok(server) = built.map(Arc::new) else { return Arc::clone(self) };
@@ -125,8 +123,36 @@ impl TlsServer {
         server
     }
 
+    /// Returns the certificates of the cluster and of the files, in the order in which clients get them.
+    fn merge_certificates(&self, of_cluster: &[Certificate]) -> Vec<Certificate> {
+        let files = &self.settings.certificates;
+        let mut merged = Vec::new();
+
+        for certificate in of_cluster {
+            // The cluster has taken over the renewal of such a file, for example from certbot.
+            let replaces_file =
+                files.iter().flat_map(Certificate::names).any(|name| certificate.names().contains(name));
+
+            if replaces_file {
+                merged.push(certificate.clone());
+            } else if self.uses_cluster_certificates() {
+                // An exact name would win over the wildcard of a file.
+                merged.push(certificate.clone().retain_names(|name| !self.has_wildcard_for(name)));
+            }
+        }
+
+        merged.extend(files.iter().cloned());
+        merged
+    }
+
+    fn has_wildcard_for(&self, name: &CertificateName) -> bool {
+        let CertificateName::Host(host) = name else { return false };
+        let (_, by_wildcard) = self.certificates_for(host);
+        by_wildcard.is_some()
+    }
+
     fn build(settings: TlsServerSettings, tickets: Option<&TicketKeys>) -> Result<Self, TlsError> {
-        let TlsServerSettings { certificates, default, min_version, clients, protocols } = settings.clone();
+        let TlsServerSettings { certificates, default, min_version, clients, protocols, .. } = settings.clone();
         let setup = |error: &dyn fmt::Display| TlsError::Setup(error.to_string());
         let is_default = |at: &usize| default.as_ref().is_some_and(|name| certificates[*at].lists_name(name));
         let default: Vec<usize> = (0..certificates.len()).filter(is_default).collect();
@@ -253,6 +279,11 @@ impl TlsServer {
         self.client_rules == other.client_rules
     }
 
+    /// Returns true if the server uses the certificates of the cluster for all names that its files do not cover.
+    pub fn uses_cluster_certificates(&self) -> bool {
+        self.settings.cluster_certificates || self.settings.certificates.is_empty()
+    }
+
     /// Returns the certificates.
     pub fn certificates(&self) -> impl Iterator<Item = &Certificate> {
         self.certificates.iter().map(|(certificate, _)| certificate)
@@ -272,7 +303,7 @@ impl TlsServer {
 
 impl PartialEq for TlsServer {
     fn eq(&self, other: &Self) -> bool {
-        self.identity == other.identity
+        self.identity == other.identity && self.settings.cluster_certificates == other.settings.cluster_certificates
     }
 }
 

@@ -8,23 +8,35 @@ use arc_swap::{ArcSwap, Guard};
 use super::certificate::Certificate;
 use super::challenge::{CHALLENGE_PATH, ChallengeAnswers};
 use super::tickets::TicketKeys;
+use super::validity::CertificateList;
 
 /// The TLS state that all peers share. All clones share it too.
 #[derive(Clone, Debug, Default)]
 pub struct SharedTls {
     pub(super) certificates: Arc<ArcSwap<Vec<Certificate>>>,
     challenges: Arc<ArcSwap<ChallengeAnswers>>,
+    /// The periods of the imported certificates, for alerts. A peer without listeners knows them too.
+    pub imported: CertificateList,
     /// The keys for session tickets.
     pub tickets: TicketKeys,
 }
 
 impl SharedTls {
-    /// Replaces the ordered certificates. Of several for the same name, clients get the first.
+    /// Replaces the ordered and imported certificates. Of several for the same name, clients get the first.
     pub fn set_certificates(&self, certificates: Vec<Certificate>) {
+        let current = self.certificates.load();
+        let has_same_keys = current.iter().map(Certificate::digest).eq(certificates.iter().map(Certificate::digest));
+        let has_same_names = current.iter().map(Certificate::names).eq(certificates.iter().map(Certificate::names));
+
         // Listeners rebuild their configurations after each change.
-        if !self.certificates.load().iter().map(Certificate::digest).eq(certificates.iter().map(Certificate::digest)) {
+        if !has_same_keys || !has_same_names {
             self.certificates.store(Arc::new(certificates));
         }
+    }
+
+    /// Returns the ordered and imported certificates.
+    pub fn certificates(&self) -> Arc<Vec<Certificate>> {
+        self.certificates.load_full()
     }
 
     /// Replaces the answers to challenges.

@@ -27,6 +27,7 @@ fn certificate(names: &[&str]) -> Certificate {
 fn settings(certificates: Vec<Certificate>) -> TlsServerSettings {
     TlsServerSettings {
         certificates,
+        cluster_certificates: true,
         default: None,
         min_version: MinTlsVersion::Tls12,
         clients: None,

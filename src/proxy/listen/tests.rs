@@ -84,7 +84,8 @@ fn tls(min_version: MinTlsVersion, required: Option<bool>) -> Option<ListenerTls
     let authorities = Authorities::from_pem(evenkeel_testing::CERTIFICATE_OF_VERSION_1.as_bytes()).unwrap();
     let clients = required.map(|required| ClientCertificates { authorities, required });
     let (certificates, default, protocols) = (Vec::new(), None, Vec::new());
-    let server = TlsServerSettings { certificates, default, min_version, clients, protocols };
+    let server =
+        TlsServerSettings { certificates, cluster_certificates: true, default, min_version, clients, protocols };
     let server = Arc::new(TlsServer::new(server).unwrap());
     Some(ListenerTls { server, handshake_timeout: Duration::from_secs(10) })
 }

@@ -34,10 +34,13 @@ section! {
         /// A certificate of the listener. Can also be written as `certificates = [{ certificate_file = "...", key_file
         /// = "..." }]`, or without the list if there is only one. A client gets the first certificate for the requested
         /// name whose key type it supports. Exact names take precedence over wildcards. A listener without any, `tls =
-        /// {}`, uses those in `[[certificate]]` of the catalog.
+        /// {}`, uses those that the cluster has ordered or imported.
         certificates: Vec<Certificate> = list_or_one(CERTIFICATES_PER_LISTENER_MAX, read_certificate)
             .map(|files| files.into_iter().flatten().collect())
             .at_most(CERTIFICATES_PER_LISTENER_MAX),
+        /// Serves the ordered and imported certificates of the cluster for the names that no file covers. With `false`,
+        /// a listener with files gets only those that share a name with a file. The API uses only its files.
+        cluster_certificates: bool = Bool.default(true),
         /// Default certificate, given by one of its names, for clients that request no name (SNI) or one that no
         /// certificate has. If not set, these clients are rejected (`unrecognized_name`), except those that request no
         /// name and connect to an address that a certificate has. The API gives them its first certificate instead.
@@ -88,13 +91,26 @@ impl ListenerTls {
     }
 
     fn from_keys(keys: TlsKeys, s: &mut SectionReader<'_>, protocols: &[&str]) -> Option<Self> {
-        let TlsKeys { certificates, default, min_version, handshake_timeout, client_certificates } = keys;
+        let TlsKeys {
+            certificates,
+            cluster_certificates,
+            default,
+            min_version,
+            handshake_timeout,
+            client_certificates,
+        } = keys;
         if let Some(name) = default.as_ref().filter(|_| !certificates.is_empty()) {
             check_default(s, &certificates, name)?;
         }
         let protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
-        let settings =
-            TlsServerSettings { certificates, default, min_version, clients: client_certificates, protocols };
+        let settings = TlsServerSettings {
+            certificates,
+            cluster_certificates,
+            default,
+            min_version,
+            clients: client_certificates,
+            protocols,
+        };
         match TlsServer::new(settings) {
             Ok(server) => Some(Self { server: Arc::new(server), handshake_timeout }),
             Err(error) => s.reject("", error.to_string(), "check the files of the certificates"),
