@@ -129,6 +129,21 @@ fn a_host_that_is_redirected_to_https_needs_a_certificate() {
     }
 }
 
+#[test]
+fn more_certificates_for_a_domain_than_lets_encrypt_issues_get_a_warning() {
+    let find = |directory: &str, count: usize| {
+        let names = (0..count).map(|number| format!("n{number}.shop.co.uk")).chain(["blog.co.uk".to_owned()]);
+        let certificates: String = names.map(|name| format!("[[certificate]]\nnames = ['{name}']\n")).collect();
+        warnings_with("*.shop.co.uk", &format!("[acme]\n{directory}\n{certificates}"), &[])
+    };
+
+    let expected =
+        "acme: 51 certificates are for shop.co.uk, but Let's Encrypt issues only 50 new ones a week for a domain";
+    assert_eq!(find("", 51), [expected]);
+    assert_eq!(find("", 50), [""; 0]);
+    assert_eq!(find("directory = 'https://ca.test/directory'", 51), [""; 0]);
+}
+
 #[cfg(feature = "docker")]
 #[test]
 fn a_route_for_all_hosts_must_come_after_those_of_labels() {

@@ -1,5 +1,6 @@
 //! The sections of the catalog for certificates that the cluster orders by itself (ACME, RFC 8555).
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
@@ -9,6 +10,10 @@ use super::bounds::NAMES_PER_CERTIFICATE_MAX;
 use super::route::{HostPattern, site_key};
 use crate::model::{CommandName, TlsName};
 use crate::settings::{Choice, ListOf, SectionReader, SettingType, Text, ValueError, check_printable, quote, section};
+
+const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
+/// Number of new certificates that Let's Encrypt issues for one registered domain in a week.
+const WEEKLY_PER_DOMAIN: usize = 50;
 
 const DIRECTORY: Text<Arc<str>> = Text::new(
     "a URL that begins with https://",
@@ -41,7 +46,7 @@ section! {
         /// Address at which the authority may contact you. It is sent once, when the account is created.
         email: Option<Arc<str>> = EMAIL.optional("none"),
         /// Directory URL of the authority. After a change, all certificates are ordered again.
-        directory: Arc<str> = DIRECTORY.default("https://acme-v02.api.letsencrypt.org/directory"),
+        directory: Arc<str> = DIRECTORY.default(LETS_ENCRYPT),
         /// TLS profile for connections to the authority: a `[[tls]]` in the file of each peer, with the root
         /// certificate of a private authority in `ca_file`.
         tls: Option<TlsName> = TlsName::SETTING.optional("the system's trusted certificates").refers_to(&["tls"]),
@@ -49,6 +54,30 @@ section! {
         /// docs/reference/drivers.md.
         dns_command: Option<CommandName> =
             CommandName::SETTING.optional("the peers answer these DNS queries").refers_to(&["command"]),
+    }
+}
+
+impl AcmeAuthority {
+    /// Returns a warning for each domain that needs more certificates than the authority issues at once.
+    pub(super) fn rate_limit_warnings(&self, certificates: &[WantedCertificate]) -> Vec<String> {
+        // The limits of other authorities are not known.
+        if &*self.directory != LETS_ENCRYPT {
+            return Vec::new();
+        }
+
+        let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+        for domain in certificates.iter().flat_map(WantedCertificate::domains) {
+            *counts.entry(domain).or_default() += 1;
+        }
+        counts.retain(|_, count| *count > WEEKLY_PER_DOMAIN);
+
+        let describe = |(domain, count)| {
+            format!(
+                "{count} certificates are for {domain}, but Let's Encrypt issues only {WEEKLY_PER_DOMAIN} new ones a \
+                 week for a domain; add a [[certificate]] with a wildcard, such as names = [\"*.{domain}\"]"
+            )
+        };
+        counts.into_iter().map(describe).collect()
     }
 }
 
@@ -77,6 +106,18 @@ impl WantedCertificate {
     /// Returns the name by which people know the certificate: its first one.
     pub fn name(&self) -> &str {
         self.names.first().map_or("", SiteName::as_str)
+    }
+
+    /// Returns the certificate without some of its names; `None` if no name is left.
+    pub fn without(&self, is_left_out: impl Fn(&SiteName) -> bool) -> Option<Self> {
+        let mut reduced = self.clone();
+        reduced.names.retain(|name| !is_left_out(name));
+        (!reduced.names.is_empty()).then_some(reduced)
+    }
+
+    /// Returns the registered domains of its names, by which authorities limit orders.
+    pub fn domains(&self) -> BTreeSet<&str> {
+        self.names.iter().map(SiteName::registered_domain).collect()
     }
 
     /// Returns the names of an order. Authorities refuse a name that a wildcard of the same order covers.
@@ -147,6 +188,23 @@ impl SiteName {
     /// Returns the name without the `*.` of a wildcard.
     pub fn host(&self) -> &str {
         self.0.strip_prefix("*.").unwrap_or(&self.0)
+    }
+
+    /// Estimates the domain that the owner has registered: `example.com`, or `example.co.uk`. Only a warning and a
+    /// short pause depend on it, which does not justify a copy of the Public Suffix List.
+    fn registered_domain(&self) -> &str {
+        const CATEGORIES: [&str; 9] = ["ac", "co", "com", "edu", "gov", "ne", "net", "or", "org"];
+
+        let host = self.host();
+        let mut labels = host.rsplit('.');
+        let is_country = labels.next().is_some_and(|label| label.len() == 2);
+        let is_category = labels.next().is_some_and(|label| CATEGORIES.contains(&label));
+        let suffix_labels = if is_country && is_category { 2 } else { 1 };
+
+        match host.rmatch_indices('.').nth(suffix_labels) {
+            Some((dot, _)) => &host[dot + 1..],
+            None => host,
+        }
     }
 
     /// Returns the wildcard that is valid for this host name: `*.example.com` for `www.example.com`.

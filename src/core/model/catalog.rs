@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
 use std::sync::Arc;
 
-use super::acme::{AcmeAuthority, WantedCertificate};
+use super::acme::{AcmeAuthority, SiteName, WantedCertificate};
 use super::alert_policy::AlertPolicy;
 use super::bounds::{NODES_MAX, ORDERED_CERTIFICATES_MAX, POOLS_MAX, REGIONS_MAX, ROUTES_MAX, SERVERS_MAX};
 use super::member::Member;
@@ -107,6 +107,12 @@ impl CatalogParts {
         for name in self.certificates.iter().flat_map(|of| &of.names).filter(|name| !seen.insert(*name)) {
             s.error("certificate", format!("the name {name} is listed twice"), "remove one of them");
         }
+
+        if let Some(acme) = &self.acme {
+            for warning in acme.rate_limit_warnings(&self.certificates) {
+                s.warn("acme", warning);
+            }
+        }
     }
 }
 
@@ -206,6 +212,16 @@ impl Catalog {
     /// Returns the certificates that the cluster orders.
     pub fn certificates(&self) -> &[WantedCertificate] {
         &self.0.certificates
+    }
+
+    /// Returns a copy in which the names of imported certificates count as ordered, to find the hosts without HTTPS.
+    #[must_use]
+    pub fn with_imported_names(&self, names: &[SiteName]) -> Self {
+        let mut catalog = self.clone();
+        for name in names {
+            catalog.0.certificates.push(WantedCertificate { names: vec![name.clone()], challenge: None, site: None });
+        }
+        catalog
     }
 
     /// Returns the keys that not every version understands.
