@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use evenkeel_control::problems::Problem;
-use evenkeel_core::model::Catalog;
+use evenkeel_core::model::{Catalog, SiteName};
 use evenkeel_core::settings::Warning;
 
 use super::handles::Handles;
@@ -20,8 +20,16 @@ pub(crate) struct SettingsStatus {
     /// The reasons why the settings differ from their file.
     pub(crate) problems: Vec<Problem>,
     find_warnings: FindWarnings,
-    /// The catalog that was checked last, with its warnings.
-    checked: Mutex<(Weak<Catalog>, Vec<Warning>)>,
+    checked: Mutex<CheckedCatalog>,
+}
+
+/// The catalog that was checked last, with its warnings.
+#[derive(Debug, Default)]
+struct CheckedCatalog {
+    catalog: Weak<Catalog>,
+    /// The names that had imported certificates then.
+    imported: Vec<SiteName>,
+    warnings: Vec<Warning>,
 }
 
 impl Handles {
@@ -43,10 +51,13 @@ impl Handles {
     pub(crate) fn catalog_warnings(&self, catalog: &Arc<Catalog>) -> Vec<Warning> {
         let Some(status) = self.settings.load_full() else { return Vec::new() };
         let mut checked = status.checked.lock().unwrap_or_else(PoisonError::into_inner);
-        if !checked.0.ptr_eq(&Arc::downgrade(catalog)) {
-            let settings = PeerSettings { catalog: Catalog::clone(catalog), ..status.settings.clone() };
-            *checked = (Arc::downgrade(catalog), (status.find_warnings)(&settings));
+        let imported = self.certificates.imports().site_names();
+
+        if !checked.catalog.ptr_eq(&Arc::downgrade(catalog)) || checked.imported != imported {
+            let settings = PeerSettings { catalog: catalog.with_imported_names(&imported), ..status.settings.clone() };
+            let warnings = (status.find_warnings)(&settings);
+            *checked = CheckedCatalog { catalog: Arc::downgrade(catalog), imported, warnings };
         }
-        checked.1.clone()
+        checked.warnings.clone()
     }
 }

@@ -1,28 +1,36 @@
-//! `evenkeel certificates`: lists, adds, checks and renews certificates.
+//! `evenkeel certificates`: lists, adds, imports, checks, renews and revokes certificates.
 
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use evenkeel_control::certificates::CheckFinding;
 use evenkeel_core::sys::{decode_text, read_bounded};
+use serde_json::json;
 use zeroize::Zeroizing;
 
+use super::compromise::{ReplaceAccount, RevocationResponse, RevokeCertificates};
+use super::imported::{DeleteImport, ImportCertificate};
 use super::{
     BindAccount, CertificateResponse, CheckCertificate, DeleteCertificate, ListCertificates, PutCertificate,
     RenewCertificate,
 };
-use crate::api::client::{CliError, Column, OperationArgs, RequestArgs, format_list, or_dash, with_warnings};
+use crate::api::client::{
+    CliError, Column, OperationArgs, RequestArgs, confirm, format_count, format_list, format_warnings, or_dash,
+    report_progress, with_warnings,
+};
 use crate::api::operation::join_values;
 
 /// Maximum size of the file with the key of an account binding.
 const KEY_FILE_BYTES_MAX: usize = 4 * 1024;
+/// Maximum size of a file with a certificate or its key.
+const PEM_FILE_BYTES_MAX: usize = 32 * 1024;
 
 #[derive(Clone, Debug, Args)]
 #[command(
     args_conflicts_with_subcommands = true,
     after_help = "\
 The cluster orders the certificates in [[certificate]] of the catalog from the authority in [acme], and renews them. \
-The list also has the certificates in the files of the peer that responds."
+The list also has imported certificates, and those in the files of the peer that responds."
 )]
 pub(crate) struct CertificatesArgs {
     #[command(flatten)]
@@ -35,7 +43,9 @@ pub(crate) struct CertificatesArgs {
 enum CertificatesCommand {
     /// Add a certificate to the catalog, or replace the names of one
     Add(OperationArgs<PutCertificate>),
-    /// Remove a certificate from the catalog
+    /// Give a certificate that you have bought to all peers, in place of an order
+    Import(ImportArgs),
+    /// Remove the imported certificate with this name, or else the one in the catalog
     Remove(OperationArgs<DeleteCertificate>),
     /// Check whether a certificate can be ordered for a name; exits with 1 if not
     Check(OperationArgs<CheckCertificate>),
@@ -43,6 +53,31 @@ enum CertificatesCommand {
     Renew(OperationArgs<RenewCertificate>),
     /// Give the peers the key with which an authority binds their account to its customer (EAB)
     Bind(BindArgs),
+    /// After a theft and the change of the cluster key: close the ACME account, and order all certificates again
+    ReplaceAccount(RequestArgs),
+    /// Revoke the certificates from before `replace-account`, once all peers have the new ones
+    Revoke(RevokeArgs),
+}
+
+#[derive(Clone, Debug, Args)]
+struct ImportArgs {
+    /// File with the certificate, followed by intermediate certificates (PEM)
+    #[arg(value_name = "CERTIFICATE_FILE")]
+    certificate_file: PathBuf,
+    /// File with the private key (PEM), unless it is in the first file
+    #[arg(value_name = "KEY_FILE")]
+    key_file: Option<PathBuf>,
+    #[command(flatten)]
+    request: RequestArgs,
+}
+
+#[derive(Clone, Debug, Args)]
+struct RevokeArgs {
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    yes: bool,
+    #[command(flatten)]
+    request: RequestArgs,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -68,9 +103,10 @@ pub(crate) async fn certificates(args: &CertificatesArgs, color: bool) -> Result
             })
             .await
         }
-        Some(CertificatesCommand::Remove(args)) => {
-            args.show(|of, written| with_warnings(&written, &format!("{} is removed. {KEEP_FILE}", of.name))).await
-        }
+        Some(CertificatesCommand::Import(args)) => import(args).await,
+        Some(CertificatesCommand::Remove(args)) => remove(args).await,
+        Some(CertificatesCommand::ReplaceAccount(request)) => replace_account(request).await,
+        Some(CertificatesCommand::Revoke(args)) => revoke(args).await,
         Some(CertificatesCommand::Renew(args)) => {
             let text = |RenewCertificate { name }: &_, certificate: CertificateResponse| match certificate.next_step_at
             {
@@ -88,7 +124,8 @@ pub(crate) async fn certificates(args: &CertificatesArgs, color: bool) -> Result
             reply.read()?.ok.then_some(()).ok_or_else(failed)
         }
         Some(CertificatesCommand::Bind(BindArgs { key_id, key_file, request })) => {
-            let binding = BindAccount { key_id: key_id.clone(), key: read_key(key_file)?.to_string() };
+            let key = read_secret(key_file, KEY_FILE_BYTES_MAX, "Save the key as the only line of a file.")?;
+            let binding = BindAccount { key_id: key_id.clone(), key: key.to_string() };
             request.show(&binding, |_| "The peers have the key, and use it for their next account\n".to_owned()).await
         }
     }
@@ -96,12 +133,76 @@ pub(crate) async fn certificates(args: &CertificatesArgs, color: bool) -> Result
 
 const KEEP_FILE: &str = "Make the same change in catalog.toml, or the next `apply` undoes it.";
 
-fn read_key(file: &Path) -> Result<Zeroizing<String>, CliError> {
-    let failed = |why: String| {
-        CliError::new(format_args!("Cannot read {}: {why}", file.display()), "Save the key as the only line of a file.")
-    };
+async fn import(ImportArgs { certificate_file, key_file, request }: &ImportArgs) -> Result<(), CliError> {
+    let read_pem = |file: &Path| read_secret(file, PEM_FILE_BYTES_MAX, "Name a PEM file, which has a line -----BEGIN.");
+    let chain = read_pem(certificate_file)?;
+    let key = key_file.as_deref().map(read_pem).transpose()?;
+
+    let reply = request.api.call(&ImportCertificate { chain, key }).await?;
+    request.print_reply(&reply, |response| {
+        let names = join_values(&response.certificate.names);
+        let expires = format_minute(response.certificate.expires.as_deref());
+        let warnings = format_warnings(&response.warnings);
+        format!("{warnings}Imported the certificate for {names}. Import the next one before {expires}.\n")
+    })
+}
+
+async fn remove(args: &OperationArgs<DeleteCertificate>) -> Result<(), CliError> {
+    let request = &args.request;
+    let name = args.operation.name.trim_end_matches('.').to_ascii_lowercase();
+
+    let certificates = request.api.call(&ListCertificates {}).await?.read()?.items;
+    let is_imported = certificates.iter().any(|certificate| certificate.imported && certificate.names.contains(&name));
+    if !is_imported {
+        return args.show(|_, written| with_warnings(&written, &format!("{name} is removed. {KEEP_FILE}"))).await;
+    }
+
+    let reply = request.api.call(&DeleteImport { name }).await?;
+    request.print_reply(&reply, |response| {
+        let names = join_values(&response.certificate.names);
+        format!("{}Removed the imported certificate for {names}\n", format_warnings(&response.warnings))
+    })
+}
+
+async fn replace_account(request: &RequestArgs) -> Result<(), CliError> {
+    let reply = request.api.call(&ReplaceAccount {}).await?;
+    request.print_reply(&reply, |response| {
+        format!(
+            "{}The cluster orders {} with a new account.\n\
+             When `evenkeel certificates` shows no order in progress, run `evenkeel certificates revoke`.\n",
+            format_warnings(&response.warnings),
+            count_certificates(response.certificates)
+        )
+    })
+}
+
+async fn revoke(RevokeArgs { yes, request }: &RevokeArgs) -> Result<(), CliError> {
+    if !yes {
+        confirm(request, "Revoke all certificates from before `replace-account`? This cannot be undone.")?;
+    }
+
+    let mut revoked = 0;
+    loop {
+        let batch = request.api.call(&RevokeCertificates {}).await?.read()?;
+        revoked += batch.revoked;
+        if batch.remaining == 0 {
+            break;
+        }
+        report_progress(format_args!("{revoked} revoked, {} left", batch.remaining));
+    }
+
+    let text = format!("Revoked {}. Earlier backups contain them, so make a new one.\n", count_certificates(revoked));
+    request.print(&json!(RevocationResponse { revoked, remaining: 0 }), &text)
+}
+
+fn count_certificates(count: usize) -> String {
+    format_count(count as u64, "certificate", "certificates")
+}
+
+fn read_secret(file: &Path, bytes_max: usize, hint: &str) -> Result<Zeroizing<String>, CliError> {
+    let failed = |why: String| CliError::new(format_args!("Cannot read {}: {why}", file.display()), hint);
     let mut bytes = Zeroizing::new(Vec::new());
-    read_bounded(file, KEY_FILE_BYTES_MAX, &mut bytes, "").map_err(|error| failed(error.why))?;
+    read_bounded(file, bytes_max, &mut bytes, "").map_err(|error| failed(error.why))?;
     Ok(Zeroizing::new(decode_text(&bytes).map_err(|error| failed(error.to_string()))?.trim().to_owned()))
 }
 
@@ -111,6 +212,7 @@ const COLUMNS: [Column<CertificateResponse>; 5] = [
     ("AUTHORITY", |of| or_dash(of.authority.as_ref())),
     ("EXPIRES", |of| format_minute(of.expires.as_deref())),
     ("NEXT STEP", |of| match (&of.file_of, &of.next_step_at) {
+        _ if of.imported => "none: it is imported".to_owned(),
         (None, None) => format!("{} (in progress)", or_dash(of.next_step.as_ref())),
         (None, at) => format!("{} at {}", or_dash(of.next_step.as_ref()), format_minute(at.as_deref())),
         (Some(user), _) => format!("none: it is the file of {user}"),
@@ -127,7 +229,11 @@ fn certificates_text(certificates: &[CertificateResponse], color: bool) -> Strin
     for certificate in certificates.iter().filter(|of| of.error.is_some() || of.state == "missing") {
         let name = or_dash(certificate.names.first());
         if let Some(error) = &certificate.error {
-            text += &format!("{name}: {error}\n");
+            if certificate.left_out.is_empty() {
+                text += &format!("{name}: {error}\n");
+            } else {
+                text += &format!("{} (left out): {error}\n", join_values(&certificate.left_out));
+            }
         }
         for record in &certificate.dns_records {
             text += &format!("{name} needs the DNS record: {record}\n");

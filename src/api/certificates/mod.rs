@@ -1,8 +1,10 @@
-//! The certificates of the catalog and of this peer's files: their list, and the requests that add, check and renew
-//! them.
+//! The certificates of the cluster and of this peer's files: their list, and the requests that add, check and renew
+//! them. `imported.rs` imports and removes bought ones, and `compromise.rs` has the steps after a theft.
 
 #[cfg(feature = "cli")]
 pub(crate) mod command;
+mod compromise;
+mod imported;
 #[cfg(feature = "dashboard")]
 pub(crate) mod page;
 
@@ -10,15 +12,20 @@ use axum::http::StatusCode;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use evenkeel_cluster::catalog::{JsonObject, WriteReceipt};
-use evenkeel_control::certificates::{AccountBinding, CheckFinding, NextStep, OrderedCertificate, check_name};
+use evenkeel_cluster::secrets::Delivery;
+use evenkeel_control::certificates::{
+    AccountBinding, CheckFinding, ImportedCertificate, NextStep, OrderedCertificate, check_name,
+};
 use evenkeel_core::model::SiteName;
 use evenkeel_core::sys;
 use evenkeel_core::telemetry::metrics;
-use evenkeel_core::tls::CertificateUse;
+use evenkeel_core::tls::{CertificateUse, ValidityPeriod};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use self::compromise::{ReplaceAccount, RevokeCertificates};
+use self::imported::{DeleteImport, ImportCertificate};
 use super::metrics::writer::{EncodeResult, MetricsWriter};
 use super::operation::{
     Admin, ApiError, ApiRoute, Call, Endpoint, ListResponse, Operation, Operator, endpoints_of, rfc3339_from_ms,
@@ -26,23 +33,34 @@ use super::operation::{
 use crate::peer::Handles;
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
-    endpoints_of![ListCertificates, PutCertificate, DeleteCertificate, RenewCertificate, CheckCertificate, BindAccount]
+    endpoints_of![
+        ListCertificates,
+        PutCertificate,
+        DeleteCertificate,
+        RenewCertificate,
+        CheckCertificate,
+        BindAccount,
+        ImportCertificate,
+        DeleteImport,
+        ReplaceAccount,
+        RevokeCertificates
+    ]
 }
 
-/// A certificate that the cluster orders, or one in a file of the peer that responds.
+/// A certificate that the cluster orders or has imported, or one in a file of the peer that responds.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[schemars(rename = "Certificate")]
 pub(crate) struct CertificateResponse {
     /// Empty for the certificate of a CA or of a client.
     pub(crate) names: Vec<String>,
-    /// `null` for a certificate of the catalog; otherwise what uses the file, such as `listener web`.
+    /// `null` for a certificate of the cluster; otherwise what uses the file, such as `listener web`.
     pub(crate) file_of: Option<String>,
     /// Common name of the authority that has issued it.
     pub(crate) authority: Option<String>,
-    /// `valid`, `expiring` (a file that has to be replaced soon), `expired`, or `missing` (not issued yet).
+    /// `valid`, `expiring` (a file or import that has to be replaced soon), `expired`, or `missing` (not issued yet).
     pub(crate) state: String,
     pub(crate) expires: Option<String>,
-    /// `order`, `renew` or `retry`; `null` for a file.
+    /// `order`, `renew` or `retry`; `null` for a file or import.
     pub(crate) next_step: Option<String>,
     /// `null` if it is due.
     pub(crate) next_step_at: Option<String>,
@@ -50,11 +68,20 @@ pub(crate) struct CertificateResponse {
     pub(crate) error: Option<String>,
     /// The DNS records that its wildcards need, unless a command writes their challenges.
     pub(crate) dns_records: Vec<String>,
+    /// True if a user has imported it.
+    #[serde(default)]
+    pub(crate) imported: bool,
+    /// The names that the authority refuses. `state` and `expires` are those of the other names.
+    #[serde(default)]
+    pub(crate) left_out: Vec<String>,
 }
 
 impl CertificateResponse {
     fn from_ordered(certificate: &OrderedCertificate, handles: &Handles, now_ms: u64) -> Self {
-        let (OrderedCertificate { wanted, status, .. }, (step, at_ms)) = (certificate, certificate.next_order());
+        let wanted = &certificate.wanted;
+        let status = certificate.status_in_use();
+        let (step, at_ms) = certificate.next_order();
+
         Self {
             names: wanted.names.iter().map(ToString::to_string).collect(),
             file_of: None,
@@ -83,14 +110,26 @@ impl CertificateResponse {
                 .acme()
                 .map(|acme| wanted.dns_records(acme))
                 .unwrap_or_default(),
+            imported: false,
+            left_out: certificate.left_out(),
         }
     }
 
     fn from_file(CertificateUse { purpose, names, issuer, period }: &CertificateUse, now_ms: u64) -> Self {
+        Self { file_of: Some(purpose.clone()), ..Self::without_order(names, issuer.as_deref(), *period, now_ms) }
+    }
+
+    fn from_imported(certificate: &ImportedCertificate, now_ms: u64) -> Self {
+        let issuer = certificate.issuer.as_deref();
+        Self { imported: true, ..Self::without_order(&certificate.names, issuer, certificate.validity(), now_ms) }
+    }
+
+    /// Describes a certificate that the user has to renew.
+    fn without_order(names: &[String], issuer: Option<&str>, period: ValidityPeriod, now_ms: u64) -> Self {
         Self {
-            names: names.clone(),
-            file_of: Some(purpose.clone()),
-            authority: issuer.clone(),
+            names: names.to_vec(),
+            file_of: None,
+            authority: issuer.map(str::to_owned),
             state: match period.warning(sys::wall_now()) {
                 None => "valid",
                 Some(_) if now_ms < period.end_ms() => "expiring",
@@ -102,16 +141,20 @@ impl CertificateResponse {
             next_step_at: None,
             error: None,
             dns_records: Vec::new(),
+            imported: false,
+            left_out: Vec::new(),
         }
     }
 }
 
-/// Returns the certificates of the catalog, and then those in the files of this peer.
+/// Returns the certificates of the catalog, the imported ones, and then those in the files of this peer.
 pub(crate) fn all_certificates(handles: &Handles) -> Vec<CertificateResponse> {
     let (now_ms, files) = (sys::wall_now_ms(), handles.alerts.certificates.now());
     let ordered = handles.certificates.list();
     let ordered = ordered.iter().map(|of| CertificateResponse::from_ordered(of, handles, now_ms));
-    ordered.chain(files.iter().map(|file| CertificateResponse::from_file(file, now_ms))).collect()
+    let imports = handles.certificates.imports();
+    let imported = imports.all().iter().map(|imported| CertificateResponse::from_imported(imported, now_ms));
+    ordered.chain(imported).chain(files.iter().map(|file| CertificateResponse::from_file(file, now_ms))).collect()
 }
 
 #[derive(Deserialize, JsonSchema, Serialize)]
@@ -119,7 +162,7 @@ struct ListCertificates {}
 
 impl Operation for ListCertificates {
     const ROUTE: ApiRoute =
-        ApiRoute::list("/api/v1/certificates", "List ordered certificates, and those in the files of this peer");
+        ApiRoute::list("/api/v1/certificates", "List the certificates of the cluster and of this peer");
     type Response = ListResponse<CertificateResponse>;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
@@ -181,7 +224,7 @@ impl Operation for DeleteCertificate {
     type Response = WriteReceipt;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let (name, _) = find(&call.handles, &self.name)?;
+        let name = find_name(&call.handles, &self.name)?;
         let change = |desired: &mut JsonObject| {
             let lists = desired.get_mut("certificate").and_then(Value::as_array_mut);
             lists.into_iter().for_each(|list| list.retain(|certificate| !has_name(certificate, &name)));
@@ -210,7 +253,14 @@ impl Operation for RenewCertificate {
     type Response = CertificateResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let (_, mut certificate) = find(&call.handles, &self.name)?;
+        let name = find_name(&call.handles, &self.name)?;
+        let ordered = call.handles.certificates.list().into_iter().find(|ordered| ordered.wanted.names.contains(&name));
+        let Some(mut certificate) = ordered else {
+            let message = format!("{name} has an imported certificate, so none is ordered");
+            let hint = "Import a new certificate, or remove the imported one with `evenkeel certificates remove`.";
+            return Err(ApiError::new(StatusCode::CONFLICT, "certificate_imported", message, hint));
+        };
+
         call.handles.certificates.hurry(&mut certificate).await;
         Ok(CertificateResponse::from_ordered(&certificate, &call.handles, sys::wall_now_ms()))
     }
@@ -286,12 +336,32 @@ fn parse_name(text: &str) -> Result<SiteName, ApiError> {
     })
 }
 
-/// Returns the certificate of the catalog that has this name.
-fn find(handles: &Handles, text: &str) -> Result<(SiteName, OrderedCertificate), ApiError> {
-    let (name, all) = (parse_name(text)?, handles.certificates.list());
-    let found = all.iter().find(|certificate| certificate.wanted.names.contains(&name)).cloned();
-    let names = all.iter().flat_map(|certificate| &certificate.wanted.names).map(SiteName::as_str);
-    found.map(|found| (name, found)).ok_or_else(|| ApiError::unknown("certificate", text, names))
+/// Parses a name that a certificate of the catalog has.
+fn find_name(handles: &Handles, text: &str) -> Result<SiteName, ApiError> {
+    let name = parse_name(text)?;
+    let applied = handles.catalog.applied();
+    let known: Vec<&SiteName> = applied.catalog.certificates().iter().flat_map(|wanted| &wanted.names).collect();
+
+    if !known.contains(&&name) {
+        return Err(ApiError::unknown("certificate", text, known.into_iter().map(SiteName::as_str)));
+    }
+    Ok(name)
+}
+
+/// Rejects a request that needs private keys at a peer that keeps none.
+fn require_keys(handles: &Handles) -> Result<(), ApiError> {
+    if handles.secrets.is_kept_here() {
+        return Ok(());
+    }
+
+    let message = "This peer has no listeners, so it keeps no certificates";
+    Err(ApiError::new(StatusCode::CONFLICT, "no_listeners", message, "Use a machine that has listeners."))
+}
+
+/// Returns a warning for each peer that a change has not reached, or an error if a peer could not save it.
+fn delivery_warnings(delivery: &Delivery) -> Result<Vec<String>, ApiError> {
+    ApiError::unless_saved(&delivery.unsaved)?;
+    Ok(delivery.unreached.iter().map(|peer| format!("Peer {peer} gets the change when it is back.")).collect())
 }
 
 pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
@@ -301,8 +371,10 @@ pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> 
     let of_ordered = |read: fn(&OrderedCertificate) -> Option<u64>| {
         ordered.iter().filter_map(move |of| Some(([of.wanted.name()], read(of)?)))
     };
-    let ordered_ends = of_ordered(|of| Some(of.status.issued.as_ref()?.expires_ms / 1_000));
-    page.write_metric(metrics::CERTIFICATE_EXPIRY, ends.chain(ordered_ends))?;
+    let ordered_ends = of_ordered(|of| Some(of.status_in_use().issued.as_ref()?.expires_ms / 1_000));
+    let imports = handles.certificates.imports();
+    let imported_ends = imports.periods().map(|(name, period)| ([name], period.end_ms() / 1_000));
+    page.write_metric(metrics::CERTIFICATE_EXPIRY, ends.chain(ordered_ends).chain(imported_ends))?;
     page.write_metric(metrics::CERTIFICATE_NEXT_ORDER, of_ordered(|of| Some(of.next_order().1 / 1_000)))?;
     page.write_metric(
         metrics::CERTIFICATE_FAILURES,

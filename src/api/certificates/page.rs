@@ -1,4 +1,4 @@
-//! The page of the certificates: those that the cluster orders, and those in the files of this peer.
+//! The page of the certificates: those that the cluster orders or has imported, and those in the files of this peer.
 
 use axum::response::Response;
 use maud::{Markup, html};
@@ -12,7 +12,8 @@ use crate::api::operation::{Operation, parse_time};
 /// `GET /ui/certificates`: the certificates.
 pub(crate) async fn show(page: PageContext) -> Response {
     let all = all_certificates(&page.dashboard.handles);
-    let (files, ordered): (Vec<_>, Vec<_>) = all.iter().partition(|certificate| certificate.file_of.is_some());
+    let (files, shared): (Vec<_>, Vec<_>) = all.iter().partition(|certificate| certificate.file_of.is_some());
+    let (imported, ordered): (Vec<_>, Vec<_>) = shared.into_iter().partition(|certificate| certificate.imported);
     let has_authority = page.dashboard.handles.catalog.applied().catalog.acme().is_some();
     let add = Some(&ADD).filter(|add| has_authority && page.can_change() && page.visitor.may(add.route));
     let content = html! {
@@ -33,6 +34,10 @@ pub(crate) async fn show(page: PageContext) -> Response {
                 }
                 button { (add.title) }
             }
+        }
+        @if !imported.is_empty() {
+            h2 #imported { "Imported for all peers" }
+            (table(&page, "imported", "Next step", &imported))
         }
         h2 #files { "From files" }
         (page.own_settings_notice())
@@ -58,7 +63,12 @@ fn table(page: &PageContext, id: &str, last_column: &'static str, certificates: 
                     @for certificate in certificates {
                         tr {
                             th scope="row" {
-                                @for name in &certificate.names { div { (name) } }
+                                @for name in &certificate.names {
+                                    div {
+                                        (name)
+                                        @if certificate.left_out.contains(name) { " " span.warning { "(left out)" } }
+                                    }
+                                }
                                 @if certificate.names.is_empty() { "CA or client certificate" }
                             }
                             td.one-line { (state_mark(&certificate.state)) }
@@ -66,6 +76,7 @@ fn table(page: &PageContext, id: &str, last_column: &'static str, certificates: 
                             td.wide { (time(&certificate.expires).unwrap_or_else(|| html! { "\u{2013}" })) }
                             td {
                                 @if let Some(user) = &certificate.file_of { (user) }
+                                @if certificate.imported { "import the next one before it expires" }
                                 @if let Some(step) = &certificate.next_step {
                                     (step) " " (time(&certificate.next_step_at).unwrap_or_else(|| html! { "now" }))
                                     @if let Some(error) = &certificate.error {

@@ -141,7 +141,10 @@ fn describe_missing_certificate(
         }
         _ => return None,
     };
-    let reason = status.settings.describe_missing_certificate(&handles.catalog.applied().catalog, &host)?;
+
+    let imported = handles.certificates.imports().site_names();
+    let catalog = handles.catalog.applied().catalog.with_imported_names(&imported);
+    let reason = status.settings.describe_missing_certificate(&catalog, &host)?;
     Some(format!("HTTPS fails, because {reason}"))
 }
 

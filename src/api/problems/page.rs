@@ -90,7 +90,9 @@ fn page_about_cause(problem: &Problem) -> (String, String) {
             page(&link("/ui/nodes", &[("pool", pool.as_str()), ("region", region.as_str())]), "These nodes")
         }
         (ProblemCode::PeersMissing, [peer], ..) => named("/ui/peers#peer-", "Peer", peer),
-        (ProblemCode::CertificateLate, ..) => page("/ui/certificates", "Certificates"),
+        (ProblemCode::CertificateLate | ProblemCode::CertificateExpired, ..) => {
+            page("/ui/certificates", "Certificates")
+        }
         (ProblemCode::Maintenance, ..) => named("/ui/sites/", "Site", &problem.name),
         (ProblemCode::Starting, ..) => page("/ui/nodes", "Nodes"),
         (ProblemCode::ListenerWithoutPool, ..) => page("/ui/listeners", "Listeners"),

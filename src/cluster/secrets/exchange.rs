@@ -92,7 +92,16 @@ impl Secrets {
     /// Makes changes, sends them to the living peers, and waits until this peer and those have saved them.
     pub async fn share(&self, changes: Vec<SecretChange>) -> Delivery {
         let saves = changes.iter().any(|change| change.scope != SecretScope::Memory);
-        let (state, names) = (self.context.state.load(), self.write(changes));
+        self.deliver(self.write(changes), saves).await
+    }
+
+    /// Sends existing entries to the living peers again, to find out which peers have not saved them.
+    pub async fn confirm(&self, names: Vec<String>) -> Delivery {
+        self.deliver(names, true).await
+    }
+
+    async fn deliver(&self, names: Vec<String>, saves: bool) -> Delivery {
+        let state = self.context.state.load();
         let send = |peer: PeerId| {
             let (secrets, names) = (self.clone(), names.clone());
             async move { (secrets.send(&peer, &names, saves).await, peer) }

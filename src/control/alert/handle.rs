@@ -188,8 +188,14 @@ impl AlertHandle {
         let down_for = state.load().applied.catalog.alerts(None).down_for;
         let has_lasted = |since_ms| Duration::from_millis(sys::wall_now_ms().saturating_sub(since_ms)) >= down_for;
         let failing = with_code(ProblemCode::DiscoveryFailing).find(|problem| problem.since_ms.is_some_and(has_lasted));
+
+        let mut expiring_certificates = self.certificates.expiring(sys::wall_now());
+        if leads {
+            expiring_certificates.extend(self.context().tls.imported.expiring(sys::wall_now()));
+        }
+
         PeerStatusReport {
-            expiring_certificates: self.certificates.expiring(sys::wall_now()),
+            expiring_certificates,
             // All peers know the same ones, so only the leader reports them.
             late_certificates: late.map(|problem| (problem.name.clone(), problem.summary())).collect(),
             failing_source: failing.map(Problem::summary),

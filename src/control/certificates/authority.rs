@@ -6,8 +6,9 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use arc_swap::ArcSwapOption;
 use bytes::Bytes;
-use evenkeel_cluster::secrets::{SecretScope, Secrets};
+use evenkeel_cluster::secrets::SecretScope;
 use evenkeel_core::http_client::{self, BoxError};
 use evenkeel_core::model::{AcmeAuthority, NodeAddress, Transport};
 use evenkeel_core::sys::{self, NameResolver};
@@ -16,8 +17,9 @@ use http_body_util::{BodyExt, Full};
 use hyper::header::{HOST, RETRY_AFTER, USER_AGENT};
 use hyper::{Request, Response};
 use instant_acme::{
-    Account, AccountCredentials, BodyWrapper, BytesResponse, Error, ExternalAccountKey, HttpClient, NewAccount,
+    Account, AccountCredentials, BodyWrapper, BytesResponse, Error, ExternalAccountKey, HttpClient, NewAccount, Problem,
 };
+use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
@@ -31,6 +33,12 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum size of a response. The largest is the chain of a certificate.
 const RESPONSE_BYTES_MAX: usize = 48 * 1024;
 
+/// The part of the stored credentials that tells one account from another.
+#[derive(Deserialize)]
+struct AccountId {
+    id: String,
+}
+
 /// Sends requests to the authority, each over a connection of its own.
 #[derive(Clone)]
 pub(super) struct AuthorityClient {
@@ -39,12 +47,20 @@ pub(super) struct AuthorityClient {
     names: NameResolver,
     /// The time in `Retry-After` of the last error response, in milliseconds since 1970.
     not_before_ms: Arc<AtomicU64>,
+    /// The error in the last response, if it had one.
+    last_problem: Arc<ArcSwapOption<Problem>>,
 }
 
 impl AuthorityClient {
     pub(super) fn new(handle: &CertificateHandle, acme: &AcmeAuthority) -> Self {
         let (acme, tls) = (Arc::new(acme.clone()), handle.tls.load());
-        Self { acme, tls, names: NameResolver::from_system_files(), not_before_ms: Arc::default() }
+        Self {
+            acme,
+            tls,
+            names: NameResolver::from_system_files(),
+            not_before_ms: Arc::default(),
+            last_problem: Arc::default(),
+        }
     }
 
     /// Returns the time before which the authority wants no further request, in milliseconds since 1970.
@@ -53,12 +69,17 @@ impl AuthorityClient {
     }
 
     /// Returns the account of the cluster, and creates it if there is none.
-    pub(super) async fn account(&self, secrets: &Secrets) -> Result<Account, Error> {
+    pub(super) async fn account(&self, handle: &CertificateHandle) -> Result<Account, Error> {
+        let secrets = &handle.secrets;
+        let creation = handle.account_lock.lock().await;
+
         let (table, name) = (secrets.table(), store::account_name(&self.acme.directory));
         let builder = Account::builder_with_http(Box::new(self.clone()));
         if let Some(credentials) = store::read::<AccountCredentials>(&table, &name) {
+            drop(creation);
             return builder.from_credentials(credentials).await;
         }
+
         let contact = self.acme.email.as_ref().map(|email| format!("mailto:{email}"));
         let contact = Vec::from_iter(contact.as_deref());
         let new = NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
@@ -72,8 +93,27 @@ impl AuthorityClient {
     }
 
     /// Forgets an account that the authority no longer knows, so that the next order creates one.
-    pub(super) async fn forget_account(&self, secrets: &Secrets) {
-        store::write(secrets, &store::account_name(&self.acme.directory), &(), (SecretScope::Saved, u64::MAX)).await;
+    pub(super) async fn forget_account(&self, handle: &CertificateHandle, account: &Account) {
+        let _creation = handle.account_lock.lock().await;
+        let name = store::account_name(&self.acme.directory);
+
+        // Another order may have created the next account already.
+        let stored = store::read::<AccountId>(&handle.secrets.table(), &name);
+        if stored.is_some_and(|stored| stored.id == account.id()) {
+            store::write(&handle.secrets, &name, &(), (SecretScope::Saved, u64::MAX)).await;
+        }
+    }
+
+    /// Closes an account at the authority, which ends its proofs of names too (RFC 8555 section 7.3.6).
+    pub(super) async fn deactivate(&self, credentials: AccountCredentials) -> Result<(), Error> {
+        let account = Account::builder_with_http(Box::new(self.clone())).from_credentials(credentials).await?;
+        account.deactivate().await?;
+
+        // `instant_acme` does not look at the status of this response.
+        match self.last_problem.load_full() {
+            Some(problem) => Err(Problem::clone(&problem).into()),
+            None => Ok(()),
+        }
     }
 
     /// Returns what the authority says about itself: `meta` of its directory.
@@ -83,18 +123,20 @@ impl AuthorityClient {
         Ok(serde_json::from_slice::<Value>(response.body())?.get("meta").cloned().unwrap_or_default())
     }
 
-    async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, BoxError> {
+    pub(super) async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, BoxError> {
         let response = timeout(RESPONSE_TIMEOUT, self.try_send(request)).await;
         let response = response.map_err(|_| format!("no response within {} s", RESPONSE_TIMEOUT.as_secs()))??;
         let status = response.status();
+        self.last_problem.store(None);
         if status.is_client_error() || status.is_server_error() {
             let retry_after = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
             let not_before_ms = retry_after.and_then(|text| parse_retry_after(text, sys::wall_now_ms()));
             self.not_before_ms.store(not_before_ms.unwrap_or_default(), Relaxed);
             // Errors of ACME are JSON. This one is from a proxy, or from another server.
-            if serde_json::from_slice::<Value>(response.body()).is_err() {
+            let Ok(problem) = serde_json::from_slice::<Problem>(response.body()) else {
                 return Err(format!("it responded with {status}").into());
-            }
+            };
+            self.last_problem.store(Some(Arc::new(problem)));
         }
         Ok(response)
     }

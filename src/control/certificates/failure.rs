@@ -1,7 +1,7 @@
 //! The errors of an order, each with its likely cause. Pure.
 
 use evenkeel_core::model::{ChallengeKind, CommandName, PeerId, sanitize_line};
-use instant_acme::Error;
+use instant_acme::{Error, Identifier};
 
 /// The reason why an order has failed.
 #[derive(Debug, thiserror::Error)]
@@ -35,7 +35,7 @@ fn describe(error: &Error) -> String {
 
 impl OrderError {
     /// Returns the type of the authority's error without its prefix, such as `rateLimited` (RFC 8555 section 6.7).
-    fn acme_type(&self) -> Option<&str> {
+    pub(super) fn acme_type(&self) -> Option<&str> {
         let (Self::Authority(Error::Api(problem)) | Self::Challenge(_, Error::Api(problem))) = self else {
             return None;
         };
@@ -52,8 +52,26 @@ impl OrderError {
 
     /// Returns true if the authority has refused the content of a request, so that another request may follow at once.
     pub(super) fn is_refusal(&self) -> bool {
-        matches!(self, Self::Authority(Error::Api(_)))
-            && !matches!(self.acme_type(), Some("rateLimited" | "serverInternal"))
+        matches!(self, Self::Authority(Error::Api(_)) | Self::Challenge(_, Error::Api(_)))
+            && !matches!(self.acme_type(), Some("rateLimited" | "serverInternal" | "badNonce"))
+    }
+
+    /// Returns true if the authority has refused an order because it issues no certificate for this name.
+    pub(super) fn rejects_name(&self, name: &str) -> bool {
+        let Self::Authority(Error::Api(problem)) = self else { return false };
+        if !matches!(self.acme_type(), Some("rejectedIdentifier" | "caa" | "compound")) {
+            return false;
+        }
+
+        if !problem.subproblems.is_empty() {
+            let mut rejected = problem.subproblems.iter().filter_map(|subproblem| subproblem.identifier.as_ref());
+            return rejected.any(|identifier| matches!(identifier, Identifier::Dns(other) if other == name));
+        }
+
+        // Subproblems are optional (RFC 8555 section 6.7.1), so the name may be only in the text.
+        let is_separator = |character: char| !character.is_ascii_alphanumeric() && !"*.-".contains(character);
+        let mut words = problem.detail.as_deref().unwrap_or_default().split(is_separator);
+        words.any(|word| word.trim_end_matches('.') == name)
     }
 
     /// Returns the likely cause, and what to do.

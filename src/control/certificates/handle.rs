@@ -1,17 +1,19 @@
-//! Access to the ordered certificates for the API, for alerts, and for the start of a peer.
+//! Access to the certificates of the cluster for the API, for alerts, and for the start of a peer.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use evenkeel_cluster::secrets::{Delivery, SecretScope, Secrets};
-use evenkeel_core::model::WantedCertificate;
 use evenkeel_core::sys;
 use evenkeel_core::sys::command::Commands;
 use evenkeel_core::tls::{Certificate, NodeTlsCell};
+use tokio::sync::Mutex;
 
+use super::imported::Imports;
 use super::install::Installer;
-use super::schedule::{CertificateStatus, NextStep, OrderFailure};
+use super::ordered::{self, OrderedCertificate};
 use super::store::{self, AccountBinding};
-use crate::problems::{HealthStatus, Problem, ProblemCode, Severity};
+use crate::problems::{Problem, ProblemCode, join_names};
 
 /// The properties of a peer's listeners that matter for orders.
 #[derive(Debug, Default)]
@@ -24,7 +26,7 @@ pub struct ListenerFacts {
     pub certificates: Vec<Certificate>,
 }
 
-/// Access to the certificates that the cluster orders.
+/// Access to the certificates that the cluster orders or has imported.
 #[derive(Clone)]
 pub struct CertificateHandle {
     /// The shared secrets, which have the certificates.
@@ -35,57 +37,13 @@ pub struct CertificateHandle {
     pub(super) commands: Commands,
     pub(super) listeners: Arc<dyn Fn() -> ListenerFacts + Send + Sync>,
     pub(super) installer: Installer,
+    /// Held while the account is created or forgotten, so that concurrent orders share one account.
+    pub(super) account_lock: Arc<Mutex<()>>,
 }
 
 impl std::fmt::Debug for CertificateHandle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("CertificateHandle").field("secrets", &self.secrets).finish_non_exhaustive()
-    }
-}
-
-/// A certificate of the catalog, with its state.
-#[derive(Clone, Debug)]
-pub struct OrderedCertificate {
-    /// The certificate in the catalog.
-    pub wanted: WantedCertificate,
-    /// Its state.
-    pub status: CertificateStatus,
-    /// The directory of the authority from which it is ordered next.
-    pub directory: Arc<str>,
-}
-
-impl OrderedCertificate {
-    /// Returns the next order, with its time in milliseconds since 1970.
-    pub fn next_order(&self) -> (NextStep, u64) {
-        self.status.next_order(&self.directory)
-    }
-
-    /// Returns the last attempt, if it has failed.
-    pub fn failure(&self) -> Option<&OrderFailure> {
-        self.status.failure_at(&self.directory)
-    }
-
-    /// Describes the certificate if it is late.
-    pub fn problem(&self, now_ms: u64) -> Option<Problem> {
-        let overdue_since = self.status.overdue_since(now_ms);
-        let failure = self.status.late(&self.directory, now_ms).or(overdue_since.and(self.failure()));
-        let (error, advice, since_ms) = match failure {
-            Some(failure) => (failure.error.as_str(), failure.advice.as_str(), failure.since_ms),
-            None => ("no peer has ordered it", "Check the peers with listeners, and their clocks.", overdue_since?),
-        };
-        let name = self.wanted.name().to_owned();
-        let (severity, message) = match self.status.is_valid(now_ms) {
-            true => (Severity::Warning, format!("The certificate for {name} cannot be renewed: {error}.")),
-            false => (Severity::Critical, format!("There is no valid certificate for {name}: {error}.")),
-        };
-        let advice = format!("{advice} To try again at once, run `evenkeel certificates renew '{name}'`.");
-        Some(Problem {
-            severity,
-            health: (severity == Severity::Critical).then_some(HealthStatus::Degraded),
-            name,
-            since_ms: Some(since_ms),
-            ..Problem::new(ProblemCode::CertificateLate, message, advice)
-        })
     }
 }
 
@@ -97,25 +55,21 @@ impl CertificateHandle {
         commands: Commands,
         listeners: Arc<dyn Fn() -> ListenerFacts + Send + Sync>,
     ) -> Self {
-        Self { secrets, tls, commands, listeners, installer: Installer::default() }
+        Self { secrets, tls, commands, listeners, installer: Installer::default(), account_lock: Arc::default() }
     }
 
-    /// Lists the certificates of the catalog.
+    /// Lists the certificates of the catalog, except those that imported ones replace.
     pub fn list(&self) -> Vec<OrderedCertificate> {
-        let (state, table) = (self.secrets.context().state.load(), self.secrets.table());
-        let Some(acme) = state.applied.catalog.acme() else { return Vec::new() };
-        let with_status = |wanted: &WantedCertificate| OrderedCertificate {
-            wanted: wanted.clone(),
-            status: match store::certificate_end_ms(&table, wanted) {
-                Some(_) => store::current_status(&table, wanted),
-                None => store::read_status(&table, wanted),
-            },
-            directory: Arc::clone(&acme.directory),
-        };
-        state.applied.catalog.certificates().iter().map(with_status).collect()
+        let state = self.secrets.context().state.load();
+        ordered::list(&state.applied.catalog, &self.secrets.table(), &self.imports())
     }
 
-    /// Describes the certificates that are late.
+    /// Returns the imported certificates.
+    pub fn imports(&self) -> Imports {
+        Imports::read(&self.secrets.table(), self.secrets.is_kept_here())
+    }
+
+    /// Describes the certificates that are late or have expired.
     pub fn problems(&self, now_ms: u64) -> Vec<Problem> {
         let no_room = (!self.secrets.table().has_room()).then(|| {
             let message = "No certificates for new names are ordered, because the peers keep too many earlier ones.";
@@ -123,13 +77,52 @@ impl CertificateHandle {
                 "Use earlier lists of names again, or wait: certificates are removed 30 days after they expire.";
             Problem::new(ProblemCode::CertificateLate, message.to_owned(), advice.to_owned())
         });
-        self.list().iter().filter_map(|certificate| certificate.problem(now_ms)).chain(no_room).collect()
+
+        let mut problems: Vec<Problem> = self.list().iter().flat_map(|ordered| ordered.problems(now_ms)).collect();
+        problems.extend(no_room);
+        problems.extend(self.imports().problems(now_ms));
+        problems.extend(self.expired_files(now_ms));
+        problems
+    }
+
+    /// Describes the expired certificates that clients get from the files of this peer.
+    fn expired_files(&self, now_ms: u64) -> Option<Problem> {
+        let files = (self.listeners)().certificates;
+        let has_expired = |certificate: &Certificate| certificate.validity().end_ms() < now_ms;
+        let expired = files.iter().filter(|file| has_expired(file));
+
+        // Clients get the first certificate with a name, and those of the cluster come before the files.
+        let of_cluster = self.secrets.context().tls.certificates();
+        let mut names = BTreeSet::new();
+        for name in expired.flat_map(Certificate::names) {
+            let served = of_cluster.iter().chain(&files).find(|certificate| certificate.names().contains(name));
+            if served.is_some_and(has_expired) {
+                names.insert(name.to_string());
+            }
+        }
+        if names.is_empty() {
+            return None;
+        }
+
+        let names = join_names(&names, names.len());
+        let message = format!("The certificate file for {names} has expired, so clients reject it.");
+        Some(Problem::new(
+            ProblemCode::CertificateExpired,
+            message,
+            "Replace the file, or remove it from the listener.",
+        ))
     }
 
     /// Orders a certificate as soon as the authority allows it.
     pub async fn hurry(&self, certificate: &mut OrderedCertificate) {
-        certificate.status.hurry(sys::wall_now_ms());
-        store::write_status(&self.secrets, &certificate.wanted, &certificate.status).await;
+        let mut next = Some(certificate);
+        while let Some(certificate) = next {
+            certificate.status.hurry(sys::wall_now_ms());
+            store::write_status(&self.secrets, &certificate.wanted, &certificate.status).await;
+
+            // Another attempt for a refused name must not issue the other names again.
+            next = certificate.reduced.as_deref_mut().filter(|reduced| reduced.failure().is_some());
+        }
     }
 
     /// Shares the key for new accounts, and repeats the orders that have failed.
@@ -141,16 +134,20 @@ impl CertificateHandle {
         delivery
     }
 
-    /// Returns true if a listener has TLS, but neither files nor the catalog of this peer name a certificate.
+    /// Returns true if a listener has TLS, but this peer knows of no certificate for it.
     pub fn lacks_certificates(&self) -> bool {
         let listeners = (self.listeners)();
-        listeners.has_tls && listeners.certificates.is_empty() && self.list().is_empty()
+        listeners.has_tls
+            && listeners.certificates.is_empty()
+            && self.list().is_empty()
+            && self.imports().all().is_empty()
     }
 
     /// Gives the listeners of a starting peer their certificates: the saved ones, and the newer ones of other peers.
     pub async fn prepare_listeners(&self) {
         let context = self.secrets.context();
-        if context.state.load().applied.catalog.certificates().is_empty() {
+        // The catalog does not tell whether there are imported certificates.
+        if context.state.load().applied.catalog.certificates().is_empty() && !(self.listeners)().has_tls {
             return;
         }
         self.installer.install(&self.secrets).await;

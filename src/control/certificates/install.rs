@@ -2,29 +2,29 @@
 //! secrets.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use evenkeel_cluster::part::follow;
 use evenkeel_cluster::secrets::{Secret, SecretTable, Secrets};
 use evenkeel_cluster::supervise::next_change;
 use evenkeel_core::model::{Catalog, SiteName};
-use evenkeel_core::sys::spawn_blocking;
+use evenkeel_core::sys::{self, spawn_blocking};
 use evenkeel_core::tls::{Certificate, Challenge, ChallengeAnswers};
 
 use super::handle::CertificateHandle;
-use super::store::{self, CERTIFICATE_PREFIX, CHALLENGES_PREFIX};
-
-/// The parsed certificates by the names of their secrets.
-type ParsedCertificates = BTreeMap<String, (Secret, Certificate)>;
+use super::imported::Imports;
+use super::ordered;
+use super::selection::{ParsedCertificates, select_imported, select_ordered};
+use super::store::{self, CERTIFICATE_PREFIX, CHALLENGES_PREFIX, parse_certificate};
 
 /// Installs certificates and answers, and remembers the certificates that it has parsed.
 #[derive(Clone, Default)]
 pub(super) struct Installer(Arc<Mutex<ParsedCertificates>>);
 
 impl Installer {
-    /// Installs the current certificates and answers.
-    pub(super) async fn install(&self, secrets: &Secrets) {
+    /// Installs the current certificates and answers. Returns the ordered certificates in use, each with the name of
+    /// its secret; `None` after a panic, which is logged.
+    pub(super) async fn install(&self, secrets: &Secrets) -> Option<Vec<(String, Certificate)>> {
         let (parsed, secrets) = (Arc::clone(&self.0), secrets.clone());
         let installing = spawn_blocking(move || {
             // With the lock, an earlier call cannot replace the result of a later one.
@@ -33,10 +33,17 @@ impl Installer {
             let catalog = Arc::clone(&context.state.load().applied.catalog);
             context.tls.set_challenges(answers(&table, &catalog));
             *parsed = parse_certificates(&table, std::mem::take(&mut parsed));
-            context.tls.set_certificates(certificates_in_use(&parsed, &catalog));
+
+            let imports = Imports::read(&table, secrets.is_kept_here());
+            context.tls.imported.set(imports.uses());
+
+            let ordered = select_ordered(&parsed, &ordered::list(&catalog, &table, &imports), sys::wall_now_ms());
+            let mut certificates = select_imported(&parsed, &imports, &catalog);
+            certificates.extend(ordered.iter().map(|(_, certificate)| certificate.clone()));
+            context.tls.set_certificates(certificates);
+            ordered
         });
-        // A panic was logged.
-        let _ = installing.await;
+        installing.await.ok()
     }
 }
 
@@ -69,31 +76,4 @@ fn parse_certificates(table: &SecretTable, mut known: ParsedCertificates) -> Par
         Some((name.to_owned(), unchanged.or_else(parse)?))
     });
     entries.collect()
-}
-
-/// Reads a chain with its key.
-pub(super) fn parse_certificate(pem: &str) -> Result<Certificate, String> {
-    let certificates =
-        Certificate::from_server_pem(pem.as_bytes(), pem.as_bytes()).map_err(|error| error.to_string())?;
-    certificates.into_iter().next().ok_or_else(|| "there is no certificate".to_owned())
-}
-
-/// Returns the certificates of the catalog. If a name has none yet, because the names of its certificate were changed,
-/// the earlier ones that are valid for it follow.
-fn certificates_in_use(parsed: &ParsedCertificates, catalog: &Catalog) -> Vec<Certificate> {
-    let (mut used, mut missing) = (Vec::new(), BTreeSet::new());
-    for wanted in catalog.certificates() {
-        match parsed.get(&store::certificate_name(wanted)) {
-            Some((_, certificate)) => used.push(certificate.clone().with_covered_names(&wanted.names)),
-            None => missing
-                .extend(wanted.names.iter().flat_map(|of| of.covering_wildcard().into_iter().chain([of.clone()]))),
-        }
-    }
-    let is_needed = |of: &&Certificate| {
-        of.names().iter().any(|name| name.to_string().parse().is_ok_and(|name: SiteName| missing.contains(&name)))
-    };
-    let mut earlier: Vec<Certificate> = parsed.values().map(|(_, of)| of).filter(is_needed).cloned().collect();
-    earlier.sort_by_key(|certificate| Reverse(certificate.validity().end_ms()));
-    used.extend(earlier);
-    used
 }

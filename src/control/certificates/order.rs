@@ -4,28 +4,23 @@ use std::ops::Range;
 use std::time::Duration;
 
 use evenkeel_cluster::secrets::{SecretTable, Secrets};
-use evenkeel_core::model::{AcmeAuthority, ChallengeKind, WantedCertificate};
+use evenkeel_core::model::{AcmeAuthority, WantedCertificate};
 use evenkeel_core::sys::{self, Rng};
-use evenkeel_core::tls::{Certificate, Challenge};
-use instant_acme::{
-    Account, AuthorizationState, AuthorizationStatus, CertificateIdentifier, ChallengeType, Error, Identifier,
-    NewOrder, Order, OrderStatus, RetryPolicy,
-};
+use evenkeel_core::tls::Certificate;
+use instant_acme::{Account, CertificateIdentifier, Error, Identifier, NewOrder, Order, OrderStatus};
 use tokio::time::{sleep, timeout};
 use zeroize::Zeroizing;
 
 use super::authority::AuthorityClient;
+use super::authorization::{Authorizer, POLLING};
 use super::challenges::PublishedAnswers;
 use super::failure::OrderError;
 use super::handle::CertificateHandle;
-use super::install::parse_certificate;
-use super::schedule::{CertificateStatus, IssuedCertificate, NextStep, OrderFailure, choose_challenge};
-use super::store;
+use super::schedule::{CertificateStatus, IssuedCertificate, NextStep, OrderFailure};
+use super::store::{self, parse_certificate};
 
 /// Maximum time for a whole order, including commands for DNS records.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(10 * 60);
-/// Pauses between the requests for the state of an order.
-const POLLING: RetryPolicy = RetryPolicy::new().backoff(1.5).timeout(Duration::from_secs(3 * 60));
 /// Pauses between the attempts to download a certificate.
 const DOWNLOAD_PAUSES: [Duration; 3] = [Duration::from_secs(2), Duration::from_secs(10), Duration::from_secs(60)];
 /// Shortest wait after a certificate that was issued and cannot be used. Let's Encrypt issues five of them a week.
@@ -66,8 +61,14 @@ pub(super) async fn adopt_file(secrets: &Secrets, wanted: &WantedCertificate, fi
     tracing::info!(certificate = wanted.name(), "The certificate in the file of a listener is used until its renewal");
 }
 
-/// Orders a certificate, or asks when to renew it, unless another peer has done that meanwhile.
-pub(super) async fn perform_step(handle: &CertificateHandle, acme: &AcmeAuthority, wanted: &WantedCertificate) {
+/// Orders a certificate, or asks when to renew it, unless another peer has done that meanwhile. Steps that run at
+/// the same time have different numbers in `slot`.
+pub(super) async fn perform_step(
+    handle: &CertificateHandle,
+    acme: &AcmeAuthority,
+    wanted: &WantedCertificate,
+    slot: usize,
+) {
     let secrets = &handle.secrets;
     secrets.exchange_with_all().await;
     let table = secrets.table();
@@ -79,7 +80,7 @@ pub(super) async fn perform_step(handle: &CertificateHandle, acme: &AcmeAuthorit
     let current = table.get(&store::certificate_name(wanted)).and_then(|secret| parse_certificate(&secret.value).ok());
     let id = current.and_then(|current| current.issuer_key_and_serial());
     let id = id.map(|[key, serial]| CertificateIdentifier::new(key.to_vec().into(), serial.to_vec().into()));
-    let task = CertificateTask { handle, acme, wanted, client: AuthorityClient::new(handle, acme), status, id };
+    let task = CertificateTask { handle, acme, wanted, client: AuthorityClient::new(handle, acme), status, id, slot };
     match step {
         NextStep::Ask => task.ask_for_renewal_time().await,
         // An authority may refuse to replace a certificate, so only the first attempt names it.
@@ -96,6 +97,7 @@ struct CertificateTask<'t> {
     status: CertificateStatus,
     /// The current certificate, as the authority knows it.
     id: Option<CertificateIdentifier<'static>>,
+    slot: usize,
 }
 
 impl CertificateTask<'_> {
@@ -112,7 +114,7 @@ impl CertificateTask<'_> {
     }
 
     async fn fetch_suggestion(&self) -> Option<(Range<u64>, u64)> {
-        let account = self.client.account(&self.handle.secrets).await.ok()?;
+        let account = self.client.account(self.handle).await.ok()?;
         let (information, again) = account.renewal_info(self.id.as_ref()?).await.ok()?;
         let window = information.suggested_window;
         let [start, end] =
@@ -123,8 +125,13 @@ impl CertificateTask<'_> {
     async fn order(self) {
         let Self { handle: CertificateHandle { secrets, .. }, acme, wanted, .. } = self;
         tracing::info!(certificate = wanted.name(), directory = &*acme.directory, "Ordering a certificate");
-        let mut answers = PublishedAnswers::new(self.handle, acme.dns_command.as_ref(), "order");
-        let result = timeout(ORDER_TIMEOUT, self.obtain(&mut answers)).await.unwrap_or(Err(OrderError::TimedOut));
+
+        let failures = self.status.failure_at(&acme.directory).map_or(0, |failure| failure.count);
+        let mut authorizer = Authorizer::new(wanted, (self.handle.listeners)(), failures);
+        let mut answers = PublishedAnswers::new(self.handle, acme.dns_command.as_ref(), &format!("order{}", self.slot));
+        let obtaining = self.obtain(&mut authorizer, &mut answers);
+        let result = timeout(ORDER_TIMEOUT, obtaining).await.unwrap_or(Err(OrderError::TimedOut));
+
         let (now_ms, rng) = (sys::wall_now_ms(), &mut Rng::new());
         match result {
             Ok((pem, certificate)) => {
@@ -135,15 +142,13 @@ impl CertificateTask<'_> {
                 tracing::info!(certificate = wanted.name(), "The authority has issued a certificate");
             }
             Err(error) => {
-                if error.is_about_account() {
-                    self.client.forget_account(secrets).await;
-                }
                 let failure = OrderFailure {
                     directory: acme.directory.to_string(),
                     error: error.to_string(),
                     advice: error.advice().to_owned(),
                     retry_ms: if matches!(error, OrderError::Unusable(_)) { now_ms + AFTER_UNUSABLE_MS } else { 0 },
                     not_before_ms: self.client.not_before_ms(),
+                    left_out: self.names_to_leave_out(&authorizer, &error),
                     ..OrderFailure::default()
                 };
                 let advice = &failure.advice;
@@ -159,15 +164,31 @@ impl CertificateTask<'_> {
         answers.withdraw().await;
     }
 
+    /// Returns the names that have made the order fail; none if that leaves no name to order.
+    fn names_to_leave_out(&self, authorizer: &Authorizer<'_>, error: &OrderError) -> Vec<String> {
+        let names = self.wanted.ordered_names().map(ToString::to_string);
+        let refused: Vec<String> =
+            names.filter(|name| authorizer.has_failed(name) || error.rejects_name(name)).collect();
+        if refused.len() < self.wanted.names.len() { refused } else { Vec::new() }
+    }
+
     /// Returns a new certificate, and its chain and key in PEM.
-    async fn obtain(&self, answers: &mut PublishedAnswers<'_>) -> Result<(Zeroizing<String>, Certificate), OrderError> {
-        let mut order = self.new_order(&self.client.account(&self.handle.secrets).await?).await?;
-        if order.state().status != OrderStatus::Ready {
-            let mut silent_peer = None;
-            let result = self.authorize(&mut order, answers, &mut silent_peer).await;
-            result
-                .map_err(|error| silent_peer.filter(|_| matches!(error, OrderError::Challenge(..))).unwrap_or(error))?;
+    async fn obtain(
+        &self,
+        authorizer: &mut Authorizer<'_>,
+        answers: &mut PublishedAnswers<'_>,
+    ) -> Result<(Zeroizing<String>, Certificate), OrderError> {
+        let account = self.client.account(self.handle).await?;
+        let created = self.new_order(&account).await;
+        if created.as_ref().is_err_and(OrderError::is_about_account) {
+            self.client.forget_account(self.handle, &account).await;
         }
+
+        let mut order = created?;
+        if order.state().status != OrderStatus::Ready {
+            authorizer.authorize(&mut order, answers).await?;
+        }
+
         let key = Zeroizing::new(order.finalize().await?);
         let pem = Zeroizing::new(format!("{}\n{}", download(&mut order).await?, *key));
         let certificate = parse_certificate(&pem).map_err(OrderError::Unusable)?;
@@ -194,66 +215,6 @@ impl CertificateTask<'_> {
         }
         Ok(account.new_order(&NewOrder::new(&names)).await?)
     }
-
-    /// Proves the names for which the authority has no valid proof yet. A peer that does not confirm the answers must
-    /// not prevent a renewal, so it is only noted in `silent_peer`, as the likely cause of a failure.
-    async fn authorize(
-        &self,
-        order: &mut Order,
-        answers: &mut PublishedAnswers<'_>,
-        silent_peer: &mut Option<OrderError>,
-    ) -> Result<(), OrderError> {
-        let (listeners, failures) = ((self.handle.listeners)(), self.status.failure_at(&self.acme.directory));
-        let failures = failures.map_or(0, |failure| failure.count);
-        let kind_for = |state: &AuthorizationState| {
-            let is_offered = |kind| state.challenges.iter().any(|of| of.r#type == challenge_type(kind));
-            let by_turn = choose_challenge(listeners.has_http, listeners.has_tls, failures, is_offered);
-            if state.wildcard { ChallengeKind::Dns } else { self.wanted.challenge.unwrap_or(by_turn) }
-        };
-        // The first pass collects the answers, and the second tells the authority that all peers have them.
-        for is_published in [false, true] {
-            let (mut challenges, mut authorizations) = (Vec::new(), order.authorizations());
-            while let Some(mut authorization) = authorizations.next().await.transpose()? {
-                if authorization.status != AuthorizationStatus::Pending {
-                    continue;
-                }
-                let (kind, name) = (kind_for(&authorization), authorization.identifier().to_string());
-                let host = name.trim_start_matches("*.").to_ascii_lowercase();
-                if !self.wanted.names.iter().any(|name| name.host() == host) {
-                    return Err(OrderError::NotOffered(self.wanted.name().to_owned()));
-                }
-                let mut challenge =
-                    authorization.challenge(challenge_type(kind)).ok_or(OrderError::NotOffered(name))?;
-                if is_published {
-                    challenge.set_ready().await.map_err(|error| challenge_error(kind, error))?;
-                }
-                challenges.push(Challenge {
-                    kind,
-                    host,
-                    key_authorization: challenge.key_authorization().as_str().to_owned(),
-                });
-            }
-            if !is_published {
-                match answers.publish(challenges).await {
-                    Err(error @ OrderError::SilentPeer(_)) => *silent_peer = Some(error),
-                    result => result?,
-                }
-            }
-        }
-        let polled = order.poll_ready(&POLLING).await;
-        if matches!(polled, Ok(OrderStatus::Ready)) {
-            return Ok(());
-        }
-        // The order itself does not say which name has failed, and why.
-        let mut authorizations = order.authorizations();
-        while let Some(mut authorization) = authorizations.next().await.transpose()? {
-            let state = authorization.refresh().await?;
-            if let Some(problem) = state.challenges.iter().find_map(|challenge| challenge.error.clone()) {
-                return Err(OrderError::Challenge(kind_for(state), problem.into()));
-            }
-        }
-        Err(polled.err().unwrap_or(Error::Other("the order is invalid".into())).into())
-    }
 }
 
 /// Fetches the certificate of a finalized order. Another order would count against a limit of the authority.
@@ -265,17 +226,4 @@ async fn download(order: &mut Order) -> Result<String, OrderError> {
         }
     }
     order.poll_certificate(&POLLING).await.map_err(|error| OrderError::Unusable(OrderError::from(error).to_string()))
-}
-
-fn challenge_type(kind: ChallengeKind) -> ChallengeType {
-    match kind {
-        ChallengeKind::Http => ChallengeType::Http01,
-        ChallengeKind::TlsAlpn => ChallengeType::TlsAlpn01,
-        ChallengeKind::Dns => ChallengeType::Dns01,
-    }
-}
-
-/// Classifies an error of the request that starts a validation. Some authorities validate before they respond.
-fn challenge_error(kind: ChallengeKind, error: Error) -> OrderError {
-    if matches!(error, Error::Api(_)) { OrderError::Challenge(kind, error) } else { error.into() }
 }

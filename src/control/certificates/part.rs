@@ -1,4 +1,4 @@
-//! Starts the work that is due for the certificates of the catalog, one task at a time.
+//! Starts the work that is due for the certificates of the catalog, a few tasks at a time.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -7,33 +7,35 @@ use evenkeel_cluster::context::PeerContext;
 use evenkeel_cluster::gossip::leader_known_elsewhere;
 use evenkeel_cluster::part::{Part, Step, follow};
 use evenkeel_cluster::secrets::SecretTable;
-use evenkeel_core::model::{Catalog, WantedCertificate};
+use evenkeel_core::model::{AcmeAuthority, Catalog, WantedCertificate};
 use evenkeel_core::sys;
-use tokio::time::sleep;
 
 use super::handle::CertificateHandle;
 use super::order::{adopt_file, find_file, perform_step};
+use super::ordered::OrderedCertificate;
 use super::schedule::choose_orderer;
+use super::slots::Slots;
 use super::store;
 
 /// Time without a leader after which another peer orders. An election takes far less.
 const ORDER_WITHOUT_LEADER_AFTER: Duration = Duration::from_secs(10);
 /// Longest time between two looks at the certificates. Listeners and the wall clock change without an event.
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
-/// Longest pause for all certificates after the authority has asked to wait. Its limit may be one of the account, or of
-/// a single domain.
-const PAUSE_FOR_ALL_MAX: Duration = Duration::from_secs(60);
 
 pub(super) struct Orders {
     handle: CertificateHandle,
-    is_busy: bool,
+    slots: Slots,
     /// The catalog and the secrets at the last look.
     seen: (Arc<Catalog>, Arc<SecretTable>),
     look_at: Instant,
 }
 
 /// The end of a task.
-pub(super) struct TaskDone;
+pub(super) struct TaskDone {
+    slot: usize,
+    /// The time for which the authority has asked to wait.
+    retry_after: Duration,
+}
 
 impl Part for Orders {
     const NAME: &'static str = "certificates";
@@ -41,16 +43,17 @@ impl Part for Orders {
     type Event = TaskDone;
 
     async fn start(_: PeerContext, handle: CertificateHandle) -> Result<Self, String> {
-        Ok(Self { handle, is_busy: false, seen: Default::default(), look_at: sys::now() })
+        Ok(Self { handle, slots: Slots::default(), seen: Default::default(), look_at: sys::now() })
     }
 
-    fn on_event(&mut self, _: TaskDone, step: &mut Step<TaskDone>) {
-        (self.is_busy, self.look_at) = (false, self.look_at.min(step.now + Duration::from_millis(100)));
+    fn on_event(&mut self, done: TaskDone, step: &mut Step<TaskDone>) {
+        self.slots.release(done.slot, done.retry_after, step.now);
+        self.look_at = self.look_at.min(step.now + Duration::from_millis(100));
     }
 
     fn advance(&mut self, step: &mut Step<TaskDone>) -> Option<Instant> {
         let catalog = Arc::clone(&step.state.applied.catalog);
-        let acme = catalog.acme().filter(|_| !self.is_busy)?;
+        let acme = catalog.acme().filter(|_| !self.slots.is_full())?;
         let table = self.handle.secrets.table();
         let is_changed = follow(&mut self.seen.0, &catalog) | follow(&mut self.seen.1, &table);
         if !is_changed && step.now < self.look_at {
@@ -58,30 +61,11 @@ impl Part for Orders {
         }
         self.look_at = step.now + LOOK_INTERVAL;
         let Some(is_orderer) = self.is_orderer(step) else { return Some(self.look_at) };
-        let (handle, files, now_ms) = (self.handle.clone(), (self.handle.listeners)().certificates, sys::wall_now_ms());
-        let mut with_files = catalog.certificates().iter().map(|of| (of, find_file(&table, of, &files, now_ms)));
-        let has_room = |of: &&WantedCertificate| table.has_room() || store::certificate_end_ms(&table, of).is_some();
-        if let Some((wanted, Some(file))) = with_files.find(|(of, file)| file.is_some() && has_room(of)) {
-            let (wanted, file) = (wanted.clone(), file.clone());
-            self.run(step, async move { adopt_file(&handle.secrets, &wanted, &file).await });
-        } else if is_orderer {
-            let steps = catalog
-                .certificates()
-                .iter()
-                .filter(has_room)
-                .map(|of| (of, store::current_status(&table, of).next_step(&acme.directory)));
-            if let Some((wanted, _)) =
-                steps.filter(|(_, (_, at_ms))| *at_ms <= now_ms).min_by_key(|(_, (_, at_ms))| *at_ms)
-            {
-                let (acme, wanted) = (acme.clone(), wanted.clone());
-                self.run(step, async move {
-                    perform_step(&handle, &acme, &wanted).await;
-                    let failure = store::read_status(&handle.secrets.table(), &wanted).failure;
-                    let asked_ms =
-                        failure.map_or(0, |failure| failure.not_before_ms.saturating_sub(sys::wall_now_ms()));
-                    sleep(Duration::from_millis(asked_ms).min(PAUSE_FOR_ALL_MAX)).await;
-                });
-            }
+
+        let certificates = self.handle.list();
+        self.adopt_files(&certificates, acme, step);
+        if is_orderer {
+            self.start_due_steps(&certificates, acme, step);
         }
         Some(self.look_at)
     }
@@ -103,12 +87,71 @@ impl Orders {
         Some(!is_unknown && choose_orderer(leader, &keepers) == Some(&state.members.own().id))
     }
 
-    /// Runs a task. An order goes on if another peer becomes the leader: two orders at once do no harm.
-    fn run(&mut self, step: &mut Step<TaskDone>, task: impl Future<Output = ()> + Send + 'static) {
-        self.is_busy = true;
-        step.spawn(async {
-            task.await;
-            TaskDone
-        });
+    /// Shares the files of this peer that can serve in place of an order.
+    fn adopt_files(&mut self, certificates: &[OrderedCertificate], acme: &AcmeAuthority, step: &mut Step<TaskDone>) {
+        let table = self.handle.secrets.table();
+        let files = (self.handle.listeners)().certificates;
+        let now_ms = sys::wall_now_ms();
+
+        for OrderedCertificate { wanted, .. } in certificates {
+            if let Some(file) = find_file(&table, wanted, &files, now_ms).cloned()
+                && has_room(&table, wanted)
+                && let Some(slot) = self.slots.acquire(wanted, acme)
+            {
+                let secrets = self.handle.secrets.clone();
+                let wanted = wanted.clone();
+                step.spawn(async move {
+                    adopt_file(&secrets, &wanted, &file).await;
+                    TaskDone { slot, retry_after: Duration::ZERO }
+                });
+            }
+        }
     }
+
+    /// Starts the steps that have been due longest. An order goes on if another peer becomes the leader: two orders at
+    /// once do no harm.
+    fn start_due_steps(
+        &mut self,
+        certificates: &[OrderedCertificate],
+        acme: &AcmeAuthority,
+        step: &mut Step<TaskDone>,
+    ) {
+        let table = self.handle.secrets.table();
+        let now_ms = sys::wall_now_ms();
+
+        let mut due = Vec::new();
+        for certificate in certificates {
+            // The limit of a domain is one for new certificates, which must not delay the renewals.
+            let is_new = certificate.status_in_use().issued.is_none();
+            if is_new && self.slots.is_paused(&certificate.wanted, step.now) {
+                continue;
+            }
+
+            for OrderedCertificate { wanted, .. } in certificate.with_reduced() {
+                let (_, at_ms) = store::current_status(&table, wanted).next_step(&acme.directory);
+                if at_ms <= now_ms && has_room(&table, wanted) {
+                    due.push((at_ms, wanted));
+                }
+            }
+        }
+        due.sort_by_key(|(at_ms, _)| *at_ms);
+
+        for (_, wanted) in due {
+            if let Some(slot) = self.slots.acquire(wanted, acme) {
+                step.spawn(run_step(self.handle.clone(), acme.clone(), wanted.clone(), slot));
+            }
+        }
+    }
+}
+
+fn has_room(table: &SecretTable, wanted: &WantedCertificate) -> bool {
+    table.has_room() || store::certificate_end_ms(table, wanted).is_some()
+}
+
+async fn run_step(handle: CertificateHandle, acme: AcmeAuthority, wanted: WantedCertificate, slot: usize) -> TaskDone {
+    perform_step(&handle, &acme, &wanted, slot).await;
+
+    let failure = store::current_status(&handle.secrets.table(), &wanted).failure;
+    let not_before_ms = failure.map_or(0, |failure| failure.not_before_ms);
+    TaskDone { slot, retry_after: Duration::from_millis(not_before_ms.saturating_sub(sys::wall_now_ms())) }
 }

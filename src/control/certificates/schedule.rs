@@ -73,6 +73,9 @@ pub struct OrderFailure {
     pub retry_ms: u64,
     /// Time before which the authority wants no further attempt.
     pub not_before_ms: u64,
+    /// The names that the authority has refused, while it has accepted others. Those get a certificate of their own.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub left_out: Vec<String>,
 }
 
 /// The next thing that happens to a certificate.
@@ -131,11 +134,23 @@ impl CertificateStatus {
 
     /// Records a failed order, whose times and count are set here; its `retry_ms` is the earliest that is wanted. The
     /// wait grows, but leaves room for more attempts before the certificate expires.
-    pub(super) fn fail(&mut self, failure: OrderFailure, now_ms: u64, rng: &mut Rng) {
+    pub(super) fn fail(&mut self, mut failure: OrderFailure, now_ms: u64, rng: &mut Rng) {
         let before = self.failure_at(&failure.directory);
         let (count, since_ms) = before.map_or((0, now_ms), |before| (before.count, before.since_ms));
+
+        // An error that concerns the whole order says nothing new about single names.
+        if let Some(before) = before
+            && failure.left_out.is_empty()
+        {
+            failure.left_out.clone_from(&before.left_out);
+        }
+
+        // More attempts for a refused name would only exceed the limit for failed validations.
         let left_ms = self.issued.as_ref().and_then(|issued| issued.expires_ms.checked_sub(now_ms));
-        let longest_ms = left_ms.map_or(RETRY_MAX_MS, |left_ms| (left_ms / 4).clamp(RETRY_FIRST_MS, RETRY_MAX_MS));
+        let longest_ms = match left_ms {
+            Some(left_ms) if failure.left_out.is_empty() => (left_ms / 4).clamp(RETRY_FIRST_MS, RETRY_MAX_MS),
+            _ => RETRY_MAX_MS,
+        };
         let wait_ms = RETRY_FIRST_MS.saturating_mul(RETRY_FACTOR.saturating_pow(count)).min(longest_ms);
         self.failure = Some(OrderFailure {
             count: count.saturating_add(1),
@@ -290,6 +305,17 @@ mod tests {
         assert_eq!(status.next_order("https://other.example"), (NextStep::Order, 0));
         status.issued = Some(issued(1));
         assert!(fail(&mut status, 90 * DAY_MS - HOUR_MS, 0) < 90 * DAY_MS - HOUR_MS / 2, "it expires soon");
+    }
+
+    #[test]
+    fn a_refused_name_stays_left_out_and_gets_no_extra_attempts_before_the_expiry() {
+        let left_out = vec!["old.example".to_owned()];
+        let failure = OrderFailure { directory: AUTHORITY.to_owned(), count: 9, left_out, ..OrderFailure::default() };
+        let mut status = CertificateStatus { issued: Some(issued(1)), failure: Some(failure) };
+
+        let now_ms = 90 * DAY_MS - HOUR_MS;
+        assert!(fail(&mut status, now_ms, 0) >= now_ms + 6 * HOUR_MS);
+        assert_eq!(status.failure.unwrap().left_out, ["old.example"]);
     }
 
     #[test]

@@ -3,24 +3,31 @@
 use evenkeel_cluster::secrets::{Delivery, Secret, SecretChange, SecretScope, SecretTable, Secrets};
 use evenkeel_core::model::{SiteName, ValueHash, WantedCertificate};
 use evenkeel_core::sys;
+use evenkeel_core::tls::Certificate;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use super::schedule::CertificateStatus;
 
-/// The beginning of the names of certificates: the chain and the key, in PEM.
+/// The beginning of the names of certificates: the chain and the key, in PEM. A removed one is empty.
 pub const CERTIFICATE_PREFIX: &str = "certificate-";
 /// The beginning of the names of challenges: a list in JSON, which an order or a check has published.
 pub(super) const CHALLENGES_PREFIX: &str = "challenges-";
 /// The beginning of the names of the statuses of certificates.
 const STATUS_PREFIX: &str = "status-";
+/// The beginning of the names of imported certificates, which are among those with [`CERTIFICATE_PREFIX`].
+pub(super) const IMPORT_PREFIX: &str = "certificate-import-";
+/// The beginning of the names of their public descriptions.
+pub(super) const IMPORT_STATUS_PREFIX: &str = "status-import-";
+/// The beginning of the names of certificates that wait for their revocation.
+pub(super) const COMPROMISED_PREFIX: &str = "compromised-";
 /// The beginning of the names of accounts, and of their binding.
 const ACCOUNT_PREFIX: &str = "account-";
 /// The name of the [`AccountBinding`].
 pub(super) const BINDING: &str = "account-binding";
 /// Time for which a certificate and its status are kept after it has expired, or after the last attempt.
-const KEPT_FOR_MS: u64 = 30 * 24 * 3_600 * 1_000;
+pub(super) const KEPT_FOR_MS: u64 = 30 * 24 * 3_600 * 1_000;
 
 /// The key with which an authority binds a new ACME account to a customer (RFC 8555 section 7.3.4).
 #[derive(Deserialize, Serialize)]
@@ -34,17 +41,22 @@ pub struct AccountBinding {
 /// Returns true if the entry with this name is a certificate, its status or an account: what a new cluster needs so
 /// that it orders nothing.
 pub fn is_lasting_entry(name: &str) -> bool {
-    [CERTIFICATE_PREFIX, STATUS_PREFIX, ACCOUNT_PREFIX].iter().any(|prefix| name.starts_with(prefix))
+    [CERTIFICATE_PREFIX, STATUS_PREFIX, ACCOUNT_PREFIX, COMPROMISED_PREFIX]
+        .iter()
+        .any(|prefix| name.starts_with(prefix))
+}
+
+fn id_of(wanted: &WantedCertificate) -> String {
+    id_of_names(wanted.names.iter().map(SiteName::as_str).collect())
 }
 
 /// Returns an id that stays the same while a certificate has the same names, in any order.
-fn id_of(wanted: &WantedCertificate) -> String {
-    let mut names: Vec<&str> = wanted.names.iter().map(SiteName::as_str).collect();
+pub(super) fn id_of_names(mut names: Vec<&str>) -> String {
     names.sort_unstable();
     short_hash(&names.join(" "))
 }
 
-fn short_hash(text: &str) -> String {
+pub(super) fn short_hash(text: &str) -> String {
     ValueHash::of(text.as_bytes()).to_string().chars().take(32).collect()
 }
 
@@ -57,8 +69,28 @@ pub(super) fn certificate_name(wanted: &WantedCertificate) -> String {
     format!("{CERTIFICATE_PREFIX}{}", id_of(wanted))
 }
 
-fn status_name(wanted: &WantedCertificate) -> String {
-    format!("{STATUS_PREFIX}{}", id_of(wanted))
+/// Returns the name of the status of the certificate with this name.
+fn status_name(certificate_name: &str) -> String {
+    certificate_name.replacen(CERTIFICATE_PREFIX, STATUS_PREFIX, 1)
+}
+
+/// Reads a chain with its key.
+pub(super) fn parse_certificate(pem: &str) -> Result<Certificate, String> {
+    let certificates =
+        Certificate::from_server_pem(pem.as_bytes(), pem.as_bytes()).map_err(|error| error.to_string())?;
+    certificates.into_iter().next().ok_or_else(|| "there is no certificate".to_owned())
+}
+
+/// Returns an entry, unless it was removed.
+pub(super) fn get<'t>(table: &'t SecretTable, name: &str) -> Option<&'t Secret> {
+    table.get(name).filter(|secret| !secret.value.is_empty())
+}
+
+/// Returns the change that removes an entry. An empty value takes its place, so that neither a returning peer nor a
+/// backup brings it back.
+pub(super) fn removal(name: &str, secret: &Secret) -> SecretChange {
+    let change = SecretChange::new(name.to_owned(), String::new(), (secret.scope, secret.expires_ms));
+    SecretChange { precedence: secret.precedence(), ..change }
 }
 
 /// Reads an entry that is JSON.
@@ -66,23 +98,31 @@ pub(super) fn read<T: DeserializeOwned>(table: &SecretTable, name: &str) -> Opti
     serde_json::from_str(&table.get(name)?.value).ok()
 }
 
-pub(super) fn read_status(table: &SecretTable, wanted: &WantedCertificate) -> CertificateStatus {
-    let mut status: CertificateStatus = read(table, &status_name(wanted)).unwrap_or_default();
+pub(super) fn read_status(table: &SecretTable, certificate_name: &str) -> CertificateStatus {
+    let mut status: CertificateStatus = read(table, &status_name(certificate_name)).unwrap_or_default();
     status.distrust_future_failure(sys::wall_now_ms());
     status
 }
 
 /// Returns the end of the validity of the certificate that this peer has.
 pub(super) fn certificate_end_ms(table: &SecretTable, wanted: &WantedCertificate) -> Option<u64> {
-    table.get(&certificate_name(wanted)).map(|secret| secret.expires_ms.saturating_sub(KEPT_FOR_MS))
+    get(table, &certificate_name(wanted)).map(end_ms)
+}
+
+fn end_ms(certificate: &Secret) -> u64 {
+    certificate.expires_ms.saturating_sub(KEPT_FOR_MS)
 }
 
 /// Returns the status for a peer that keeps secrets. The shared one may describe another certificate than this peer
 /// has: the only peer that had it may be gone, and a witness may have passed on its status.
 pub(super) fn current_status(table: &SecretTable, wanted: &WantedCertificate) -> CertificateStatus {
-    let begin_ms = table.get(&certificate_name(wanted)).map(Secret::changed_ms);
-    let period = begin_ms.zip(certificate_end_ms(table, wanted)).map(|(begin_ms, end_ms)| begin_ms..end_ms);
-    read_status(table, wanted).for_certificate(period)
+    status_of_entry(table, &certificate_name(wanted))
+}
+
+/// Returns [`current_status`] for the name of an entry, whose certificate need not be in the catalog.
+pub(super) fn status_of_entry(table: &SecretTable, certificate_name: &str) -> CertificateStatus {
+    let period = get(table, certificate_name).map(|secret| secret.changed_ms()..end_ms(secret));
+    read_status(table, certificate_name).for_certificate(period)
 }
 
 /// Replaces an entry by a value in JSON, with this scope and expiry.
@@ -106,12 +146,17 @@ fn change_for(status: &CertificateStatus, name: String, text: String, scope: Sec
     SecretChange { precedence, ..SecretChange::new(name, text, (scope, last_ms + KEPT_FOR_MS)) }
 }
 
-fn status_change(wanted: &WantedCertificate, status: &CertificateStatus) -> SecretChange {
-    change_for(status, status_name(wanted), serde_json::to_string(status).unwrap_or_default(), SecretScope::Public)
+pub(super) fn status_change(certificate_name: &str, status: &CertificateStatus) -> SecretChange {
+    change_for(
+        status,
+        status_name(certificate_name),
+        serde_json::to_string(status).unwrap_or_default(),
+        SecretScope::Public,
+    )
 }
 
 pub(super) async fn write_status(secrets: &Secrets, wanted: &WantedCertificate, status: &CertificateStatus) {
-    secrets.share(vec![status_change(wanted, status)]).await;
+    secrets.share(vec![status_change(&certificate_name(wanted), status)]).await;
 }
 
 /// Shares a certificate with its key and its status in one step. A peer that had only one of them would order again.
@@ -122,7 +167,7 @@ pub(super) async fn write_certificate(
     status: &CertificateStatus,
 ) {
     let certificate = change_for(status, certificate_name(wanted), pem.to_owned(), SecretScope::Saved);
-    secrets.share(vec![certificate, status_change(wanted, status)]).await;
+    secrets.share(vec![certificate, status_change(&certificate_name(wanted), status)]).await;
 }
 
 #[cfg(test)]

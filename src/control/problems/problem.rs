@@ -66,6 +66,7 @@ pub enum ProblemCode {
     RegionUnreachable,
     PathMissing,
     CertificateLate,
+    CertificateExpired,
     AddressNotHeld,
     AddressUnusable,
     ListenerWithoutAddress,
@@ -92,6 +93,7 @@ impl ProblemCode {
             | Self::ListenerWithoutPool
             | Self::WriterWithoutPrimary
             | Self::AddressNotHeld
+            | Self::CertificateExpired
             | Self::LoginsIgnored
             | Self::ChildGivenUp => (Severity::Critical, Some(HealthStatus::Degraded)),
             Self::Starting | Self::Draining => (Severity::Notice, Some(HealthStatus::Degraded)),

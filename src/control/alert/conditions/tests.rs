@@ -194,7 +194,7 @@ fn certificates_that_expire_soon_raise_an_alert_with_their_end() {
     assert_eq!(
         summaries,
         ["Certificates have expired or expire soon: peer ams-1 (cluster certificate, 2026-11-22T16:00:00Z). Replace \
-             their files; peers load them without a restart."]
+             their files, or import new ones. No restart is needed."]
     );
 }
 

@@ -358,7 +358,7 @@ fn describe_certificates(affected: &[Affected], inputs: &AlertInputs<'_>) -> Str
         if ends.is_empty() { format!("peer {peer}") } else { format!("peer {peer} ({})", ends.join("; ")) }
     };
     format!(
-        "Certificates have expired or expire soon: {}. Replace their files; peers load them without a restart.",
+        "Certificates have expired or expire soon: {}. Replace their files, or import new ones. No restart is needed.",
         join_names(affected.iter().map(describe_peer), affected.len())
     )
 }

@@ -1,0 +1,109 @@
+//! The requests that give a certificate to all peers, and that remove it.
+
+use axum::http::StatusCode;
+use evenkeel_control::certificates::{ImportError, NewImport, remove_import};
+use evenkeel_core::settings::CatalogLevel;
+use evenkeel_core::sys;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use zeroize::Zeroizing;
+
+use super::{CertificateResponse, delivery_warnings, require_keys};
+use crate::api::operation::{Admin, ApiError, ApiRoute, Call, Operation, join_values};
+use crate::peer::Handles;
+
+/// A certificate that was imported or removed.
+#[derive(Deserialize, JsonSchema, Serialize)]
+#[schemars(rename = "CertificateImport")]
+pub(super) struct ImportResponse {
+    pub(super) certificate: CertificateResponse,
+    pub(super) warnings: Vec<String>,
+}
+
+/// A certificate for all peers.
+#[derive(Deserialize, JsonSchema, Serialize)]
+#[serde(deny_unknown_fields)]
+#[schemars(rename = "CertificateImportRequest")]
+pub(super) struct ImportCertificate {
+    /// The certificate, followed by intermediate certificates (PEM).
+    #[schemars(with = "String")]
+    pub(super) chain: Zeroizing<String>,
+    /// The private key (PEM), unless it is in `chain`. Only a backup contains it.
+    #[schemars(with = "Option<String>")]
+    pub(super) key: Option<Zeroizing<String>>,
+}
+
+impl Operation for ImportCertificate {
+    const ROUTE: ApiRoute =
+        ApiRoute::post("/api/v1/imported-certificates", Admin, "Give a certificate to all peers, in place of an order");
+    type Response = ImportResponse;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let handles = &call.handles;
+        require_keys(handles)?;
+        require_current_peers(handles)?;
+
+        let key = self.key.as_deref().map(String::as_str);
+        let import = NewImport::parse(&self.chain, key, sys::wall_now()).map_err(|error| to_api_error(&error))?;
+        let delivery = import.share(&handles.secrets).await.map_err(|error| to_api_error(&error))?;
+        tracing::info!(names = join_values(&import.certificate.names), "A certificate was imported");
+
+        let mut warnings = delivery_warnings(&delivery)?;
+        if import.lacks_chain {
+            let warning = "The file has no intermediate certificate. If your authority sent any, append them and \
+                           import the file again, or some clients reject the certificate.";
+            warnings.push(warning.to_owned());
+        }
+
+        let certificate = CertificateResponse::from_imported(&import.certificate, sys::wall_now_ms());
+        Ok(ImportResponse { certificate, warnings })
+    }
+}
+
+/// Rejects an import while a peer would go on with an ordered certificate, which nobody renews any more.
+fn require_current_peers(handles: &Handles) -> Result<(), ApiError> {
+    let state = handles.state();
+    let outdated = join_values(state.levels.below(CatalogLevel::V0_3));
+    if outdated.is_empty() {
+        return Ok(());
+    }
+
+    let message = format!("Imported certificates need version 0.3, and these peers have an earlier one: {outdated}");
+    Err(ApiError::new(StatusCode::CONFLICT, "peers_outdated", message, "Upgrade them or shut them down first."))
+}
+
+fn to_api_error(error: &ImportError) -> ApiError {
+    let (status, code) = match error {
+        ImportError::NoRoom => (StatusCode::CONFLICT, "too_many_certificates"),
+        _ => (StatusCode::BAD_REQUEST, "invalid_certificate"),
+    };
+    ApiError::new(status, code, format!("Nothing was imported, because {error}"), error.advice())
+}
+
+#[derive(Deserialize, JsonSchema, Serialize)]
+pub(super) struct DeleteImport {
+    /// One of the names of the certificate.
+    pub(super) name: String,
+}
+
+impl Operation for DeleteImport {
+    const ROUTE: ApiRoute =
+        ApiRoute::delete("/api/v1/imported-certificates/{certificate}", Admin, "Remove an imported certificate");
+    type Response = ImportResponse;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let handles = &call.handles;
+        let imports = handles.certificates.imports();
+        let Some(imported) = imports.find(&self.name.to_ascii_lowercase()) else {
+            let names = imports.all().iter().flat_map(|imported| &imported.names);
+            return Err(ApiError::unknown("certificate", &self.name, names.map(String::as_str)));
+        };
+        require_keys(handles)?;
+
+        let delivery = remove_import(&handles.secrets, imported).await;
+        tracing::info!(names = join_values(&imported.names), "An imported certificate was removed");
+
+        let certificate = CertificateResponse::from_imported(imported, sys::wall_now_ms());
+        Ok(ImportResponse { certificate, warnings: delivery_warnings(&delivery)? })
+    }
+}
