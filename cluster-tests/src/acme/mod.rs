@@ -68,7 +68,7 @@ pub struct AcmeWorld {
     peers: Vec<Option<Peer>>,
     /// The file of the authority of the proxy's own certificate, and that authority.
     trust: (PathBuf, Authority),
-    _resolver: Process,
+    resolver: Process,
     folder: TempDir,
 }
 
@@ -98,7 +98,7 @@ impl AcmeWorld {
                 programs,
                 peers: (0..peers).map(|_| None).collect(),
                 trust: (authority.write(folder.path()), authority),
-                _resolver: start_resolver(&unbound),
+                resolver: start_resolver(&unbound, ""),
                 folder,
             };
             let started: Vec<Process> = (0..peers).map(|peer| world.spawn(peer)).collect();
@@ -131,6 +131,12 @@ impl AcmeWorld {
     /// Starts a peer that does not run, and returns when it accepts connections.
     pub fn start_peer(&mut self, peer: usize) {
         self.peers[peer] = Some(Peer::await_ready_of(self.spawn(peer)));
+    }
+
+    /// Adds lines to the zone of the resolver, in place of those of the last call.
+    pub fn set_records(&mut self, records: &str) {
+        self.resolver.kill();
+        self.resolver = start_resolver(&need::program("unbound"), records);
     }
 
     /// Kills a peer.
@@ -215,10 +221,10 @@ fn spawn_with_resolver(name: &str, program: &Path, folder: &Path) -> Spawn {
 
 /// Starts a recursive resolver, which follows the delegation to the peers as that of an authority would. Like
 /// those of Let's Encrypt, it chooses the case of names at random.
-fn start_resolver(unbound: &Path) -> Process {
+fn start_resolver(unbound: &Path, records: &str) -> Process {
     let folder = tempfile::tempdir().expect("can create a temporary folder");
     let (zone, settings) = (folder.path().join("zone"), folder.path().join("unbound.conf"));
-    fs::write(&zone, ZONE).expect("can write to the temporary folder");
+    fs::write(&zone, format!("{ZONE}{records}\n")).expect("can write to the temporary folder");
     // Tests stop peers. The resolver must find a running one within the 10 s for which the authority waits.
     let text = format!(
         "server:\n interface: {RESOLVER}\n username: \"\"\n chroot: \"\"\n pidfile: \"\"\n use-syslog: no\n do-ip6: no\n \

@@ -29,6 +29,8 @@ pub enum Interference {
     SwallowOnce,
     /// It responds that a rate limit lasts for this many seconds.
     RateLimit(u32),
+    /// It responds to the orders for this domain that a rate limit lasts for an hour.
+    DomainLimit(&'static str),
     /// It refuses orders with `replaces`, as Let's Encrypt does if the certificate is that of another account.
     RefuseReplacement,
     /// It removes the challenges of this type from the response.
@@ -108,10 +110,8 @@ impl AuthorityProxy {
         };
         let (status, fields, body) = match interference {
             Some(Interference::Close) => return Ok(()),
-            Some(Interference::RateLimit(seconds)) => {
-                let problem = json!({ "type": "urn:ietf:params:acme:error:rateLimited", "detail": "too many orders" });
-                (429, format!("Retry-After: {seconds}\r\n"), problem.to_string().into_bytes())
-            }
+            Some(Interference::RateLimit(seconds)) => rate_limited(seconds),
+            Some(Interference::DomainLimit(domain)) if payload.to_string().contains(domain) => rate_limited(3_600),
             Some(Interference::RefuseReplacement) if payload["replaces"].is_string() => {
                 let problem = json!({ "type": "urn:ietf:params:acme:error:unauthorized", "detail": "another account" });
                 (403, String::new(), problem.to_string().into_bytes())
@@ -129,7 +129,7 @@ impl AuthorityProxy {
                 pause(delay);
                 self.forward(&head, &body, &payload, client)?
             }
-            Some(Interference::SwallowOnce | Interference::RefuseReplacement) | None => {
+            Some(Interference::SwallowOnce | Interference::RefuseReplacement | Interference::DomainLimit(_)) | None => {
                 self.forward(&head, &body, &payload, client)?
             }
         };
@@ -179,6 +179,11 @@ impl Drop for AuthorityProxy {
             drop(TcpStream::connect((Ipv4Addr::LOCALHOST, PROXY_PORT)));
         }
     }
+}
+
+fn rate_limited(seconds: u32) -> (u16, String, Vec<u8>) {
+    let problem = json!({ "type": "urn:ietf:params:acme:error:rateLimited", "detail": "too many orders" });
+    (429, format!("Retry-After: {seconds}\r\n"), problem.to_string().into_bytes())
 }
 
 fn read_request(stream: &mut impl BufRead) -> io::Result<(String, Vec<u8>)> {

@@ -4,8 +4,10 @@
 //! [`turns`]: cluster_tests::turns
 
 mod acme_failures;
+mod acme_names;
 mod acme_orders;
 mod acme_secrets;
+mod acme_theft;
 mod after_faults;
 mod alerts;
 mod api_partial;

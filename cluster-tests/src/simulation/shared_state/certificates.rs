@@ -16,7 +16,8 @@ pub(super) struct Certificates {
 /// Returns the end of the certificate whose key a peer has, as the time at which it forgets the key.
 fn read_certificate(process: &Process) -> Option<u64> {
     let table = process.parts.certificates.secrets.table();
-    table.with_prefix("certificate-").map(|(_, secret)| secret.expires_ms).next()
+    let (_, ordered) = table.with_prefix("certificate-").find(|(name, _)| !name.contains("import"))?;
+    Some(ordered.expires_ms)
 }
 
 fn renew(world: &mut World<'_>) {

@@ -7,6 +7,7 @@ mod address;
 mod catalog;
 mod certificates;
 mod changes;
+mod imports;
 mod instances;
 mod limits;
 mod registers;
@@ -146,6 +147,7 @@ pub(super) fn simulate(plan: &Plan, trace: &mut Trace) -> Result<u64, Violation>
         Box::new(limits::List::new(&world)),
         Box::<sessions::Sessions>::default(),
         Box::<certificates::Certificates>::default(),
+        Box::<imports::Imports>::default(),
         Box::new(address::FloatingAddress),
         Box::<catalog::Leaders>::default(),
         Box::<catalog::Writes>::default(),

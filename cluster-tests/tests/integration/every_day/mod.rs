@@ -1,6 +1,7 @@
 //! The commands of `docs/manual/every-day.md`.
 
 mod backup;
+mod certificates;
 mod deploy;
 mod maintenance;
 mod requests;
