@@ -16,6 +16,7 @@ use super::descriptions::descriptions;
 use super::file::{STANDARD_INPUT, read_file, read_standard_input};
 use super::short_forms;
 use super::sites::{self, SitePlaces};
+use super::skipped_sections::{SkippedSection, find_skipped_sections};
 
 /// Description of the catalog in a file, for hints.
 const CATALOG: &str = "a catalog consists of [[site]], [[pool]], [[region]], [[server]], [[route]], \
@@ -42,10 +43,18 @@ impl FileKind {
     }
 }
 
+/// The catalog in a file.
+#[derive(Debug)]
+pub(crate) struct CatalogSections {
+    pub(crate) desired: JsonObject,
+    pub(crate) sites: SitePlaces,
+    pub(crate) skipped: Vec<SkippedSection>,
+}
+
 /// Reads the catalog sections of a file. Every section must be one of a settings file, because a misspelled one would
 /// otherwise remove a pool. Only the values of sites are checked here, because the peer may run a later version.
 /// The path `-` is the standard input.
-pub(crate) fn read_catalog_sections(path: &Path) -> Result<(JsonObject, SitePlaces), DocumentError> {
+pub(crate) fn read_catalog_sections(path: &Path) -> Result<CatalogSections, DocumentError> {
     let (shown, text): (Arc<str>, String) = if path == Path::new("-") {
         (STANDARD_INPUT.into(), read_standard_input()?)
     } else {
@@ -66,6 +75,8 @@ pub(crate) fn read_catalog_sections(path: &Path) -> Result<(JsonObject, SitePlac
     }
     // Values without quotes are errors in every section.
     root.0.iter().try_for_each(|(_, value)| value.to_json().map(drop))?;
+    let skipped = find_skipped_sections(&root);
+
     let mut reader = DocumentReader::for_file(None, descriptions());
     let sites = sites::expand(&mut reader, &mut root);
     short_forms::expand(&mut root);
@@ -75,7 +86,7 @@ pub(crate) fn read_catalog_sections(path: &Path) -> Result<(JsonObject, SitePlac
         let fault = DocumentFault::new(ValueOrigin::File { path: shown, line: 0 }, "", "the file has no catalog part");
         return Err(fault.with_hint(format!("{CATALOG}; add a [[site]] or a [[pool]]")).into());
     }
-    Ok((desired, sites))
+    Ok(CatalogSections { desired, sites, skipped })
 }
 
 /// Returns the errors in the sites of a document with their long forms. The peer does not know their lines.
@@ -104,7 +115,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("evenkeel.toml");
         std::fs::write(&path, text).unwrap();
-        read_catalog_sections(&path).map(|(desired, _)| desired).map_err(|faults| faults.to_string())
+        read_catalog_sections(&path).map(|sections| sections.desired).map_err(|faults| faults.to_string())
     }
 
     #[test]

@@ -40,6 +40,7 @@ mod sections;
 mod settings;
 mod short_forms;
 mod sites;
+mod skipped_sections;
 mod sources;
 #[cfg(test)]
 mod tests;
@@ -47,7 +48,7 @@ mod tls_profile;
 mod traffic;
 
 pub(crate) use api::parse_time_or_date;
-pub(crate) use catalog_part::{FileKind, read_catalog_sections};
+pub(crate) use catalog_part::{CatalogSections, FileKind, read_catalog_sections};
 pub(crate) use catalog_warnings::find_catalog_warnings;
 pub(crate) use cluster::PORT as CLUSTER_PORT;
 pub use evenkeel_core::settings::{DocumentError, DocumentFault, Setting, ValueOrigin, Warning};
@@ -56,6 +57,7 @@ pub(crate) use overrides::PREDECESSOR_VARIABLE;
 pub(crate) use overrides::{os_user_name, secret_variable, user_file_path};
 pub use settings::Settings;
 pub(crate) use sites::SitePlaces;
+pub(crate) use skipped_sections::SkippedSection;
 pub use sources::{Environment, MachineDefaults, SettingsFlags, SettingsSources, StateFolder};
 
 use std::path::{Path, PathBuf};

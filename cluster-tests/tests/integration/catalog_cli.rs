@@ -289,3 +289,43 @@ fn the_log_numbers_revisions_like_the_history() {
     assert_eq!(logged.collect::<Vec<_>>(), ["1", "2"], "{log}");
     assert_eq!(peer.json("/api/v1/catalog")["revision"], 2);
 }
+
+#[test]
+fn apply_warns_of_sections_that_it_skips() {
+    let mut cluster = SinglePeerCluster::start();
+    let sections = format!(
+        "[[pool]]\nname = 'web'\nnodes = ['{}']\n[[listener]]\nname = 'web'\n[[listener]]\nname = 'mail'\n[log]\n",
+        cluster.node.address()
+    );
+
+    for (more, expected) in [
+        ("", &["line 4: listener \"web\"", "line 6: listener \"mail\"", "line 8: log"][..]),
+        ("[peer]\nid = 'ams-1'\n", &["line 6: listener \"mail\""]),
+    ] {
+        let file = cluster.write_file("mixed.toml", &format!("{sections}{more}"));
+        let output = cluster.run_ok(&["apply", "--dry-run", &file]);
+
+        assert_eq!(output.matches("it is not applied").count(), expected.len(), "{output}");
+        for section in expected {
+            assert!(output.contains(&format!("{section}: it is not applied")), "{output}");
+        }
+    }
+}
+
+#[test]
+fn apply_warns_of_a_max_body_of_zero() {
+    let mut cluster = SinglePeerCluster::start();
+    let node = cluster.node.address();
+
+    for (size, warnings) in [("0KB", 3), ("1KB", 0)] {
+        let catalog = format!(
+            "[[pool]]\nname = 'web'\nnodes = ['{node}']\nmax_body = '{size}'\n\
+             [[route]]\nname = 'forms'\nwhen.path = '/form'\nthen.max_body = '{size}'\n\
+             [[site]]\nhost = 'a.test'\npool = 'web'\n[[site.path]]\npath = '/upload'\nmax_body = '{size}'\n"
+        );
+        let file = cluster.write_file("limits.toml", &catalog);
+
+        let output = cluster.run_ok(&["apply", "--dry-run", &file]);
+        assert_eq!(output.matches("every request with a body gets 413").count(), warnings, "{output}");
+    }
+}

@@ -16,7 +16,8 @@ use crate::api::client::{
     CliError, Column, RequestArgs, confirm, describe_revision, format_list, format_table, format_warnings,
     with_warnings,
 };
-use crate::config::{self, SitePlaces};
+use crate::api::health::GetDetailedHealth;
+use crate::config::{self, CatalogSections, SitePlaces, SkippedSection};
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum CatalogCommand {
@@ -213,17 +214,33 @@ struct PreparedFile {
 
 /// Reads the catalog sections of a settings file, and fits its sites to the versions of the peers.
 async fn prepare_file(file: &Path, request: &RequestArgs) -> Result<PreparedFile, CliError> {
-    let (mut desired, sites) =
+    let CatalogSections { mut desired, sites, skipped } =
         config::read_catalog_sections(file).map_err(|error| CliError::Settings(error.to_string()))?;
     let stored = request.api.call(&GetCatalog {}).await?.read()?;
 
-    let mut warnings = Vec::new();
+    let mut warnings = describe_skipped(&skipped, request).await;
     if stored.level.is_none_or(|level| level < CatalogLevel::V0_3) {
         warnings.extend(site_checks::leave_out_new_keys(&mut desired, &stored.desired));
     }
     warnings.extend(site_checks::describe_changed_checks(&desired, &stored.desired));
 
     Ok(PreparedFile { body: CatalogRequest::new(desired), sites, etag: stored.etag, warnings })
+}
+
+/// Returns the warnings about sections of a file that are not applied.
+async fn describe_skipped(skipped: &[SkippedSection], request: &RequestArgs) -> Vec<String> {
+    // If the peer does not name its listeners, each one gets a warning, and the catalog is still applied.
+    let mut open_listeners = Vec::new();
+    if skipped.iter().any(|section| section.unless_listener.is_some())
+        && let Ok(reply) = request.api.call(&GetDetailedHealth {}).await
+        && let Ok(health) = reply.read()
+    {
+        open_listeners = health.listeners;
+    }
+
+    let is_open = |name: &str| open_listeners.iter().any(|listener| listener.name.as_str() == name);
+    let missing = skipped.iter().filter(|section| !section.unless_listener.as_deref().is_some_and(is_open));
+    missing.map(|section| section.warning.to_string()).collect()
 }
 
 /// Returns the question with which a command asks for confirmation before it changes the catalog.

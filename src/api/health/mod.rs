@@ -75,7 +75,7 @@ impl Operation for GetHealth {
 }
 
 #[derive(Deserialize, JsonSchema, Serialize)]
-struct GetDetailedHealth {}
+pub(crate) struct GetDetailedHealth {}
 
 impl Operation for GetDetailedHealth {
     const ROUTE: ApiRoute = ApiRoute::get(

@@ -21,7 +21,7 @@ fn a_settings_file_may_have_any_common_encoding() {
 
         let path = folder.path().join("catalog.toml");
         std::fs::write(&path, &bytes).unwrap();
-        let desired = read_catalog_sections(&path).unwrap_or_else(|faults| panic!("{form}: {faults}")).0;
+        let desired = read_catalog_sections(&path).unwrap_or_else(|faults| panic!("{form}: {faults}")).desired;
         assert_eq!(desired["pool"][0]["node"][0]["address"], "127.0.0.1:3000", "{form}");
     }
 }

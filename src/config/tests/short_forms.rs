@@ -14,7 +14,7 @@ fn assert_same(short: &str, long: &str) {
     assert_eq!(of_text(short).unwrap_or_else(|error| panic!("{error}")).settings, expected, "{short}");
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, short).unwrap();
-    assert_eq!(read_catalog_sections(file.path()).unwrap().0, *expected.peer.desired, "{short}");
+    assert_eq!(read_catalog_sections(file.path()).unwrap().desired, *expected.peer.desired, "{short}");
 }
 
 #[test]

@@ -1,0 +1,41 @@
+//! Warnings about the sections that `evenkeel apply` skips, because each peer reads them from its own file.
+
+use evenkeel_cluster::catalog::schema::PARTS;
+use evenkeel_core::settings::{DocumentTable, Warning};
+
+/// Sections that mark a file as the whole settings of a peer. Nobody expects `apply` to take all of such a file.
+const MARKS_OF_SETTINGS: [&str; 3] = ["peer", "cluster", "api"];
+
+const MESSAGE: &str = "it is not applied, because it is no part of the catalog; write it into evenkeel.toml of each peer, and reload them";
+
+/// A section that its author may expect to take effect.
+#[derive(Debug)]
+pub(crate) struct SkippedSection {
+    pub(crate) warning: Warning,
+    /// The name of a listener in the whole settings of a peer. It needs no warning if the peer has it already.
+    pub(crate) unless_listener: Option<String>,
+}
+
+/// Returns the skipped sections of a document.
+pub(super) fn find_skipped_sections(root: &DocumentTable) -> Vec<SkippedSection> {
+    let is_whole_settings = MARKS_OF_SETTINGS.iter().any(|key| root.get(key).is_some());
+
+    let mut skipped = Vec::new();
+    for (key, value) in &root.0 {
+        let is_applied = key == "site" || PARTS.contains(&key.as_str());
+        if is_applied || (is_whole_settings && key != "listener") {
+            continue;
+        }
+
+        for section in value.elements() {
+            let name = section.as_table().and_then(|table| table.text("name"));
+            let key = name.map_or_else(|| key.clone(), |name| format!("{key} {name:?}"));
+
+            skipped.push(SkippedSection {
+                warning: Warning { origin: section.origin.clone(), key, message: MESSAGE.to_owned() },
+                unless_listener: if is_whole_settings { name.map(str::to_owned) } else { None },
+            });
+        }
+    }
+    skipped
+}
