@@ -132,3 +132,19 @@ fn neither_a_hanging_order_nor_the_limit_of_another_domain_delays_a_certificate(
         });
     });
 }
+
+#[test]
+#[ignore = "system: needs pebble"]
+fn a_name_whose_dns_record_cannot_be_written_is_left_out() {
+    run_beside_others(|| {
+        AcmeWorld::run(PEBBLE, 1, |mut world| {
+            world.sections = "[[command]]\nname = 'dns'\ncommand = ['/bin/false']\n".to_owned();
+            world.kill_peer(0);
+            world.start_peer(0);
+
+            world.apply(&format!("dns_command = 'dns'\n{}", certificate(&[MAIN, "*.example.org"])));
+            world.wait_for_certificate(MAIN);
+            assert_eq!(world.status(MAIN)["left_out"], json!(["*.example.org"]));
+        });
+    });
+}

@@ -52,7 +52,10 @@ impl<'a> Authorizer<'a> {
         let silent_peer = match answers.publish(challenges).await {
             Ok(()) => None,
             Err(error @ OrderError::SilentPeer(_)) => Some(error),
-            Err(error) => return Err(error),
+            Err(error) => {
+                self.record_missing_records(&answers.failed_hosts);
+                return Err(error);
+            }
         };
 
         self.start_validations(order).await?;
@@ -149,6 +152,14 @@ impl<'a> Authorizer<'a> {
             }
         }
         Ok(())
+    }
+
+    fn record_missing_records(&mut self, hosts: &[String]) {
+        for name in &self.wanted.names {
+            if self.wanted.uses_dns(name) && hosts.iter().any(|host| host == name.host()) {
+                self.failed_names.push(name.to_string());
+            }
+        }
     }
 
     fn record_failure(&mut self, name: String, error: OrderError) {

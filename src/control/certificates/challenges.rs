@@ -27,21 +27,22 @@ pub(super) struct PublishedAnswers<'h> {
     /// Name of the entry in the shared secrets.
     name: String,
     challenges: Vec<Challenge>,
+    /// The hosts whose records the command could not add.
+    pub(super) failed_hosts: Vec<String>,
 }
 
 impl<'h> PublishedAnswers<'h> {
     /// Begins without answers. `purpose` tells them from those of other work of this peer.
     pub(super) fn new(handle: &'h CertificateHandle, dns_command: Option<&'h CommandName>, purpose: &str) -> Self {
         let name = format!("{CHALLENGES_PREFIX}{purpose}-{}", handle.secrets.context().own.id);
-        Self { handle, dns_command, name, challenges: Vec::new() }
+        Self { handle, dns_command, name, challenges: Vec::new(), failed_hosts: Vec::new() }
     }
 
     /// Returns when all living peers give these answers, because the authority may ask any of them.
     pub(super) async fn publish(&mut self, challenges: Vec<Challenge>) -> Result<(), OrderError> {
         self.challenges = challenges;
-        for challenge in &self.challenges {
-            self.run_dns_command("add", challenge).await?;
-        }
+        self.add_dns_records().await?;
+
         let until = (SecretScope::Memory, sys::wall_now_ms() + ANSWERED_FOR_MS);
         let end = sys::now() + CONFIRMED_WITHIN;
         loop {
@@ -68,6 +69,19 @@ impl<'h> PublishedAnswers<'h> {
                 tracing::warn!(%error, host = challenge.host, "Cannot remove the TXT record of a challenge");
             }
         }
+    }
+
+    /// Tries all records, because the provider may lack only some of the zones. Returns the first error.
+    async fn add_dns_records(&mut self) -> Result<(), OrderError> {
+        let mut first_error = None;
+
+        for challenge in &self.challenges {
+            if let Err(error) = self.run_dns_command("add", challenge).await {
+                self.failed_hosts.push(challenge.host.clone());
+                first_error.get_or_insert(error);
+            }
+        }
+        first_error.map_or(Ok(()), Err)
     }
 
     async fn run_dns_command(&self, action: &str, challenge: &Challenge) -> Result<(), OrderError> {

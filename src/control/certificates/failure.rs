@@ -3,6 +3,10 @@
 use evenkeel_core::model::{ChallengeKind, CommandName, PeerId, sanitize_line};
 use instant_acme::{Error, Identifier};
 
+/// Phrases by which Let's Encrypt marks the limits of a name whose validations fail. Its other limits have the same
+/// type, but name a domain or all names of the order.
+const LIMITS_OF_ONE_NAME: [&str; 2] = ["failed authorizations", "prevented from requesting"];
+
 /// The reason why an order has failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum OrderError {
@@ -59,7 +63,14 @@ impl OrderError {
     /// Returns true if the authority has refused an order because it issues no certificate for this name.
     pub(super) fn rejects_name(&self, name: &str) -> bool {
         let Self::Authority(Error::Api(problem)) = self else { return false };
-        if !matches!(self.acme_type(), Some("rejectedIdentifier" | "caa" | "compound")) {
+        let detail = problem.detail.as_deref().unwrap_or_default();
+
+        let is_about_names = match self.acme_type() {
+            Some("rejectedIdentifier" | "caa" | "compound") => true,
+            Some("rateLimited") => LIMITS_OF_ONE_NAME.iter().any(|phrase| detail.contains(phrase)),
+            _ => false,
+        };
+        if !is_about_names {
             return false;
         }
 
@@ -70,7 +81,7 @@ impl OrderError {
 
         // Subproblems are optional (RFC 8555 section 6.7.1), so the name may be only in the text.
         let is_separator = |character: char| !character.is_ascii_alphanumeric() && !"*.-".contains(character);
-        let mut words = problem.detail.as_deref().unwrap_or_default().split(is_separator);
+        let mut words = detail.split(is_separator);
         words.any(|word| word.trim_end_matches('.') == name)
     }
 
@@ -97,6 +108,29 @@ impl OrderError {
             _ => {
                 "The authority may be down. Check `directory` and `tls` in [acme], and whether the peers can reach it."
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use instant_acme::Problem;
+
+    use super::*;
+
+    #[test]
+    fn only_errors_about_single_names_leave_a_name_out() {
+        for (kind, detail, expected) in [
+            ("rejectedIdentifier", "not for www.a.test.", [false, true]),
+            ("rateLimited", "5 failed authorizations for 'www.a.test'", [false, true]),
+            ("rateLimited", "prevented from requesting a.test", [true, false]),
+            ("rateLimited", "50 certificates for 'a.test'", [false, false]),
+        ] {
+            let r#type = Some(format!("urn:ietf:params:acme:error:{kind}"));
+            let problem = Problem { r#type, detail: Some(detail.to_owned()), status: None, subproblems: Vec::new() };
+            let error = OrderError::Authority(problem.into());
+
+            assert_eq!(["a.test", "www.a.test"].map(|name| error.rejects_name(name)), expected, "{detail}");
         }
     }
 }
