@@ -132,7 +132,10 @@ impl Example {
     /// Lets the site of the example, if it has one, also serve the host `test`, which the clients of tests send.
     pub fn with_test_host(mut self) -> Self {
         for host in ["shop.example.com", "telemetry.example.com"] {
-            self.text = self.text.replace(&format!("host = {host:?}"), &format!("host = [{host:?}, \"test\"]"));
+            // That of the site, and those of routes.
+            for key in ["\nhost = ", "{ host = "] {
+                self.text = self.text.replace(&format!("{key}{host:?}"), &format!("{key}[{host:?}, \"test\"]"));
+            }
         }
         self
     }
