@@ -60,6 +60,15 @@ section! {
 }
 
 impl PeerKeys {
+    /// Reads the section. An empty `carry_to` guards checks too: removing its last entry must not open the network.
+    pub(super) fn read_with_guard(s: &mut SectionReader<'_>, machine: &MachineDefaults) -> Option<Self> {
+        let mut keys = Self::read(s, machine)?;
+        if keys.carry_to.is_empty() && !s.is_set("carry_to") {
+            keys.guard_checks.get_or_insert(false);
+        }
+        Some(keys)
+    }
+
     fn check(&self, s: &mut SectionReader<'_>) {
         if self.data_dir.starts_with("~") {
             let message = "only a shell replaces ~ by the home folder, so this is a folder named ~ in the working \

@@ -37,7 +37,7 @@ section! {
     /// The top level of the settings file.
     pub(super) struct FileSections(machine: &MachineDefaults, parts: OptionalParts) {
         /// Name, location and resources of this peer, and how it shuts down.
-        peer: PeerKeys = table(|s| PeerKeys::read(s, machine)),
+        peer: PeerKeys = table(|s| PeerKeys::read_with_guard(s, machine)),
         /// The HTTP API for operators, and `/metrics`.
         api: ApiSettings = table(read_api),
         /// The log, one line for each event, on standard error.

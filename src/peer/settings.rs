@@ -54,7 +54,7 @@ pub struct PeerSettings {
     pub node_sockets: Vec<PathBuf>,
     /// Addresses and sockets of nodes to which other peers may send connections through this one.
     pub carry_to: Vec<CarryRule>,
-    /// True if `carry_to` also limits the checks of this peer; `None`: only if it has entries and no listeners.
+    /// True if `carry_to` also limits the checks of this peer; `None`: only if the peer has no listeners.
     pub guard_checks: Option<bool>,
     /// Drivers that move, start and stop nodes.
     pub drivers: BTreeMap<DriverName, DriverSettings>,
@@ -130,7 +130,7 @@ impl PeerSettings {
 
     /// Returns the addresses that this peer opens to the cluster.
     pub fn carry_policy(&self) -> CarryPolicy {
-        let only_carries = !self.carry_to.is_empty() && self.proxy.listeners.is_empty();
+        let only_carries = self.proxy.listeners.is_empty();
         CarryPolicy { rules: self.carry_to.clone(), guards_checks: self.guard_checks.unwrap_or(only_carries) }
     }
 

@@ -65,6 +65,9 @@ fn checks_and_speed_tests_stay_within_carry_to_and_follow_its_changes() {
     fs::write(&file, fs::read_to_string(&file).unwrap().replace(&before, &after)).unwrap();
     wait_until("the new permission", || has_verdict(&public, "camera", "up"));
     wait_until("the end of the old permission", || !is_served());
+
+    fs::write(&file, fs::read_to_string(&file).unwrap().replace(&after, "carry_to = []")).unwrap();
+    wait_until("an empty list to permit nothing", || run(&home, &["check-node", "camera"]).contains(&refusal));
 }
 
 #[test]

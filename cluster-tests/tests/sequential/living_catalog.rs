@@ -84,7 +84,7 @@ impl Peer {
                 follow_file: false,
                 node_sockets: Vec::new(),
                 carry_to: Vec::new(),
-                guard_checks: None,
+                guard_checks: Some(false),
                 cluster: None,
             },
             api: api::ApiSettings::of_loopback(0),

@@ -62,7 +62,7 @@ impl LaterVersion {
                 follow_file: false,
                 node_sockets: Vec::new(),
                 carry_to: Vec::new(),
-                guard_checks: None,
+                guard_checks: Some(false),
                 cluster: Some(peer::ClusterSettings {
                     traffic_port: None,
                     trust: TrustSource::Keys(evenkeel_core::keys::KeyRing::of_loopback(&name)),

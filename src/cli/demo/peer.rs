@@ -164,7 +164,7 @@ fn settings(number: u16, nodes: &[SampleNode], folder: &Path) -> Result<config::
             follow_file: false,
             node_sockets: Vec::new(),
             carry_to: Vec::new(),
-            guard_checks: None,
+            guard_checks: Some(false),
             cluster: Some(peer::ClusterSettings {
                 traffic_port: None,
                 trust: TrustSource::Keys(KeyRing::of_loopback(&name)),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use evenkeel_cluster::catalog::ManagedState;
-use evenkeel_core::model::{AdminState, PeerId, RegionName, RunState, Verdict};
+use evenkeel_core::model::{AdminState, NodeScope, PeerId, RegionName, RunState, Verdict};
 use evenkeel_core::report::format_count;
 use evenkeel_core::view::observers::ObservedNode;
 use evenkeel_core::view::{NodeView, PoolView, View};
@@ -77,7 +77,9 @@ pub fn node_problems(view: &View, pool: &PoolView, managed: &ManagedState, now: 
 
 /// Returns an observer of a node that nobody checks, if `carry_to` may be the reason.
 fn refusing_peer<'v>(view: &'v View, pool: &PoolView, node: &NodeView) -> Option<&'v PeerId> {
-    if node.state.verdict != Verdict::Unknown {
+    // A peer that is cut off also lacks the votes on nodes that it is not meant to check.
+    let is_for_others = node.node.scope == NodeScope::Cluster;
+    if node.state.verdict != Verdict::Unknown || is_for_others {
         return None;
     }
 
