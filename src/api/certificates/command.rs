@@ -45,7 +45,9 @@ enum CertificatesCommand {
     Add(OperationArgs<PutCertificate>),
     /// Give a certificate that you have bought to all peers, in place of an order
     Import(ImportArgs),
-    /// Remove the imported certificate with this name, or else the one in the catalog
+    /// Remove an imported certificate; its names in the catalog are ordered again
+    RemoveImport(OperationArgs<DeleteImport>),
+    /// Remove a certificate from the catalog
     Remove(OperationArgs<DeleteCertificate>),
     /// Check whether a certificate can be ordered for a name; exits with 1 if not
     Check(OperationArgs<CheckCertificate>),
@@ -104,7 +106,10 @@ pub(crate) async fn certificates(args: &CertificatesArgs, color: bool) -> Result
             .await
         }
         Some(CertificatesCommand::Import(args)) => import(args).await,
-        Some(CertificatesCommand::Remove(args)) => remove(args).await,
+        Some(CertificatesCommand::RemoveImport(args)) => remove_import(args).await,
+        Some(CertificatesCommand::Remove(args)) => {
+            args.show(|of, written| with_warnings(&written, &format!("{} is removed. {KEEP_FILE}", of.name))).await
+        }
         Some(CertificatesCommand::ReplaceAccount(request)) => replace_account(request).await,
         Some(CertificatesCommand::Revoke(args)) => revoke(args).await,
         Some(CertificatesCommand::Renew(args)) => {
@@ -134,7 +139,8 @@ pub(crate) async fn certificates(args: &CertificatesArgs, color: bool) -> Result
 const KEEP_FILE: &str = "Make the same change in catalog.toml, or the next `apply` undoes it.";
 
 async fn import(ImportArgs { certificate_file, key_file, request }: &ImportArgs) -> Result<(), CliError> {
-    let read_pem = |file: &Path| read_secret(file, PEM_FILE_BYTES_MAX, "Name a PEM file, which has a line -----BEGIN.");
+    let hint = "Name a PEM file. To convert a .pfx or .p12 file, run `openssl pkcs12 -in FILE -nodes -out NEW`.";
+    let read_pem = |file: &Path| read_secret(file, PEM_FILE_BYTES_MAX, hint);
     let chain = read_pem(certificate_file)?;
     let key = key_file.as_deref().map(read_pem).transpose()?;
 
@@ -147,17 +153,8 @@ async fn import(ImportArgs { certificate_file, key_file, request }: &ImportArgs)
     })
 }
 
-async fn remove(args: &OperationArgs<DeleteCertificate>) -> Result<(), CliError> {
-    let request = &args.request;
-    let name = args.operation.name.trim_end_matches('.').to_ascii_lowercase();
-
-    let certificates = request.api.call(&ListCertificates {}).await?.read()?.items;
-    let is_imported = certificates.iter().any(|certificate| certificate.imported && certificate.names.contains(&name));
-    if !is_imported {
-        return args.show(|_, written| with_warnings(&written, &format!("{name} is removed. {KEEP_FILE}"))).await;
-    }
-
-    let reply = request.api.call(&DeleteImport { name }).await?;
+async fn remove_import(OperationArgs { operation, request }: &OperationArgs<DeleteImport>) -> Result<(), CliError> {
+    let reply = request.api.call(operation).await?;
     request.print_reply(&reply, |response| {
         let names = join_values(&response.certificate.names);
         format!("{}Removed the imported certificate for {names}\n", format_warnings(&response.warnings))
@@ -203,7 +200,7 @@ fn read_secret(file: &Path, bytes_max: usize, hint: &str) -> Result<Zeroizing<St
     let failed = |why: String| CliError::new(format_args!("Cannot read {}: {why}", file.display()), hint);
     let mut bytes = Zeroizing::new(Vec::new());
     read_bounded(file, bytes_max, &mut bytes, "").map_err(|error| failed(error.why))?;
-    Ok(Zeroizing::new(decode_text(&bytes).map_err(|error| failed(error.to_string()))?.trim().to_owned()))
+    Ok(Zeroizing::new(decode_text(&bytes).map_err(|_| failed("it is not text".to_owned()))?.trim().to_owned()))
 }
 
 const COLUMNS: [Column<CertificateResponse>; 5] = [

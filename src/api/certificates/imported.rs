@@ -45,10 +45,18 @@ impl Operation for ImportCertificate {
 
         let key = self.key.as_deref().map(String::as_str);
         let import = NewImport::parse(&self.chain, key, sys::wall_now()).map_err(|error| to_api_error(&error))?;
+        let ordered_before = handles.certificates.list();
         let delivery = import.share(&handles.secrets).await.map_err(|error| to_api_error(&error))?;
         tracing::info!(names = join_values(&import.certificate.names), "A certificate was imported");
 
         let mut warnings = delivery_warnings(&delivery)?;
+        let imports = handles.certificates.imports();
+        let ordered_names = ordered_before.iter().flat_map(|ordered| &ordered.wanted.names);
+        let taken_over = join_values(ordered_names.filter(|name| imports.covers(name)));
+        if !taken_over.is_empty() {
+            warnings.push(format!("It replaces the ordered certificates of {taken_over}."));
+        }
+
         if import.lacks_chain {
             let warning = "The file has no intermediate certificate. If your authority sent any, append them and \
                            import the file again, or some clients reject the certificate.";
@@ -80,7 +88,8 @@ fn to_api_error(error: &ImportError) -> ApiError {
     ApiError::new(status, code, format!("Nothing was imported, because {error}"), error.advice())
 }
 
-#[derive(Deserialize, JsonSchema, Serialize)]
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[cfg_attr(feature = "cli", derive(clap::Args))]
 pub(super) struct DeleteImport {
     /// One of the names of the certificate.
     pub(super) name: String,

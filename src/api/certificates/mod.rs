@@ -224,6 +224,13 @@ impl Operation for DeleteCertificate {
     type Response = WriteReceipt;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        // The user probably means the import, and would notice the loss of the order only when the import ends.
+        if call.handles.certificates.imports().covers(&parse_name(&self.name)?) {
+            let message = format!("{} has an imported certificate", self.name);
+            let hint = "Run `evenkeel certificates remove-import` with a name that `evenkeel certificates` lists.";
+            return Err(ApiError::new(StatusCode::CONFLICT, "certificate_imported", message, hint));
+        }
+
         let name = find_name(&call.handles, &self.name)?;
         let change = |desired: &mut JsonObject| {
             let lists = desired.get_mut("certificate").and_then(Value::as_array_mut);
@@ -257,7 +264,7 @@ impl Operation for RenewCertificate {
         let ordered = call.handles.certificates.list().into_iter().find(|ordered| ordered.wanted.names.contains(&name));
         let Some(mut certificate) = ordered else {
             let message = format!("{name} has an imported certificate, so none is ordered");
-            let hint = "Import a new certificate, or remove the imported one with `evenkeel certificates remove`.";
+            let hint = "Import a new certificate, or run `evenkeel certificates remove-import`.";
             return Err(ApiError::new(StatusCode::CONFLICT, "certificate_imported", message, hint));
         };
 

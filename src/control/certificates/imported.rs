@@ -131,7 +131,7 @@ impl Imports {
         let describe = |(name, period): (&str, ValidityPeriod)| {
             let message = format!("The imported certificate for {name} has expired, so clients reject it.");
             let advice = format!(
-                "Run `evenkeel certificates import` with a new one, or `evenkeel certificates remove '{name}'`."
+                "Run `evenkeel certificates import` with a new one, or `evenkeel certificates remove-import '{name}'`."
             );
             let problem = Problem::new(ProblemCode::CertificateExpired, message, advice);
             Problem { name: name.to_owned(), since_ms: Some(period.end_ms()), ..problem }
@@ -179,7 +179,7 @@ impl ImportError {
     pub fn advice(&self) -> &'static str {
         match self {
             Self::Invalid(CertificateError::KeyEncrypted) => "Remove the password: `openssl pkey -in FILE -out NEW`.",
-            Self::Invalid(CertificateError::KeyMismatch) => "Use the key of the first certificate in the file.",
+            Self::Invalid(CertificateError::KeyMismatch) => "Put your own certificate first, and name its key.",
             Self::Invalid(_) => "Name two PEM files: the certificate followed by its chain, and the private key.",
             Self::OutOfTime(_) => "Use a certificate that is valid now, and check the clock of the peer.",
             Self::Several | Self::TooLarge => "Import one certificate at a time, with only its own chain and key.",

@@ -86,7 +86,8 @@ fn an_imported_certificate_reaches_all_peers_and_can_be_replaced_and_removed() {
     let peers = loopback.start(&[program.as_path(); 2], &sections);
     assert!(second.is_served(&peers[1], "https", "www.a.test"), "the first client after a restart");
 
-    output(&peers[0], "certificates remove A.test");
+    assert!(run(&peers[0], "certificates remove www.a.test").err.contains("remove-import"));
+    output(&peers[0], "certificates remove-import A.test");
     wait_until("the removal", || !second.is_served(&peers[1], "https", "a.test"));
     assert!(!first.is_served(&peers[1], "https", "a.test"));
     assert_eq!(output(&peers[1], "certificates"), "No certificates\n");
@@ -185,7 +186,7 @@ fn a_backup_restores_imported_certificates_but_not_removed_ones() {
     for name in ["kept.test", "removed.test"] {
         output(&old, &format!("certificates import {}", seller.issue(&[name])));
     }
-    output(&old, "certificates remove removed.test");
+    output(&old, "certificates remove-import removed.test");
 
     let file = format!("{}/backup", folders[0]);
     let sudo =
