@@ -313,13 +313,13 @@ fn a_listener_without_a_pool_is_healthy_and_knows_only_the_sites() {
     assert_eq!(machine.get("/api/health/detailed")["listeners"][0]["pool"], "");
     assert_eq!(machine.run(&["health"], "").map(drop), Ok(()));
 
-    let shown = machine.apply(&format!("\n{}", site("/new")));
+    let shown = machine.apply(&format!("\n{}", site("http://b.test/")));
     assert!(
         shown.contains("site \"a.test\" (") && shown.contains("catalog.toml line 2):\n  + route \"a.test\""),
         "{shown}"
     );
     assert!(!shown.contains("warning"), "{shown}");
-    wait_served(&machine, "/new");
+    wait_served(&machine, "http://b.test/");
     assert_eq!(get("/").status, 404);
     let shown = machine.apply("[[pool]]\nname = \"web\"\n");
     assert!(shown.contains("site \"a.test\" (removed):\n  - route \"a.test\""), "{shown}");
