@@ -83,7 +83,7 @@ fn require_current_peers(handles: &Handles) -> Result<(), ApiError> {
 fn to_api_error(error: &ImportError) -> ApiError {
     let (status, code) = match error {
         ImportError::NoRoom => (StatusCode::CONFLICT, "too_many_certificates"),
-        _ => (StatusCode::BAD_REQUEST, "invalid_certificate"),
+        _ => (StatusCode::UNPROCESSABLE_ENTITY, "invalid_certificate"),
     };
     ApiError::new(status, code, format!("Nothing was imported, because {error}"), error.advice())
 }
