@@ -49,6 +49,9 @@ impl<'n> Installation<'n> {
         for folder in ["etc/evenkeel", "var/log/evenkeel", "run/apps"] {
             fs::create_dir_all(root.path().join(folder)).expect("can create a folder");
         }
+        // The certificate that the reader of https.md has bought.
+        create_file(&root.path().join("blog.pem"));
+
         Self { network, peers: Vec::new(), settings, catalog, is_applied: false, root }
     }
 
