@@ -378,7 +378,7 @@ pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> 
     let of_ordered = |read: fn(&OrderedCertificate) -> Option<u64>| {
         ordered.iter().filter_map(move |of| Some(([of.wanted.name()], read(of)?)))
     };
-    let ordered_ends = of_ordered(|of| Some(of.status_in_use().issued.as_ref()?.expires_ms / 1_000));
+    let ordered_ends = of_ordered(|certificate| Some(certificate.status_in_use().issued.as_ref()?.expires_ms / 1_000));
     let imports = handles.certificates.imports();
     let imported_ends = imports.periods().map(|(name, period)| ([name], period.end_ms() / 1_000));
     page.write_metric(metrics::CERTIFICATE_EXPIRY, ends.chain(ordered_ends).chain(imported_ends))?;

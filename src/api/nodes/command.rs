@@ -20,7 +20,7 @@ async fn refusal_hints(args: &PoolArgs) -> String {
     // Peers of earlier releases do not have this path.
     let mut instances = args.request.api.list_if_supported(&ListInstances {}).await;
     let pool = selected_pool(args).await;
-    instances.retain(|of| pool.is_none() || of.pool.as_ref().map(PoolName::as_str) == pool.as_deref());
+    instances.retain(|instance| pool.is_none() || instance.pool.as_ref().map(PoolName::as_str) == pool.as_deref());
     let describe = |InstanceResponse { id, source, refusal, .. }| {
         Some(format!("  {id} at {} gets no requests from this peer: {}\n", or_dash(source.peer), refusal?))
     };

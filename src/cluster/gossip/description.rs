@@ -1,4 +1,4 @@
-//! What a peer says about itself: one JSON object with named fields, and the words that peers of 0.2 read instead.
+//! The description of a peer: one JSON object with named fields, and the words that peers of 0.2 read instead.
 
 use evenkeel_core::model::Preset;
 use evenkeel_core::settings::CatalogLevel;

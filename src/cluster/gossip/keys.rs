@@ -9,7 +9,7 @@ pub(super) const REGION: &str = "region";
 pub(super) const API: &str = "api";
 /// Name and version of its software, for display.
 pub(super) const SOFTWARE: &str = "software";
-/// What the peer says about itself, with named fields. New facts about a peer go there, because keys are scarce.
+/// The description of the peer, with named fields. New facts about a peer go there, because keys are scarce.
 pub(super) const ABOUT: &str = "about";
 /// The part of [`ABOUT`] that version 0.2 reads, as words. Version 0.1 reads only whether the key is present, and then
 /// takes it that the peer knows routes with a login.

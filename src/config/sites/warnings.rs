@@ -110,7 +110,8 @@ fn leads_to_itself(route: &Route, url: &str, catalog: &Catalog) -> bool {
     let path = if path.is_empty() { "/" } else { path };
     let may_serve = |other: &&Route| {
         let patterns = &other.when.paths;
-        let has_path = patterns.iter().any(|of| matches_pattern(of.as_str().as_bytes(), path.as_bytes(), false));
+        let has_path =
+            patterns.iter().any(|pattern| matches_pattern(pattern.as_str().as_bytes(), path.as_bytes(), false));
         let is_written = other.site.is_none() && other.then.end.is_some();
         let is_of_site = other.site == route.site && is_destination(other);
 
@@ -123,7 +124,8 @@ fn leads_to_itself(route: &Route, url: &str, catalog: &Catalog) -> bool {
 
 /// Returns the path and the query of a URL if it stays in the site of a route.
 fn target_in_own_site<'u>(route: &Route, url: &'u str) -> Option<&'u str> {
-    let is_target = |text: &str| text.is_empty() || ["/", "{target}", "{path}"].iter().any(|of| text.starts_with(of));
+    let is_target =
+        |text: &str| text.is_empty() || ["/", "{target}", "{path}"].iter().any(|start| text.starts_with(start));
     let Some((_, rest)) = url.split_once("//") else {
         return is_target(url).then_some(url);
     };

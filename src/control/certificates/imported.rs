@@ -31,7 +31,7 @@ pub struct ImportedCertificate {
     pub issuer: Option<String>,
     begins_ms: u64,
     expires_ms: u64,
-    /// Of several certificates with the same name, the one that was imported last serves it.
+    /// The time of the import. If several certificates have the same name, the latest import serves it.
     imported_ms: u64,
 }
 

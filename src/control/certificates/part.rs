@@ -53,7 +53,11 @@ impl Part for Orders {
 
     fn advance(&mut self, step: &mut Step<TaskDone>) -> Option<Instant> {
         let catalog = Arc::clone(&step.state.applied.catalog);
-        let acme = catalog.acme().filter(|_| !self.slots.is_full())?;
+        if self.slots.is_full() {
+            return None;
+        }
+
+        let acme = catalog.acme()?;
         let table = self.handle.secrets.table();
         let is_changed = follow(&mut self.seen.0, &catalog) | follow(&mut self.seen.1, &table);
         if !is_changed && step.now < self.look_at {
