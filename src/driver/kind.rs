@@ -8,6 +8,7 @@ use super::docker::{Docker, DockerSettings, EngineAddress};
 use super::effect::Driver;
 use super::exec::{Exec, ExecSettings};
 use super::owner::ContainerOwner;
+use super::server_probe::ProbeGuard;
 
 /// The type of a driver, with its settings.
 #[derive(Clone, Debug, PartialEq)]
@@ -31,13 +32,56 @@ impl DriverSettings {
 
     /// Creates the driver. Its containers get labels of `owner`. Returns an error if the settings are invalid.
     #[cfg_attr(not(feature = "docker"), expect(unused_variables, reason = "commands have no containers"))]
-    pub fn into_driver(self, owner: &ContainerOwner) -> Result<Arc<dyn Driver>, String> {
+    pub fn into_driver(self, owner: &ContainerOwner, guard: Arc<ProbeGuard>) -> Result<Arc<dyn Driver>, String> {
         Ok(match self {
-            Self::Exec(settings) => Arc::new(Exec::new(settings)),
+            Self::Exec(settings) => Arc::new(Exec::new(settings).with_probe_guard(guard)),
             #[cfg(feature = "docker")]
             Self::Docker(settings) => {
-                Arc::new(Docker::new(settings, owner.clone()).map_err(|fault| fault.to_string())?)
+                let docker = Docker::new(settings, owner.clone()).map_err(|fault| fault.to_string())?;
+                Arc::new(docker.with_probe_guard(guard))
             }
         })
+    }
+}
+
+#[cfg(all(test, feature = "docker"))]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::net::TcpListener;
+    use std::time::Duration;
+
+    use evenkeel_core::sys::command::Program;
+
+    use super::*;
+    use crate::effect::{DriverAction, Effect};
+    use crate::fence::samples::{effect, server};
+    use crate::owner::locate_folder;
+
+    #[tokio::test]
+    async fn no_driver_probes_an_address_that_the_guard_refuses() {
+        let folder = tempfile::tempdir().unwrap();
+        let owner = ContainerOwner {
+            peer: "attic".parse().unwrap(),
+            folder: locate_folder(folder.path()),
+            cluster: Arc::new(|| None),
+        };
+        let program = Program {
+            command: vec!["/bin/false".to_owned()],
+            environment: BTreeMap::new(),
+            timeout: Duration::from_secs(60),
+        };
+        let exec = ExecSettings { program, probes: false, locates: false, folder: folder.path().to_owned() };
+
+        let camera = TcpListener::bind("127.0.0.1:0").unwrap();
+        camera.set_nonblocking(true).unwrap();
+        let address = format!("localhost:{}", camera.local_addr().unwrap().port());
+        let probe = Effect { to: Some(server("camera", &address)), ..effect((2, 7), DriverAction::Probe) };
+
+        for settings in [DriverSettings::Exec(exec), DriverSettings::Docker(DockerSettings::of_image("app", 8000))] {
+            let driver = settings.into_driver(&owner, Arc::new(|_, _| Err("not listed".to_owned()))).unwrap();
+
+            assert_eq!(driver.act(&probe).await.unwrap().note, "not probed: not listed");
+            assert!(camera.accept().is_err(), "{driver:?} has connected");
+        }
     }
 }

@@ -33,6 +33,7 @@ mod owner;
 #[cfg(test)]
 mod released;
 mod restart_watch;
+mod server_probe;
 
 pub use container_measurement::{
     MeasurementGuard, MeasurementKind, MeasurementRequest, MeasurementResult, NO_CONNECTION,
@@ -54,3 +55,4 @@ pub use location::{
 pub use order::{DriverList, DriverStatus, ExecutorRequest, ExecutorResponse};
 pub use owner::{ContainerOwner, locate_folder};
 pub use restart_watch::{ConnectionHistory, RestartWatch};
+pub use server_probe::ProbeGuard;

@@ -36,7 +36,7 @@ use evenkeel_core::sys::command::Commands;
 use evenkeel_core::sys::{self, DataFolder, ProcessMonitor, Rng};
 use evenkeel_core::tls::CertificateList;
 use evenkeel_core::view;
-use evenkeel_driver::{ContainerOwner, Driver, DriverSettings, Executor, locate_folder};
+use evenkeel_driver::{ContainerOwner, Driver, DriverSettings, Executor, ProbeGuard, locate_folder};
 use evenkeel_proxy::{Listeners, Protocol};
 use tokio::sync::{Mutex, mpsc, watch};
 
@@ -393,7 +393,13 @@ pub(super) fn create_drivers(
     let state = context.state.clone();
     let cluster = Arc::new(move || state.load().election.cluster);
     let owner = ContainerOwner { peer: context.own.id.clone(), folder: locate_folder(folder.path()), cluster };
-    let made = drivers.into_iter().filter_map(|(name, kind)| match kind.into_driver(&owner) {
+
+    let state = context.state.clone();
+    let guard: Arc<ProbeGuard> = Arc::new(move |host, address| {
+        state.load().connection_guard().check(host, address).map_err(|error| error.to_string())
+    });
+
+    let made = drivers.into_iter().filter_map(|(name, kind)| match kind.into_driver(&owner, Arc::clone(&guard)) {
         Ok(driver) => Some((name, driver)),
         Err(why) => {
             tracing::error!(driver = %name, why, "Cannot set up a driver. This peer cannot move, start or stop nodes \

@@ -60,6 +60,9 @@ fn checks_and_speed_tests_stay_within_carry_to_and_follow_its_changes() {
     }
     assert_eq!(camera.seen().connections, 0);
 
+    let printed = run(&home, &["certificates", "check", "camera.localhost"]);
+    assert!(printed.contains("Use a machine that has listeners"), "{printed}");
+
     let file = home.process().folder().join("evenkeel.toml");
     let [before, after] = [&app, &camera].map(|node| format!("carry_to = ['{}']", node.address()));
     fs::write(&file, fs::read_to_string(&file).unwrap().replace(&before, &after)).unwrap();

@@ -298,6 +298,12 @@ impl Operation for CheckCertificate {
     type Response = CheckResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        // The check connects to the host and to the authority, which `carry_to` does not list. A peer with listeners
+        // makes such connections anyway.
+        if call.handles.state().connection_guard().is_active() {
+            require_keys(&call.handles)?;
+        }
+
         let findings = check_name(&call.handles.certificates, &parse_name(&self.name)?).await;
         Ok(CheckResponse { ok: findings.iter().all(|finding| finding.ok), findings })
     }

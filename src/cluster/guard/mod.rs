@@ -38,10 +38,15 @@ pub struct ConnectionGuard {
 }
 
 impl ConnectionGuard {
+    /// Returns true if `carry_to` limits the checks of this peer.
+    pub fn is_active(&self) -> bool {
+        self.policy.guards_checks
+    }
+
     /// Checks that this peer may connect to a host at this address.
     pub fn check(&self, host: &Host, address: SocketAddr) -> Result<(), NotPermittedError> {
         let has_rule = || self.policy.rules.iter().any(|rule| rule.permits(host, address));
-        if !self.policy.guards_checks || has_rule() || self.is_own_node(host, address) {
+        if !self.is_active() || has_rule() || self.is_own_node(host, address) {
             return Ok(());
         }
 

@@ -13,7 +13,6 @@ mod container;
 mod container_watch;
 mod create;
 mod labeled;
-mod probe;
 mod settings;
 mod template;
 #[cfg(test)]
@@ -22,7 +21,7 @@ mod usage;
 mod wire;
 
 use std::fmt::{self, Display};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -41,6 +40,7 @@ use super::container_measurement::{MeasurementRequest, MeasurementResult};
 use super::effect::{Driver, DriverAction, Effect, EffectError, EffectResult, NodeUsage};
 use super::location::ContainerLocation;
 use super::owner::ContainerOwner;
+use super::server_probe::{PROBE_TIMEOUT, ProbeGuard, ServerProber};
 
 pub use labeled::{ContainerPort, LabeledContainer, watch_labeled};
 pub use settings::{DockerSettings, DockerSettingsError, EngineAddress, EngineAddressError, PublishMode};
@@ -70,7 +70,7 @@ pub struct Docker {
     settings: DockerSettings,
     texts: ContainerTexts,
     wire: DockerTransport,
-    names: NameResolver,
+    prober: ServerProber,
     cpu_samples: Mutex<UsageSamples>,
     owner: ContainerOwner,
 }
@@ -92,7 +92,13 @@ impl Docker {
         let texts = ContainerTexts::from_settings(&settings)?;
         let names = NameResolver::from_system_files();
         let wire = DockerTransport::new(settings.engine.clone(), names.clone());
-        Ok(Self { settings, texts, wire, names, cpu_samples: Mutex::default(), owner })
+        Ok(Self { settings, texts, wire, prober: ServerProber::new(names), cpu_samples: Mutex::default(), owner })
+    }
+
+    /// Limits the addresses to which probes connect.
+    pub(crate) fn with_probe_guard(mut self, guard: Arc<ProbeGuard>) -> Self {
+        self.prober.set_guard(guard);
+        self
     }
 
     async fn connect(&self) -> Result<DockerClient<'_>, DockerError> {
@@ -401,7 +407,7 @@ impl Docker {
 impl Driver for Docker {
     async fn act(&self, effect: &Effect) -> Result<EffectResult, EffectError> {
         if effect.action == DriverAction::Probe {
-            return self.probe(effect.to.as_ref()).await;
+            return self.prober.probe(effect.to.as_ref(), PROBE_TIMEOUT.min(self.settings.start_timeout)).await;
         }
         let client = self.connect().await.map_err(|error| {
             EffectError::new(format!("action {} of node {} failed: {error}", effect.action, effect.node.id))

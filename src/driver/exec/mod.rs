@@ -16,25 +16,25 @@
 mod locate;
 
 use std::fs::{DirBuilder, File, OpenOptions};
-use std::net::SocketAddr;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
 use async_trait::async_trait;
-use evenkeel_core::model::{Host, NodeAddress, NodeId, ServerAddress, sanitize_line};
+use evenkeel_core::model::{NodeAddress, NodeId, sanitize_line};
 use evenkeel_core::sys::command::{CommandResult, Program, create_memory_file, fill_file, run_blocking};
 use evenkeel_core::sys::{self, NameResolver};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use serde::Deserialize;
-use tokio::net::TcpStream;
-use tokio::time::{sleep, timeout, timeout_at};
+use tokio::time::sleep;
 
 use self::locate::Locator;
-use super::effect::{Driver, DriverAction, Effect, EffectError, EffectResult, EffectServer, NodeUsage};
+use super::effect::{Driver, DriverAction, Effect, EffectError, EffectResult, NodeUsage};
 use super::location::ContainerLocation;
+use super::server_probe::{PROBE_TIMEOUT, ProbeGuard, ServerProber};
 
 /// Maximum size of an effect as JSON, in bytes.
 const INPUT_BYTES_MAX: usize = 256 * 1024;
@@ -42,8 +42,6 @@ const INPUT_BYTES_MAX: usize = 256 * 1024;
 const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3_600);
 /// Interval between attempts to lock a file.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// Maximum time for a TCP connection to a server, if the command does not support probes.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Settings of a driver that runs a command for each action.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -65,7 +63,7 @@ pub struct ExecSettings {
 /// Runs a command for each effect.
 pub struct Exec {
     settings: ExecSettings,
-    names: NameResolver,
+    prober: ServerProber,
     locator: Locator,
 }
 
@@ -89,7 +87,13 @@ impl Exec {
     /// Creates a driver. The settings are not checked here, but by each effect and by [`Driver::usage`].
     pub fn new(mut settings: ExecSettings) -> Self {
         settings.program.timeout = settings.program.timeout.min(TIMEOUT_MAX);
-        Self { settings, names: NameResolver::from_system_files(), locator: Locator::default() }
+        Self { settings, prober: ServerProber::new(NameResolver::from_system_files()), locator: Locator::default() }
+    }
+
+    /// Limits the addresses to which probes connect.
+    pub(crate) fn with_probe_guard(mut self, guard: Arc<ProbeGuard>) -> Self {
+        self.prober.set_guard(guard);
+        self
     }
 
     async fn run_command(&self, effect: &Effect) -> Result<EffectResult, String> {
@@ -137,49 +141,13 @@ impl Exec {
             sleep(LOCK_RETRY_INTERVAL).await;
         }
     }
-
-    /// Checks a server by connecting to its address.
-    async fn probe_server(&self, server: Option<&EffectServer>) -> Result<EffectResult, EffectError> {
-        let passed = |note: String| Ok(EffectResult { address: None, note: sanitize_line(&note) });
-        let Some(server) = server else { return passed("not probed: the plan has no server".to_owned()) };
-        let failed = |why: String| {
-            EffectError::new(sanitize_line(&format!("server {} at {}: {why}", server.id, server.address)))
-        };
-        let address: ServerAddress = server.address.parse().map_err(|error| failed(format!("{error}")))?;
-        let Some(port) = address.port else {
-            return passed(format!("not probed: {} has no port to connect to", server.address));
-        };
-        let until = sys::now() + PROBE_TIMEOUT;
-        let too_late = |_| failed(format!("no TCP connection within {} s", PROBE_TIMEOUT.as_secs()));
-        let addresses = match address.host {
-            Host::Ip(ip) => vec![ip],
-            Host::Name(name) => {
-                let resolved = timeout_at(until.into(), self.names.resolve(&name)).await.map_err(too_late)?;
-                resolved.map_err(|error| failed(error.to_string()))?.addresses
-            }
-        };
-        let mut last = failed("its host name has no IP address".to_owned());
-        for (at, ip) in addresses.iter().enumerate() {
-            // Each address gets an equal share of the remaining time, so that one without a response leaves time for
-            // the others.
-            let left = until.saturating_duration_since(sys::now());
-            let share = left / u32::try_from(addresses.len() - at).unwrap_or(u32::MAX);
-            let connecting = TcpStream::connect(SocketAddr::new(*ip, port.get()));
-            match timeout(share, connecting).await.map_err(too_late) {
-                Ok(Ok(_)) => return passed(format!("{} accepts TCP connections", server.address)),
-                Ok(Err(error)) => last = failed(format!("the TCP connection failed: {error}")),
-                Err(late) => last = late,
-            }
-        }
-        Err(last)
-    }
 }
 
 #[async_trait]
 impl Driver for Exec {
     async fn act(&self, effect: &Effect) -> Result<EffectResult, EffectError> {
         if effect.action == DriverAction::Probe && !self.settings.probes {
-            return self.probe_server(effect.to.as_ref()).await;
+            return self.prober.probe(effect.to.as_ref(), PROBE_TIMEOUT).await;
         }
         let outcome = self.run_command(effect).await;
         if effect.action != DriverAction::Probe {

@@ -1,7 +1,6 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::process::{Command as StdCommand, Stdio};
-use std::sync::Arc;
 
 use evenkeel_core::sys::Rng;
 use evenkeel_core::sys::command::{ENDS_WITHIN, PATH};
@@ -451,11 +450,11 @@ async fn servers_are_probed_over_tcp_unless_the_command_supports_probes() {
         let to = Some(server("host-2", address));
         setup.exec().act(&Effect { to, ..effect((2, 7), DriverAction::Probe) }).await
     };
-    assert_eq!(probe(&open.to_string()).await.unwrap().note, format!("{open} accepts TCP connections"));
+    assert_eq!(probe(&open.to_string()).await.unwrap().note, format!("server host-2 accepts connections at {open}"));
     let by_name = probe(&format!("localhost:{}", open.port())).await.unwrap();
-    assert_eq!(by_name.note, format!("localhost:{} accepts TCP connections", open.port()));
+    assert_eq!(by_name.note, format!("server host-2 accepts connections at localhost:{}", open.port()));
     let error = probe(&closed.to_string()).await.unwrap_err().why;
-    assert!(error.contains(&format!("server host-2 at {closed}: the TCP connection failed")), "{error}");
+    assert!(error.contains(&format!("cannot connect to server host-2 at {closed}: ")), "{error}");
     assert_eq!(probe("127.0.0.1").await.unwrap().note, "not probed: 127.0.0.1 has no port to connect to");
     assert!(probe("http://nonsense").await.unwrap_err().why.contains("scheme"));
     let nowhere = Effect { to: None, ..effect((2, 7), DriverAction::Probe) };
