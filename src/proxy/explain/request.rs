@@ -106,7 +106,9 @@ pub(super) fn explain_request(
                         files: files.clone(),
                         root: folder.map(|folder| folder.root.clone()),
                         target: routed.target_for_node(&request).to_vec(),
-                        fallback_protections: protections.map(|entry| entry.route.name.clone()).collect(),
+                        fallback_protections: protections
+                            .map(|protection| protection.entry.route.name.clone())
+                            .collect(),
                     })
                 }
                 Some(RouteAction::Files(_)) => ExplainedAction::Answer(405),

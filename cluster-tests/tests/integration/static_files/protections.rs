@@ -155,6 +155,12 @@ fn no_protected_file_of_a_random_site_is_served_without_its_login() {
             let is_private = of_user.field("cache-control").unwrap().starts_with("private");
             assert_eq!(is_private, is_protected, "{path} of {site:?}");
             protected_only_by_file += usize::from(is_protected && !protects_path);
+
+            // A path without the prefix passes the rewrite unchanged, and leads to the same file.
+            if !site.prefix.is_empty() && site.protects(&of_user.text()) {
+                let status = server.get(&site.host, path, "").status;
+                assert!(matches!(status, 400 | 401), "{status} for {path} without the prefix of {site:?}");
+            }
         }
     }
     assert!(protected_only_by_file > 100, "only {protected_only_by_file} requests have tested the rule");
@@ -186,6 +192,83 @@ fn a_file_keeps_its_refusal_but_gets_no_protection_of_other_content() {
         assert_eq!(server.get(host, path, "").status, status, "{host}{path}");
     }
     assert!(server.peer.explain("http://refused.test/none").contains("Route closed protects the fallback file"));
+}
+
+#[test]
+fn a_rewrite_opens_no_protected_file_unless_that_is_its_only_purpose() {
+    let mut server = FileServer::start(
+        r"
+        [[site]]
+        host = 'app.test'
+        https = true
+        path = [
+            { path = '/app', login.users = 'ada', files = 'www', rewrite = { prefix = '/app', to = '/' } },
+            { path = '/a', files = { folder = 'www', fallback = '/index.html' } },
+        ]
+
+        [[site]]
+        host = '*.parts.test'
+        https = true
+        files = 'www'
+        path = [
+            { path = '/staff', login.users = 'ada', files = 'www', rewrite = { prefix = '/staff/', to = '/a/' } },
+            { path = '/pay.txt', login.users = 'ada' },
+            { path = '/old', files = 'www', rewrite = { prefix = '/old/', to = '/' } },
+            { path = '/shared', files = 'www', rewrite = { prefix = '/shared/', to = '/a/b/' } },
+        ]
+        ",
+    );
+
+    for (host, path, status) in [
+        ("app.test", "/a/none", 401),
+        ("app.test", "/a/pay.txt", 200),
+        ("app.test", "/a/", 200),
+        ("www.parts.test", "/a/pay.txt", 401),
+        ("www.parts.test", "/old/a/", 401),
+        ("www.parts.test", "/old/pay.txt.gz", 401),
+        ("www.parts.test", "/old/ab/pay.txt", 200),
+        ("www.parts.test", "/shared/", 200),
+    ] {
+        assert_eq!(server.get(host, path, "").status, status, "{host}{path}");
+        assert_eq!(server.get_as_user(host, path).status, 200, "{host}{path}");
+    }
+}
+
+#[test]
+fn the_check_of_a_file_is_asked_about_the_path_of_that_file() {
+    let auth = FileServer::start(
+        r"
+        [[route]]
+        name = 'denied'
+        when.header = { name = 'x-forwarded-uri', value = '/pay.txt' }
+        then.refuse = 403
+
+        [[route]]
+        name = 'allowed'
+        then.answer.status = 200
+        ",
+    );
+    let mut server = FileServer::start(&format!(
+        r"
+        [[pool]]
+        name = 'auth'
+        nodes = ['{}']
+
+        [[route]]
+        name = 'checked'
+        when.path = ['/pay.txt', '/a/pay.txt']
+        then.check = {{ pool = 'auth', path = '/' }}
+
+        [[site]]
+        host = 'open.test'
+        files = {{ folder = 'www', fallback = '/pay.txt' }}
+        ",
+        auth.peer.listener("web")
+    ));
+
+    for (path, status) in [("/pay.txt.gz", 403), ("/none", 403), ("/a/pay.txt.gz", 200)] {
+        assert_eq!(server.get("open.test", path, "").status, status, "{path}");
+    }
 }
 
 #[test]

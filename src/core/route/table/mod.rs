@@ -18,7 +18,7 @@ use super::earlier::MatchFrequency;
 use super::facts::{RequestFacts, Undecrypted};
 use super::trie::{ForestBuilder, NodeValues, RadixForest, TreeId, TrieTexts};
 use crate::model::bounds::HOST_BYTES_MAX;
-use crate::model::{FieldName, FinalAction, HostPattern, ListenerName, PathPattern, Route, StaticFiles};
+use crate::model::{FieldName, FinalAction, HostPattern, ListenerName, PathPattern, Rewrite, Route, StaticFiles};
 use crate::sys::Rng;
 
 /// Maximum number of index entries for one route. If its listeners, hosts and paths have more combinations, the index
@@ -44,6 +44,8 @@ pub struct Table {
     shared_routes: Vec<u32>,
     /// Listeners with one of `tcp_routes` that compares the server name.
     with_server_names: HashSet<ListenerName>,
+    /// Routes whose rewrite may lead to a static file, by their hosts alone.
+    file_rewrites: HostIndex,
     has_passthrough: bool,
     has_protections: bool,
     /// The headers in which logins name the user; empty if no route has a login.
@@ -263,6 +265,7 @@ impl Table {
         enabled.sort_by_key(|route| route.priority);
         let mut by_listener: HashMap<ListenerName, HostIndexBuilder> = HashMap::new();
         let mut all_listeners = HostIndexBuilder::default();
+        let mut file_rewrites = HostIndexBuilder::default();
         let mut tcp_routes: HashMap<ListenerName, Vec<u32>> = HashMap::new();
         let (mut shared_routes, mut with_server_names) = (Vec::new(), HashSet::new());
         let has_passthrough = enabled.iter().any(|route| route.then.is_passthrough());
@@ -294,6 +297,9 @@ impl Table {
             } else {
                 add(&mut all_listeners);
             }
+            if route.then.rewrite.is_some() && matches!(route.then.end, None | Some(FinalAction::Files(_))) {
+                add_to_index(&mut file_rewrites, route, IndexedConditions { path: false, ..indexed }, route_index);
+            }
             let seed = xxhash_rust::xxh3::xxh3_64(route.name.as_str().as_bytes());
             let counters = counted.get(&route.name).map(|of| (Arc::clone(&of.limited), Arc::clone(&of.site_counts)));
             let (limited, site_counts) = counters.unwrap_or_default();
@@ -311,6 +317,7 @@ impl Table {
             tcp_routes,
             shared_routes,
             with_server_names,
+            file_rewrites: file_rewrites.build(),
             has_passthrough,
             has_protections,
             identity_fields: identity_fields.into_iter().cloned().collect(),
@@ -356,6 +363,17 @@ impl Table {
     /// what they protect.
     pub fn find_past_rejections<F: RequestFacts + ?Sized>(&self, facts: &F, rng: &mut Rng) -> MatchedRoutes<'_> {
         self.find_until(facts, rng, |route_index| !self.entries[route_index as usize].route.then.rejects())
+    }
+
+    /// Returns the rewrites through which requests for a host may get static files. Other conditions are not checked.
+    pub fn file_rewrites(&self, host: &[u8]) -> Vec<&Rewrite> {
+        let mut buffer = [0; HOST_BYTES_MAX];
+        let host = reverse_host(host, &mut buffer);
+        let mut lists = CandidateLists::default();
+        self.file_rewrites.visit_candidates(host, b"/", &mut |route_indexes| lists.add(route_indexes));
+
+        let route_indexes = std::iter::from_fn(|| lists.next());
+        route_indexes.filter_map(|index| self.entries[index as usize].route.then.rewrite.as_ref()).collect()
     }
 
     /// Finds the matching routes, up to the first one with a final action for whose position `stops` returns true.
@@ -447,11 +465,12 @@ fn conditions_checked_by_index(route: &Route, planned: IndexedConditions) -> Ind
 
 fn add_to_index(hosts: &mut HostIndexBuilder, route: &Route, planned: IndexedConditions, route_index: u32) {
     let when = &route.when;
+    let paths: &[PathPattern] = if planned.path { &when.paths } else { &[] };
     let put_paths = |texts: &mut TrieTexts, host: &[u8]| {
-        if when.paths.is_empty() {
+        if paths.is_empty() {
             texts.add_prefix(host, route_index);
         }
-        for path in &when.paths {
+        for path in paths {
             match PathKey::from_pattern(path) {
                 PathKey::Whole(path) => texts.add_exact(&[host, path.as_bytes()].concat(), route_index),
                 PathKey::Beginning(prefix) | PathKey::Checked(prefix) => {
@@ -470,7 +489,7 @@ fn add_to_index(hosts: &mut HostIndexBuilder, route: &Route, planned: IndexedCon
                 host.push(HOST_ENDS);
                 put_paths(&mut hosts.names, &host);
             }
-            HostKey::Below(ending) | HostKey::Checked(Some(ending)) if when.paths.is_empty() => {
+            HostKey::Below(ending) | HostKey::Checked(Some(ending)) if paths.is_empty() => {
                 hosts.names.add_prefix(&reversed(ending), route_index);
             }
             HostKey::Below(ending) | HostKey::Checked(Some(ending)) => {

@@ -14,6 +14,7 @@ use std::time::Instant;
 
 use evenkeel_core::model::bounds::EXTERNAL_CHECK_ANSWER_BYTES_MAX;
 use evenkeel_core::model::{ExternalAuth, FieldName};
+use evenkeel_core::route::RouteEntry;
 use evenkeel_core::sys;
 use tokio::time::timeout_at;
 
@@ -45,7 +46,7 @@ pub(super) async fn authorize(connection: &mut ClientConnection<'_>) -> ControlF
     for entry in routes {
         let Some(check) = &entry.route.then.check else { continue };
         let until = sys::now() + check.timeout;
-        let SubrequestResponse { head, body } = match send_with_retries(connection, check, until).await {
+        let SubrequestResponse { head, body } = match send_with_retries(connection, &entry, check, until).await {
             Some(Ok(response)) => response,
             Some(Err(failure)) => {
                 tracing::debug!(route = %entry.route.name, pool = %check.pool, ?failure, "An authorization failed.");
@@ -96,6 +97,7 @@ fn copy_cookies(response: &Fields, out: &mut Vec<Vec<u8>>) {
 /// `None` if the client has disconnected.
 async fn send_with_retries(
     connection: &mut ClientConnection<'_>,
+    entry: &RouteEntry,
     check: &ExternalAuth,
     until: Instant,
 ) -> Option<Result<SubrequestResponse, AttemptError>> {
@@ -103,7 +105,13 @@ async fn send_with_retries(
     let inputs = PickInputs::from_request(&connection.context, &connection.exchange, &target);
     let pick_request = inputs.pick_request(&target);
     let Exchange { request, routed, .. } = &connection.exchange;
-    let request = build_request_head(request, &check.path, (routed.client, routed.scheme(connection.context.listener)));
+    let protected = routed.protected_target(entry, request);
+    let request = build_request_head(
+        request,
+        protected,
+        &check.path,
+        (routed.client, routed.scheme(connection.context.listener)),
+    );
     let client_ip = routed.client;
     let ClientConnection { context, client, timer, .. } = connection;
     let ConnectionContext { worker, listener, .. } = &*context;

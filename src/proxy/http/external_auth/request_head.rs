@@ -35,8 +35,14 @@ const FORWARDED_URI: &[u8] = b"X-Forwarded-Uri";
 /// what the client sent in them.
 const SET_HERE: [&[u8]; 5] = [ORIGINAL_METHOD, ORIGINAL_URI, ORIGINAL_URL, FORWARDED_METHOD, FORWARDED_URI];
 
-/// Builds the head of the authorization request for a request of the client with this address and scheme.
-pub(super) fn build_request_head(request: &RequestHead, path: &str, (client, scheme): (IpAddr, Scheme)) -> RequestHead {
+/// Builds the head of the authorization request for a request of the client with this address and scheme. It asks
+/// the server at `path` about `target`.
+pub(super) fn build_request_head(
+    request: &RequestHead,
+    target: &[u8],
+    path: &str,
+    (client, scheme): (IpAddr, Scheme),
+) -> RequestHead {
     let mut fields = Fields::default();
     for field in request.fields.iter() {
         let is = |name: &[u8]| eq_ignore_case_and_separator(field.name, name);
@@ -57,7 +63,7 @@ pub(super) fn build_request_head(request: &RequestHead, path: &str, (client, sch
             fields.push(field.name, field.value);
         }
     }
-    let (method, target) = (request.method.as_bytes(), resolve_dot_segments(&request.target));
+    let (method, target) = (request.method.as_bytes(), resolve_dot_segments(target));
     fields.push_own(ORIGINAL_METHOD, method);
     fields.push_own(ORIGINAL_URI, &target);
     fields.push_own(FORWARDED_METHOD, method);
@@ -106,7 +112,8 @@ mod tests {
         }
         request.fields.push(b"X-Forwarded-Proto", b"https");
         request.fields.push(b"X-Real-IP", b"forged");
-        let head = build_request_head(&request, "/verify", origin.find_client(&request.fields, &proxies));
+        let head =
+            build_request_head(&request, &request.target, "/verify", origin.find_client(&request.fields, &proxies));
         let mut out = Vec::new();
         let mut writer = HeadWriter::new(false, &mut out);
         write_client_fields(&head, origin, None, &mut writer);

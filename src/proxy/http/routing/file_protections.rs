@@ -1,23 +1,31 @@
 //! Finds the protections of the static file that a request gets under another path: `/docs/` is `/docs/index.html`,
-//! `/a.csv.gz` has the content of `/a.csv`, and any path may lead to the `fallback`.
+//! `/a.csv.gz` has the content of `/a.csv`, any path may lead to the `fallback`, and a rewrite gives a second path.
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use evenkeel_core::model::StaticFiles;
-use evenkeel_core::route::{MatchedRoutes, RouteDecision, RouteEntry, Table, path};
+use evenkeel_core::model::{Rewrite, StaticFiles};
+use evenkeel_core::route::{MatchedRoutes, RouteDecision, RouteEntry, Table, host_of, path};
 use evenkeel_core::sys::Rng;
 
 use super::ambiguity::lacks_protection;
-use super::rewrites::{AppliedRewrites, rewrite_target};
+use super::rewrites::{AppliedRewrites, rewrite_target, undo_rewrite};
 use super::{HttpRequestFacts, resolve_dot_segments};
 use crate::http::static_files::names::{file_path, original_of};
 
-/// The protecting routes that match the own path of a file, but not the path of the request.
+/// A protecting route that matches a path of a file, but not the path of the request.
+#[derive(Debug)]
+pub(crate) struct FileProtection {
+    pub(crate) entry: Arc<RouteEntry>,
+    /// The path that the route matches, encoded as in a request.
+    pub(crate) target: Vec<u8>,
+}
+
+/// The protections of the files that a request may get.
 #[derive(Default)]
 pub(super) struct FileProtections {
-    pub(super) of_file: Vec<Arc<RouteEntry>>,
-    pub(super) of_fallback: Vec<Arc<RouteEntry>>,
+    pub(super) of_file: Vec<FileProtection>,
+    pub(super) of_fallback: Vec<FileProtection>,
 }
 
 impl FileProtections {
@@ -31,55 +39,105 @@ impl FileProtections {
         target: &[u8],
         rng: &Rng,
     ) -> Self {
-        let mut search = Search { routes, decision, files, facts, rng };
+        let request = facts.request;
+        let applied = AppliedRewrites::new(decision, resolve_dot_segments(&request.target));
+        let rewrites = routes.file_rewrites(host_of(&request.authority));
+        let mut search = Search { routes, decision, files, applied, rewrites: &rewrites, facts, rng };
         let mut found = Self::default();
 
         let requested = path::normalize(path::without_query(target));
         if requested.ends_with(b"/") {
-            found.of_file = search.find_missing(&file_path(target));
-        } else if let Some(original) = original_of(&requested) {
-            found.of_file = search.find_missing(original);
+            found.of_file = search.find_at_all_paths(&file_path(target));
+        } else {
+            found.of_file = search.find_at_other_paths(&requested);
+            if let Some(original) = original_of(&requested) {
+                found.of_file.extend(search.find_at_all_paths(original));
+            }
         }
-        found.of_file.retain(|entry| !search.is_exception_of(entry));
+        found.of_file.retain(|protection| !search.is_exception_of(&protection.entry));
 
         if let Some(fallback) = &files.fallback {
-            found.of_fallback = search.find_missing(&file_path(fallback.as_bytes()));
+            found.of_fallback = search.find_at_all_paths(&file_path(fallback.as_bytes()));
         }
         found
     }
 }
 
-/// A request for a file, which is routed again with other paths.
+/// A request for a file, which is routed again with other paths. Each `find_…` method returns the protections that
+/// this request lacks, and that a request for a certain file of the folder has.
 struct Search<'s, 'r> {
     routes: &'s Table,
     decision: &'s RouteDecision,
     files: &'s StaticFiles,
+    /// The rewrites of this request.
+    applied: AppliedRewrites<'s>,
+    /// The rewrites of all requests for the same host.
+    rewrites: &'s [&'s Rewrite],
     facts: &'s mut HttpRequestFacts<'r>,
     rng: &'s Rng,
 }
 
 impl<'s> Search<'s, '_> {
-    /// Returns the protections that this request lacks, and that a request for this file of the folder has.
-    fn find_missing(&mut self, file: &[u8]) -> Vec<Arc<RouteEntry>> {
-        // Routes name the paths of clients, which a rewrite may change.
-        let rewrites = AppliedRewrites::new(self.decision, resolve_dot_segments(&self.facts.request.target));
-        if rewrites.original_target().is_some()
-            && let Some(client_path) = rewrites.undo(file.to_vec())
-        {
-            let missing = self.find_missing_at(&client_path, file);
-            if !missing.is_empty() || self.serves(&client_path, file) {
-                return missing;
-            }
+    fn find_at_all_paths(&mut self, file: &[u8]) -> Vec<FileProtection> {
+        if self.rewrites.is_empty() {
+            return self.find_at(file, file);
         }
 
-        self.find_missing_at(file, file)
+        let mut missing = self.find_at_own_path(file);
+        for other in self.find_at_other_paths(file) {
+            if !missing.iter().any(|known| Arc::ptr_eq(&known.entry, &other.entry)) {
+                missing.push(other);
+            }
+        }
+        missing
     }
 
-    fn find_missing_at(&mut self, client_path: &[u8], file: &[u8]) -> Vec<Arc<RouteEntry>> {
+    /// Looks at the first path that leads to the file: with the rewrites of the request, without any, or with another.
+    fn find_at_own_path(&mut self, file: &[u8]) -> Vec<FileProtection> {
+        let nearest = self.applied.undo(file.to_vec());
+        let others = self.ways_to_folder().filter_map(|way| path_through(way, file));
+
+        for client_path in nearest.into_iter().chain(others) {
+            if self.serves(&client_path, file) {
+                return self.find_at(&client_path, file);
+            }
+        }
+        Vec::new()
+    }
+
+    /// Looks at the further paths that rewrites give to the file.
+    fn find_at_other_paths(&mut self, file: &[u8]) -> Vec<FileProtection> {
+        // Whoever shows a whole folder to admins does not want them to need the logins of its parts too.
+        let has_own_login =
+            self.decision.routes().any(|route| route.then.login.is_some() || route.then.check.is_some());
+        if self.rewrites.is_empty() || has_own_login {
+            return Vec::new();
+        }
+
+        let reachable = self.applied.destination();
+        let mut missing = Vec::new();
+        for way in self.ways_to_folder() {
+            let Some(client_path) = path_through(way, file) else { continue };
+
+            for protection in self.find_at(&client_path, file) {
+                // An open route that leads only to files with this protection can only be meant to publish them.
+                let is_published =
+                    path_through(way, &reachable).is_some_and(|all| self.covers(&protection.entry, &all));
+                if !is_published {
+                    missing.push(protection);
+                }
+            }
+        }
+        missing
+    }
+
+    fn find_at(&mut self, client_path: &[u8], file: &[u8]) -> Vec<FileProtection> {
         let mut missing = Vec::new();
         for entry in self.route(client_path).entries() {
             if lacks_protection(self.decision, &entry.route.then) {
-                missing.push(Arc::clone(entry));
+                let mut target = Vec::new();
+                path::encode(client_path, &mut target);
+                missing.push(FileProtection { entry: Arc::clone(entry), target });
             }
         }
 
@@ -88,6 +146,11 @@ impl<'s> Search<'s, '_> {
             missing.clear();
         }
         missing
+    }
+
+    /// Returns `None` for the way without a rewrite, and then each rewrite of the host.
+    fn ways_to_folder(&self) -> impl Iterator<Item = Option<&'s Rewrite>> + use<'s> {
+        std::iter::once(None).chain(self.rewrites.iter().copied().map(Some))
     }
 
     /// Returns true if a client that passes all protections gets this file at this path.
@@ -108,7 +171,11 @@ impl<'s> Search<'s, '_> {
     /// opens `/app.tar.gz` in a protected site wants it to be open, although `/app.tar` is not.
     fn is_exception_of(&mut self, protection: &Arc<RouteEntry>) -> bool {
         let longer_name = [&*self.facts.path, b"~"].concat();
-        self.route(&longer_name).entries().any(|entry| Arc::ptr_eq(entry, protection))
+        self.covers(protection, &longer_name)
+    }
+
+    fn covers(&mut self, protection: &Arc<RouteEntry>, client_path: &[u8]) -> bool {
+        self.route(client_path).entries().any(|entry| Arc::ptr_eq(entry, protection))
     }
 
     fn route(&mut self, client_path: &[u8]) -> MatchedRoutes<'s> {
@@ -116,5 +183,13 @@ impl<'s> Search<'s, '_> {
         let matched = self.routes.find_past_rejections(&*self.facts, &mut self.rng.clone());
         self.facts.path = own_path;
         matched
+    }
+}
+
+/// Returns the path at which clients reach a file through this rewrite, or without one.
+fn path_through(rewrite: Option<&Rewrite>, file: &[u8]) -> Option<Vec<u8>> {
+    match rewrite {
+        Some(rewrite) => undo_rewrite(rewrite, b"/", file),
+        None => Some(file.to_vec()),
     }
 }

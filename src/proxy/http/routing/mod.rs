@@ -20,7 +20,7 @@ use evenkeel_core::sys::{self, Rng};
 use evenkeel_core::view::View;
 use jiff::Timestamp;
 
-use self::file_protections::FileProtections;
+use self::file_protections::{FileProtection, FileProtections};
 use self::rewrites::rewrite_target;
 use super::fields::eq_ignore_case_and_separator;
 use super::message::{Length, RequestHead};
@@ -50,7 +50,9 @@ pub(crate) struct RoutingResult {
     /// True if a route requires a login or external authorization.
     pub(crate) requires_authorization: bool,
     /// The routes that protect the `fallback` file, but not the path of the request. They apply if that file is sent.
-    pub(crate) fallback_protections: Vec<Arc<RouteEntry>>,
+    pub(crate) fallback_protections: Vec<FileProtection>,
+    /// The logins and checks in `decision` that the request has only because of the file that it gets.
+    file_protections: Vec<FileProtection>,
     /// True if a node may read another path or host in the request, which has a protection that these routes lack.
     pub(crate) is_ambiguous: bool,
     /// True if a CORS preflight request has passed a login without a user.
@@ -84,6 +86,7 @@ impl Default for RoutingResult {
             has_logins: false,
             requires_authorization: false,
             fallback_protections: Vec::new(),
+            file_protections: Vec::new(),
             is_ambiguous: false,
             is_preflight: false,
             is_mirrored: false,
@@ -162,6 +165,7 @@ impl RoutingResult {
             has_logins: !view.routes().identity_fields().is_empty(),
             requires_authorization,
             fallback_protections: protections.of_fallback,
+            file_protections: Vec::new(),
             is_ambiguous,
             is_preflight: false,
             is_mirrored,
@@ -172,27 +176,35 @@ impl RoutingResult {
             region: facts.region,
             permits: Vec::new(),
         };
-        for entry in protections.of_file {
-            routed.add_protection(entry);
+        for protection in protections.of_file {
+            routed.add_protection(protection);
         }
         routed
     }
 
     /// Makes the request pass the protections of the `fallback` file too.
     pub(crate) fn protect_fallback(&mut self) {
-        for entry in std::mem::take(&mut self.fallback_protections) {
-            self.add_protection(entry);
+        for protection in std::mem::take(&mut self.fallback_protections) {
+            self.add_protection(protection);
         }
     }
 
     /// Adds a route that protects the file which the request gets.
-    fn add_protection(&mut self, entry: Arc<RouteEntry>) {
+    fn add_protection(&mut self, protection: FileProtection) {
+        let entry = Arc::clone(&protection.entry);
         if entry.route.then.rejects() {
             self.decision.end = Some(entry);
         } else if ambiguity::lacks_protection(&self.decision, &entry.route.then) {
             self.requires_authorization = true;
             self.decision.before.push(entry);
+            self.file_protections.push(protection);
         }
+    }
+
+    /// Returns the target about which the authorization server of a route is asked: the one that the route protects.
+    pub(crate) fn protected_target<'a>(&'a self, entry: &RouteEntry, request: &'a RequestHead) -> &'a [u8] {
+        let of_file = self.file_protections.iter().find(|protection| protection.entry.route.name == entry.route.name);
+        of_file.map_or(&request.target, |protection| &protection.target)
     }
 
     /// Returns the scheme that the client uses. Until the request is routed, it is that of the listener.

@@ -63,6 +63,14 @@ impl<'a> AppliedRewrites<'a> {
         self.0.first().map(|(_, target)| &**target)
     }
 
+    /// Returns the decoded beginning of all paths to which these rewrites lead.
+    pub(super) fn destination(&self) -> Cow<'a, [u8]> {
+        match self.0.last() {
+            Some((rewrite, _)) => path::normalize(rewrite.to.as_bytes()),
+            None => Cow::Borrowed(b"/"),
+        }
+    }
+
     /// Returns the decoded path that these rewrites change to `path`; `None` if there is none.
     pub(super) fn undo(&self, mut path: Vec<u8>) -> Option<Vec<u8>> {
         for (rewrite, old) in self.0.iter().rev() {
@@ -78,7 +86,7 @@ pub(super) fn adds_slash(rewrite: &Rewrite) -> bool {
 }
 
 /// Returns the path that a rewrite changes to `read`; `None` if there is none. `old` is the target that it was given.
-fn undo_rewrite(rewrite: &Rewrite, old: &[u8], read: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn undo_rewrite(rewrite: &Rewrite, old: &[u8], read: &[u8]) -> Option<Vec<u8>> {
     let (prefix, to) = (path::normalize(rewrite.prefix.as_bytes()), path::normalize(rewrite.to.as_bytes()));
     let rest = read
         .strip_prefix(&*to)
