@@ -54,9 +54,14 @@ pub struct Authority {
 impl Authority {
     /// Creates an authority.
     pub fn new() -> Self {
+        Self::named("an authority of a test")
+    }
+
+    /// Creates an authority with this common name.
+    pub fn named(name: &str) -> Self {
         let mut parameters = CertificateParams::new(Vec::new()).expect("an empty list of names is valid");
         // OpenSSL considers a certificate self-signed if the issuer has the same name.
-        parameters.distinguished_name.push(DnType::CommonName, "an authority of a test");
+        parameters.distinguished_name.push(DnType::CommonName, name);
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().expect("can generate a key");
         Self { issuer: CertifiedIssuer::self_signed(parameters, key).expect("the authority can sign its certificate") }

@@ -163,6 +163,9 @@ pub enum ImportError {
     /// The certificate has expired, or is not valid yet.
     #[error("{0}")]
     OutOfTime(&'static str),
+    /// The intermediate certificates belong to another authority than the one with this name.
+    #[error("none of the intermediate certificates is that of its issuer {0:?}")]
+    ForeignChain(String),
     /// There is more than one certificate with a key.
     #[error("the files have several certificates with keys")]
     Several,
@@ -182,6 +185,7 @@ impl ImportError {
             Self::Invalid(CertificateError::KeyMismatch) => "Put your own certificate first, and name its key.",
             Self::Invalid(_) => "Name two PEM files: the certificate followed by its chain, and the private key.",
             Self::OutOfTime(_) => "Use a certificate that is valid now, and check the clock of the peer.",
+            Self::ForeignChain(_) => "Append the intermediate certificates that came with this certificate.",
             Self::Several | Self::TooLarge => "Import one certificate at a time, with only its own chain and key.",
             Self::NoRoom => "Remove certificates that you no longer need, or use files in the listeners.",
         }
@@ -211,6 +215,9 @@ impl NewImport {
         let [parsed] = &all[..] else { return Err(ImportError::Several) };
         if let Some(reason) = parsed.out_of_time(now) {
             return Err(ImportError::OutOfTime(reason));
+        }
+        if parsed.has_foreign_chain() {
+            return Err(ImportError::ForeignChain(parsed.issuer_name().unwrap_or_default()));
         }
 
         let certificate = ImportedCertificate {

@@ -194,6 +194,15 @@ impl Certificate {
         unused.flat_map(|fields| fields.names.clone()).collect()
     }
 
+    /// Returns true if other certificates follow this one, but none of them has the name of its issuer.
+    pub fn has_foreign_chain(&self) -> bool {
+        let parsed = self.certified.cert.iter().filter_map(|certificate| x509::parse_certificate(certificate));
+        let chain: Vec<CertificateFields> = parsed.collect();
+
+        // The certificate itself counts too, because it may be self-signed.
+        chain.len() > 1 && chain.iter().all(|fields| fields.subject != chain[0].issuer)
+    }
+
     /// Returns the chain and the private key in PEM, unless their files have further certificates with keys.
     pub fn to_secret_pem(&self) -> Option<&str> {
         self.pem.as_ref().map(|pem| pem.as_str())

@@ -103,9 +103,11 @@ fn a_wrong_key_an_expired_certificate_or_another_file_is_refused_and_changes_not
 
     let chain = bad.write("chain", bad.authority.issue(&["a.test"]).0);
     let other_key = bad.write("key", bad.authority.issue(&["a.test"]).1);
+    let foreign_chain = bad.authority.issue_for_days(&["a.test"], 9) + &Authority::named("another authority").pem();
     for (files, reason) in [
         (format!("{chain} {other_key}"), "does not belong to the certificate"),
         (chain, "there is no private key"),
+        (bad.write("foreign", foreign_chain), r#"of its issuer "an authority of a test""#),
         (bad.write("expired", bad.authority.issue_for_days(&["a.test"], 0)), "has expired"),
         (bad.write("early", expiring_certificate("a.test", 400 * DAY)), "not valid yet"),
         (bad.write("text", "Thank you for your order"), "there is no certificate"),
