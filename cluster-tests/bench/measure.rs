@@ -17,6 +17,8 @@ use crate::{LOAD_CORE, paced};
 
 /// Number of streams on each HTTP/2 connection.
 const STREAMS: u32 = 8;
+/// Time after its duration at which h2load is stopped. With thousands of clients, some of them may never stop sending.
+const H2LOAD_OVERTIME_MAX: Duration = Duration::from_secs(60);
 
 /// The header fields of a browser, apart from `Host` and the cookies.
 const BROWSER_FIELDS: [&str; 10] = [
@@ -114,7 +116,12 @@ impl Load<'_> {
         };
         let scheme = if work.is_over_tls() { "https" } else { "http" };
         let mut command = Command::new("taskset");
-        command.args(["--cpu-list", &LOAD_CORE.to_string(), program, "--threads=1"]);
+        command.args(["--cpu-list", &LOAD_CORE.to_string()]);
+        if program == "h2load" {
+            let limit = self.time + H2LOAD_OVERTIME_MAX;
+            command.args(["timeout", "--foreground", "--verbose", &limit.as_secs().to_string()]);
+        }
+        command.args([program, "--threads=1"]);
         command.args(fields.iter().map(|field| format!("--header={field}")));
         command.arg(format!("{scheme}://{}{}", contender.address, work.path)).stdout(Stdio::piped());
         command
