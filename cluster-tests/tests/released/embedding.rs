@@ -25,33 +25,42 @@ use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
 /// The programs on the front page of the documentation of each release, with their tests.
+#[rustfmt::skip]
 #[path = "2723688d/snippets/tests.rs"]
 mod snippets_2723688d;
 
 // The complete programs of `examples/`. They only have to compile.
 #[allow(dead_code, reason = "nothing calls its main function")]
+#[rustfmt::skip]
 #[path = "2723688d/cluster_in_one_process.rs"]
 mod cluster_in_one_process_2723688d;
 #[allow(dead_code, reason = "nothing calls its main function")]
+#[rustfmt::skip]
 #[path = "2723688d/embed_peer.rs"]
 mod embed_peer_2723688d;
 #[allow(dead_code, reason = "nothing calls its main function")]
+#[rustfmt::skip]
 #[path = "2723688d/mqtt_brokers.rs"]
 mod mqtt_brokers_2723688d;
 
 #[allow(dead_code, reason = "nothing calls its main function")]
+#[rustfmt::skip]
 #[path = "e8904392/cluster_in_one_process.rs"]
 mod cluster_in_one_process_e8904392;
 #[allow(dead_code, reason = "nothing calls its main function")]
+#[rustfmt::skip]
 #[path = "e8904392/first_service.rs"]
 mod first_service_e8904392;
 #[allow(dead_code, reason = "nothing calls its main function")]
+#[rustfmt::skip]
 #[path = "e8904392/grpc_client.rs"]
 mod grpc_client_e8904392;
 #[allow(dead_code, reason = "nothing calls its main function")]
+#[rustfmt::skip]
 #[path = "e8904392/mqtt_brokers.rs"]
 mod mqtt_brokers_e8904392;
 #[allow(dead_code, reason = "nothing calls its main function")]
+#[rustfmt::skip]
 #[path = "e8904392/shop.rs"]
 mod shop_e8904392;
 
