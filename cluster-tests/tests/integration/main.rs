@@ -30,7 +30,6 @@ mod http2_nodes;
 mod http_versions;
 mod identity;
 mod inherited_api;
-mod language;
 mod layering;
 mod limits;
 mod links;

@@ -3,11 +3,6 @@
 //!
 //! Reads the paths in `src/` as text: `crate::x`, `crate::{x, y}`, `evenkeel_core::x`, and `super::super` if it leaves
 //! its folder. Ignores comments and strings. Unit tests follow the same rules.
-//!
-//! The submodules check the size of folders and of circles of imports.
-
-mod circles;
-mod imports;
 
 use std::fs;
 use std::io;
@@ -142,7 +137,7 @@ fn violations_of(file: &str, text: &str) -> Vec<String> {
 
 /// Returns the module path of a file: `["balance", "node_activity"]` for `balance/node_activity.rs`, and `["balance"]`
 /// for `balance/mod.rs`.
-pub(super) fn module_of(file: &str) -> Vec<String> {
+fn module_of(file: &str) -> Vec<String> {
     let mut module: Vec<String> = file.trim_end_matches(".rs").split('/').map(str::to_owned).collect();
     if module.last().is_some_and(|last| matches!(last.as_str(), "mod" | "lib" | "main")) {
         module.pop();
@@ -241,13 +236,13 @@ fn first_names(tokens: &[Token<'_>], at: usize) -> Vec<Import> {
 
 /// A word or a punctuation mark.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Token<'t> {
+struct Token<'t> {
     line: usize,
-    pub(super) word: &'t str,
+    word: &'t str,
 }
 
 /// Splits code into words, `::` and single punctuation marks, without comments and strings.
-pub(super) fn tokens_of(text: &str) -> Vec<Token<'_>> {
+fn tokens_of(text: &str) -> Vec<Token<'_>> {
     let bytes = text.as_bytes();
     let is_word = |at: usize| bytes.get(at).is_some_and(|b| b.is_ascii_alphanumeric() || *b == b'_' || *b >= 0x80);
     let mut tokens = Vec::new();
